@@ -13,14 +13,14 @@ import (
 // Use [At] and [After] for an ordinary stream, whose events are identified by number, and [AtPosition] and
 // [AfterPosition] for [AllStreams], whose events are identified by position. The zero value is [Start].
 //
-// While a listener holds events back, its stored checkpoint also names them, as in "after 5 held 17". Reads and
-// [Checkpoint.Compare] ignore that part.
+// A checkpoint that a listener has stored can end with a note about held events or partitions, as in "after 5 held 17" or
+// "after 5 with epoch 1". Reads and [Checkpoint.Compare] ignore that part.
 type Checkpoint struct {
 	kind     checkpointKind
 	after    bool
 	raw      bool     // the Next of a backward read. After a transaction, Commit is the end of the transaction
 	position Position // for an event number, the number is in Commit
-	held     string   // package listener sets and reads it through the text form
+	note     string   // package listener sets and reads it through the text form
 }
 
 type checkpointKind uint8
@@ -145,14 +145,7 @@ func (c Checkpoint) rank() int {
 
 // String returns the checkpoint in a form such as "start", "end", "at 5", "after 5" or "after C:1/P:1". After a
 // backward read of [AllStreams], [Page.Next] has the form "behind C:1/P:1".
-func (c Checkpoint) String() string {
-	if c.held != "" {
-		return c.place() + heldWord + c.held
-	}
-	return c.place()
-}
-
-const heldWord = " held "
+func (c Checkpoint) String() string { return c.place() + c.note }
 
 func (c Checkpoint) place() string {
 	word := "at "
@@ -179,7 +172,12 @@ func (c Checkpoint) MarshalText() ([]byte, error) { return []byte(c.String()), n
 
 // UnmarshalText parses the output of [Checkpoint.MarshalText].
 func (c *Checkpoint) UnmarshalText(b []byte) error {
-	place, held, hasHeld := strings.Cut(string(b), heldWord)
+	rest, tag, hasTag := strings.Cut(string(b), " with ")
+	isPrintable := tag != "" && !strings.ContainsFunc(tag, func(r rune) bool { return r < ' ' || r > '~' })
+	if hasTag && !isPrintable {
+		return argument(`checkpoint %q: printable ASCII must follow "with"`, b)
+	}
+	place, held, hasHeld := strings.Cut(rest, " held ")
 	isValid := held != "" && strings.Trim(held, "0123456789-") == ""
 	if hasHeld && !isValid {
 		return argument(`checkpoint %q: a number must follow "held"`, b)
@@ -187,7 +185,7 @@ func (c *Checkpoint) UnmarshalText(b []byte) error {
 	if err := c.parsePlace(place); err != nil {
 		return err
 	}
-	c.held = held
+	c.note = string(b[len(place):])
 	return nil
 }
 

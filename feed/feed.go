@@ -76,6 +76,8 @@ func New[D any](c *eventstore.Client, cfg Config, source Source[D], index Index[
 		return nil, cfg.invalid("Generation must not be negative")
 	case cfg.Rate < 0:
 		return nil, cfg.invalid("Rate must not be negative")
+	case own.Partitions != 0:
+		return nil, cfg.invalid("Partitions must not be set: a feed writes its documents in one order")
 	case own.OnInit != nil || own.OnCaughtUp != nil || own.OnNotice != nil:
 		return nil, cfg.invalid("OnInit, OnCaughtUp and OnNotice must be nil")
 	}

@@ -19,7 +19,7 @@ type backlog struct {
 	isBusy bool      // the listener does not wait for the subscription: it handles events, or saves their checkpoint
 	oldest time.Time // when the oldest of the taken events was written, or the last one if all are handled
 
-	first eventstore.Checkpoint // of the oldest taken event
+	first eventstore.Checkpoint // of the oldest taken event, or as far as a measurement has found none
 	end   eventstore.Checkpoint // of the stream, as it was last read; Start if it was not
 
 	isEmpty bool // the listener is not subscribed, and the last measurement has found no unhandled event
@@ -74,9 +74,12 @@ func (t *tracker) noteMeasured(state chan struct{}, began time.Time, m *measurem
 		t.backlog.oldest, t.backlog.isEmpty = cmp.Or(t.backlog.oldest, began), false
 		return
 	}
-	t.backlog = backlog{oldest: began, end: m.end, isEmpty: m.next == nil}
+	t.backlog = backlog{oldest: began, first: later(m.at.Checkpoint, m.end), end: m.end, isEmpty: m.next == nil}
 	if m.next != nil {
 		t.backlog.oldest = t.storedAt(m.next)
+		if !m.isUnderived {
+			t.backlog.first = placeOf(m.next)
+		}
 	}
 	t.speed.note(m.at.Checkpoint)
 }
@@ -104,8 +107,11 @@ func (t *tracker) addTaken(e *eventstore.ResolvedEvent) {
 }
 
 // passed returns the point before which every event has been handled or left out. It can be far ahead of the checkpoint,
-// which moves over events that are left out only from time to time. t.mu must be locked, and t.sub must not be nil.
+// which moves over events that are left out only from time to time. t.mu must be locked.
 func (t *tracker) passed() eventstore.Checkpoint {
+	if t.sub == nil {
+		return cmp.Or(t.backlog.first, t.now.status.Checkpoint)
+	}
 	at := t.sub.Checkpoint()
 	if t.backlog.taken > 0 {
 		p, isPosition := t.backlog.first.Position()

@@ -50,11 +50,11 @@ func (s *batchSink) apply(
 	if last == s.failedTo {
 		events = events[:1]
 	}
-	err := s.calls.doFor(&events[0], func() error { return s.handle(ctx, events) })
+	err := s.call(ctx, &events[0], func() error { return s.handle(ctx, events) })
 	switch {
 	case err == nil:
 		return progress{point: history.After(&events[len(events)-1]), events: len(events), handled: len(events)}, nil
-	case len(events) == 1, isStoreError(err), ctx.Err() != nil:
+	case len(events) == 1, isStoreError(err), finalError(ctx, err) != nil:
 		return progress{}, err
 	}
 	s.failedTo = last

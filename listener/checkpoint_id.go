@@ -54,7 +54,7 @@ type unstoredIDs struct{ saved, failed history.Point }
 
 // checkpointIDs loads and saves checkpoints with their ids, and remembers the ids that a store does not keep.
 type checkpointIDs struct {
-	cfg       *Config
+	*settings
 	hasLogged atomic.Bool // that the store does not keep them
 
 	mu       sync.Mutex

@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
@@ -27,38 +28,80 @@ type observation struct {
 }
 
 func (t *tracker) observe() observation {
-	filter, fits := checkpoints.FilterOf(t.filter)
-	d := checkpoints.Listener{
-		Name: t.cfg.Name, Stream: t.cfg.Stream, From: t.cfg.From, Filter: filter, Picks: !fits || t.cfg.Pick != nil, Failures: t.cfg.failureStream(),
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.fullStatus()
+	d := t.describe(&s)
 	switch {
 	case s.State == StatePaused:
-		d.State = checkpoints.Paused
 	case t.cfg.OnInit != nil && !t.now.hasCheckpoint:
 		d.State = checkpoints.Starting
 	case t.sub != nil && t.sub.Stats().Live && s.Lag == 0 && !t.backlog.isBusy:
 		d.State = checkpoints.CaughtUp
 	}
-	if s.State != StateWaiting && s.Problem != "" { // otherwise the problem is the lease, which it gets with this record
-		d.Problem, d.Stuck = s.Problem, s.Stuck
-		if s.Problem != problemTexts[eventsHeld].what { // their errors are in d.Failures
-			d.Error = shortError(s.LastError)
-		}
-	}
 	if t.sub != nil {
-		if d.State != checkpoints.CaughtUp {
-			d.Progress, d.Remaining = math.Floor(s.Progress*1000)/1000, int64(s.Remaining/time.Second)
-		}
 		handled := s.Checkpoint
 		if d.Picks { // a monitor cannot tell which events are left out, and would count them as waiting
 			handled = t.passed()
 		}
-		d.Handled = &handled
+		addProgress(&d, &s, handled)
 	}
 	return observation{Listener: d, status: s, hasCheckpoint: t.now.hasCheckpoint, isBusy: t.backlog.isBusy}
+}
+
+// observe is that of the tracker, or describes all partitions. An instance that leaves that to another one is like a standby.
+func (l *Listener) observe() observation {
+	if l.parts == nil {
+		return l.tracker.observe()
+	}
+	all := l.crew.Load()
+	if !all.reports {
+		seen := l.tracker.observe()
+		seen.status.State, seen.hasCheckpoint = StateWaiting, false
+		return seen
+	}
+	s := l.partitionsStatus()
+	s.Handled = all.handled
+	if s.State == StateWaiting { // it has no partition
+		s.State = StateFollowing
+	}
+	d := l.describe(&s)
+	if d.State == "" && s.Progress == 1 {
+		d.State = checkpoints.CaughtUp
+	}
+	handled := eventstore.End
+	for _, part := range l.parts {
+		part.tracker.mu.Lock()
+		handled = earlier(handled, part.tracker.passed())
+		part.tracker.mu.Unlock()
+	}
+	addProgress(&d, &s, handled)
+	return observation{Listener: d, status: s, hasCheckpoint: true, isBusy: d.State == ""}
+}
+
+// describe says what the listener follows, and what keeps it from that.
+func (s *settings) describe(status *Status) checkpoints.Listener {
+	filter, fits := checkpoints.FilterOf(s.filter)
+	d := checkpoints.Listener{
+		Name: s.cfg.Name, Stream: s.cfg.Stream, From: s.cfg.From, Filter: filter, Picks: !fits || s.cfg.Pick != nil, Failures: s.cfg.failureStream(),
+	}
+	if status.State == StatePaused {
+		d.State = checkpoints.Paused
+	}
+	if status.State != StateWaiting && status.Problem != "" { // otherwise the problem is the lease, which it gets with this record
+		d.Problem, d.Stuck = status.Problem, status.Stuck
+		if status.Problem != problemTexts[eventsHeld].what { // their errors are in d.Failures
+			d.Error = shortError(status.LastError)
+		}
+	}
+	return d
+}
+
+func addProgress(d *checkpoints.Listener, s *Status, handled eventstore.Checkpoint) {
+	d.Handled = &handled
+	if d.State != checkpoints.CaughtUp {
+		d.Progress, d.Remaining = math.Floor(s.Progress*1000)/1000, int64(s.Remaining/time.Second)
+	}
 }
 
 // shortError returns the start of the text of an error, which may be nil. It is short because each record repeats it.

@@ -43,12 +43,13 @@ type Failure struct {
 
 // failureRecord is the metadata of the link to an event that a listener has given up on.
 type failureRecord struct {
-	Listener string                `json:"listener"`
-	Stream   string                `json:"stream"`
-	Number   int64                 `json:"number"`
-	Attempts int                   `json:"attempts"`
-	Error    string                `json:"error"`
-	At       eventstore.Checkpoint `json:"at,omitzero"` // after the event, if it was read from $all; earlier releases omit it
+	Listener  string                `json:"listener"`
+	Stream    string                `json:"stream"`
+	Number    int64                 `json:"number"`
+	Attempts  int                   `json:"attempts"`
+	Error     string                `json:"error"`
+	At        eventstore.Checkpoint `json:"at,omitzero"`        // after the event, if it was read from $all; earlier releases omit it
+	Partition string                `json:"partition,omitzero"` // that has given up on it, such as "partition-3"
 }
 
 // errorText returns as much of a handler's error as is stored.
@@ -150,8 +151,7 @@ func (s *settings) isOwnFailure(e *eventstore.ResolvedEvent) bool {
 // failureLog is the stream in which a listener records the events that it has given up on. ReplayFailed has a checkpoint
 // in that stream.
 type failureLog struct {
-	client *eventstore.Client
-	cfg    *Config
+	*settings
 	stream string // "" if the listener never gives up
 }
 
@@ -166,12 +166,14 @@ type failureLog struct {
 func (l *failureLog) add(ctx context.Context, e eventstore.ResolvedEvent, attempts int, cause error) (guard, error) {
 	o := e.Original()
 	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: attempts, Error: errorText(cause)}
+	m.Partition = l.partitionName()
 	if e.All {
 		m.At = e.Checkpoint()
 	}
 	before, ok := parseFailure(&e)
 	if ok && o.Stream == l.stream { // ReplayFailed has read it
 		m.Stream, m.Number, m.At, m.Attempts = before.Stream, before.Number, before.At, before.Attempts+m.Attempts
+		m.Partition = before.Partition
 	}
 	metadata, err := json.Marshal(m)
 	if err != nil {
@@ -195,7 +197,7 @@ func (l *failureLog) add(ctx context.Context, e eventstore.ResolvedEvent, attemp
 	if err == nil {
 		name = fmt.Appendf(name, " %v", replayed)
 	}
-	voidEnd := voidsOf(&current).end(l.cfg.Name)
+	voidEnd := voidsOf(&current).end(l.cfg.Name, l.partitionName())
 	if voidEnd > 0 {
 		name = fmt.Appendf(name, " void %d", voidEnd)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -28,6 +29,7 @@ type follower struct {
 	sinks    *sinks
 	recent   *recent
 	holder   *holder
+	parts    []*Listener // if it has partitions, it only splits the listener
 
 	saves   calls               // of the checkpoint
 	trouble resubscribe.Trouble // of the subscriptions and leases
@@ -41,7 +43,7 @@ func (f *follower) mayRecover(err error) bool { return f.hasFollowed() && f.trou
 // followWithRestarts follows the stream from the checkpoint in the store. It starts again from the stored checkpoint
 // after each pause, and when another process has moved the checkpoint back.
 func (f *follower) followWithRestarts(ctx context.Context, store Store) error {
-	to, err := f.sinks.open(f.cfg.Name, store, f.holder)
+	to, err := f.sinks.open(f.checkpointName(), store, f.holder)
 	if err != nil {
 		return err
 	}
@@ -117,30 +119,36 @@ func (f *follower) followsAgain(err error) bool {
 // handler; when it ends, deliveryCtx ends too. followOnce returns the error that ended it, and the error of saving
 // the checkpoint at the end.
 func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to sink) (runErr, saveErr error) {
-	from, err := f.sinks.ids.loadNoted(deliveryCtx, store, f.cfg.Name)
+	own, err := f.sinks.ids.loadOwn(deliveryCtx, store)
 	_, isLeased := store.(Lease)
-	fresh := errors.Is(err, ErrNoCheckpoint)
+	from, fresh, isSplit := own.Point, own.missing != nil, own.layout.partitions != 0
 	switch {
-	case fresh:
-		from.Checkpoint = f.cfg.From
-		f.noteNoCheckpoint(ctx, err)
 	case err != nil:
-		err = fmt.Errorf("load the checkpoint: %w", err)
-		if isLeased || f.hasFollowed() {
+		if isLeased || f.hasFollowed() || f.part != nil {
 			err = wrapStoreError(err)
 		}
 		return unlessEnded(deliveryCtx, err), nil
+	case f.part == nil && isSplit:
+		return errSplit, nil
+	case f.part != nil && !isSplit:
+		return errCheckpointMoved, nil
+	case fresh:
+		f.noteNoCheckpoint(ctx, from.Checkpoint, own.missing)
 	}
+	f.sinks.layout = own.layout
 	var note string
 	from.Checkpoint, note = splitNote(from.Checkpoint)
 	if err := f.holder.load(deliveryCtx, note); err != nil {
 		return unlessEnded(deliveryCtx, wrapStoreError(err)), nil
 	}
+	if f.part != nil {
+		deliveryCtx = sharedpages.With(deliveryCtx, f.part.pages) // and not the context of the handler, which may subscribe too
+	}
 	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
 	defer end(nil)
-	r := run{follower: f, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now()}
+	r := run{follower: f, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now(), passedAt: time.Now()}
 	r.sharesLease = isLeased && !checkpoints.IsShard(f.cfg.Store)
-	r.saved = &lastSaved{cfg: &f.cfg, store: store, holder: f.holder}
+	r.saved = &lastSaved{settings: f.settings, layout: own.layout, store: store, holder: f.holder}
 	if !fresh {
 		r.saved.set(from.Checkpoint)
 	}
@@ -182,6 +190,12 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	defer r.startWatching(ctx, end)()
 	if err := r.prepare(ctx, from.Checkpoint, fresh); err != nil {
 		return unlessEnded(deliveryCtx, err), nil
+	}
+	if f.parts != nil {
+		if err := r.split(deliveryCtx); err != nil {
+			return unlessEnded(deliveryCtx, wrapStoreError(fmt.Errorf("create the partitions: %w", err))), nil
+		}
+		return errSplit, nil
 	}
 	if f.cfg.Parallel > 1 {
 		err = newParallel(&r).loop(ctx)
@@ -225,7 +239,7 @@ func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (s
 	_, isLeased := r.saved.store.(Lease)
 	_, isTx := r.sink.(heldCommitter)
 	every := r.cfg.LeaseTTL / 3
-	if isTx {
+	if isTx && r.part == nil { // partitions learn of a reset together
 		every = min(every, resetCheck)
 	}
 	if isLeased || isTx {
@@ -270,8 +284,8 @@ func (f *follower) open(ctx context.Context, trail *history.Trail, cfg subscript
 // noteNoCheckpoint logs that the listener begins at Config.From. The error of the store says where it has looked, so
 // that people notice a wrong folder. It is not logged again after a pause if no event was handled in between. It is a
 // warning if this run has had a checkpoint.
-func (f *follower) noteNoCheckpoint(ctx context.Context, err error) {
-	if f.hasFollowed() && f.tracker.snapshot().status.Checkpoint == f.cfg.From {
+func (f *follower) noteNoCheckpoint(ctx context.Context, from eventstore.Checkpoint, err error) {
+	if f.hasFollowed() && f.tracker.snapshot().status.Checkpoint == from {
 		return
 	}
 	level := slog.LevelInfo
@@ -279,5 +293,5 @@ func (f *follower) noteNoCheckpoint(ctx context.Context, err error) {
 		level = slog.LevelWarn
 	}
 	f.cfg.Logger.LogAttrs(ctx, level, "a listener is starting without a checkpoint", slog.String("listener", f.cfg.Name),
-		slog.String("from", f.cfg.From.String()), slog.Any("err", err))
+		slog.String("from", from.String()), slog.Any("err", err))
 }

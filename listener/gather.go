@@ -160,6 +160,7 @@ func (r *run) receivePicked(ctx context.Context) (eventstore.ResolvedEvent, erro
 		if picked || err != nil {
 			return e, err
 		}
+		r.hasLeftOut = r.hasLeftOut || !r.isOwnFailure(&e)
 		if ctx.Err() != nil { // Recv may still have events in memory
 			return e, ctx.Err()
 		}

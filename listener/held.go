@@ -72,6 +72,7 @@ type heldSet struct {
 
 	record     eventstore.Checkpoint // at the record that lists these events; Start if there is none
 	unrecorded []heldEvent           // changes that the record lacks
+	partitions int                   // as the record says
 	note       string                // with which a checkpoint names them; see held_log.go
 }
 

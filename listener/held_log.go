@@ -33,13 +33,15 @@ const (
 
 // heldRecord is the data of a record.
 type heldRecord struct {
-	Listener string                `json:"listener"`
-	Previous eventstore.Checkpoint `json:"previous,omitzero"` // Start if nothing was held before
-	Changes  []heldEvent           `json:"changes,omitzero"`
+	Listener   string                `json:"listener"`
+	Previous   eventstore.Checkpoint `json:"previous,omitzero"` // Start if nothing was held before
+	Changes    []heldEvent           `json:"changes,omitzero"`
+	Partitions int                   `json:"partitions,omitzero"` // each of which has its own stream of records
 }
 
-// splitNote returns a stored checkpoint without its note, and the note, which is empty if nothing is held.
+// splitNote returns a stored checkpoint without its note and its tag, and the note, which is empty if nothing is held.
 func splitNote(stored eventstore.Checkpoint) (at eventstore.Checkpoint, note string) {
+	stored, _ = checkpoints.SplitTag(stored)
 	place, note, hasNote := strings.Cut(stored.String(), noteWord)
 	if hasNote {
 		_ = stored.UnmarshalText([]byte(place)) // it comes from String
@@ -83,7 +85,8 @@ type heldRecords struct {
 }
 
 func (s *settings) heldRecords() heldRecords {
-	return heldRecords{s.client, SkippedStream(s.cfg.Name) + heldSuffix, []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}}
+	stream := inPartition(SkippedStream(s.cfg.Name)+heldSuffix, s.partitionName())
+	return heldRecords{s.client, stream, []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}}
 }
 
 // read returns the events that a record lists, or the last one for End. It reads no further back than the record of known.
@@ -116,7 +119,7 @@ func (r heldRecords) read(ctx context.Context, record eventstore.Checkpoint, kno
 		if next == known.record {
 			slices.Reverse(changes)
 			set = known.with(slices.Concat(changes...)...)
-			set.record = record
+			set.record, set.partitions = record, data.Partitions
 			return set, data.Listener, nil
 		}
 	}
@@ -128,17 +131,19 @@ func (r heldRecords) read(ctx context.Context, record eventstore.Checkpoint, kno
 
 var errRecordMissing = fmt.Errorf("%w: the list of held events is incomplete", eventstore.ErrHistoryChanged)
 
-// failures passes the held keys of the last record to yield.
-func (r heldRecords) failures(ctx context.Context, yield func(Failure, error) bool) {
+// failures passes the held keys of the last record to yield, and returns whether that wants more.
+func (r heldRecords) failures(ctx context.Context, yield func(Failure, error) bool) bool {
 	set, listener, err := r.read(ctx, eventstore.End, noneHeld)
 	if err != nil {
 		yield(Failure{}, err)
-		return
+		return false
 	}
-	if set.summary == nil {
-		return
+	for number := range min(set.partitions, maxPartitions) {
+		if !(heldRecords{r.client, inPartition(r.stream, partitionName(number)), r.opts}).failures(ctx, yield) {
+			return false
+		}
 	}
-	for _, key := range set.summary.Keys {
+	for _, key := range cmp.Or(set.summary, new(Held)).Keys {
 		first := set.events[set.first[key.Key]]
 		name, target := parseEventName(first.Name), parseEventName(first.Target)
 		f := Failure{
@@ -151,9 +156,10 @@ func (r heldRecords) failures(ctx context.Context, yield func(Failure, error) bo
 		f.Event.Event = e.Event
 		f.Event.Link = &eventstore.Event{Stream: r.stream, Number: ordering.NextNumber(set.record), Type: linkTo, Data: []byte(first.Target)}
 		if !yield(f, err) || err != nil {
-			return
+			return false
 		}
 	}
+	return true
 }
 
 // heldLog reads and writes the held events of a listener. Its methods are safe for concurrent use.
@@ -166,17 +172,29 @@ type heldLog struct {
 
 // stored loads the checkpoint with its held events. It returns Config.From if the store has none.
 func (l *heldLog) stored(ctx context.Context) (history.Point, *heldSet, error) {
-	p, err := l.ids.loadNoted(ctx, l.cfg.Store, l.cfg.Name)
-	switch {
-	case errors.Is(err, ErrNoCheckpoint):
-		return history.Point{Checkpoint: l.cfg.From}, noneHeld, nil
-	case err != nil:
-		return p, nil, fmt.Errorf("load the checkpoint: %w", err)
+	own, err := l.ids.loadOwn(ctx, l.cfg.Store)
+	p := own.Point
+	if err != nil {
+		return p, nil, err
+	}
+	if l.part != nil && own.layout.partitions == 0 {
+		l = l.part.whole.heldLog
 	}
 	var note string
 	p.Checkpoint, note = splitNote(p.Checkpoint)
 	set, err := l.named(ctx, note)
 	return p, set, err
+}
+
+// notePartitions makes the last record of a whole listener lead Failures to the records of its partitions.
+func (l *heldLog) notePartitions(ctx context.Context) error {
+	last, _, err := l.records.read(ctx, eventstore.End, noneHeld)
+	if err == nil && last.partitions == l.cfg.Partitions {
+		return nil
+	}
+	data := eventstore.JSONEvent(checkpoints.HeldType, heldRecord{Listener: l.cfg.Name, Partitions: l.cfg.Partitions})
+	_, err = l.client.AppendOne(ctx, l.records.stream, eventstore.Any, data, l.cfg.CallOptions...)
+	return err
 }
 
 // named returns the events that a note names.

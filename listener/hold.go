@@ -86,6 +86,9 @@ func (h *holder) load(ctx context.Context, note string) error {
 	set.note, set.unrecorded = note, nil
 	if note != "" || h.cfg.OnFailure.action == hold {
 		set.record, err = h.makeLast(ctx, named)
+		if err == nil && h.part != nil {
+			err = h.part.whole.heldLog.notePartitions(ctx)
+		}
 		if err != nil {
 			return err
 		}
@@ -109,6 +112,7 @@ func (h *holder) makeLast(ctx context.Context, set *heldSet) (_ eventstore.Check
 	case errors.Is(err, errRecordMissing):
 	case err != nil:
 		return eventstore.Start, err
+	case last.partitions != 0: // the listener was reset
 	case slices.EqualFunc(last.events, set.events, func(a, b *heldEvent) bool { return *a == *b }):
 		h.end = last.record
 		return h.end, nil
@@ -138,10 +142,14 @@ func (h *holder) keyOf(e *eventstore.ResolvedEvent) (key string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("call Config.Key: %w", err)
 	}
+	return storedKey(key), nil
+}
+
+func storedKey(key string) string {
 	if len(key) > maxKey || !utf8.ValidString(key) {
 		key = fmt.Sprintf("%s...%x", strings.ToValidUTF8(key[:min(len(key), maxKey)], ""), sha256.Sum256([]byte(key)))
 	}
-	return key, nil
+	return key
 }
 
 // apply is sink.apply for the events of a step, except that it holds those of held keys. h may be nil.
@@ -285,13 +293,13 @@ func (h *holder) probe(ctx context.Context) error {
 	if h.isProbed {
 		return nil
 	}
-	store, name, sample := h.cfg.Store, h.cfg.Name+heldSuffix, withNote(eventstore.At(0), "0")
+	store, name, sample := h.cfg.Store, h.checkpointName()+heldSuffix, withEpoch(withNote(eventstore.At(0), "0"), h.cfg.Partitions)
 	if err := store.Save(ctx, name, sample); err != nil {
 		return fmt.Errorf("save the checkpoint %q: %w", name, err)
 	}
 	at, err := store.Load(ctx, name)
 	if err != nil || at != sample {
-		return errors.Join(err, fmt.Errorf("the store returned %q for %q; RetryThenHold needs one that keeps the result of MarshalText", at, sample))
+		return errors.Join(err, fmt.Errorf("the store returned %q for %q; RetryThenHold and Partitions need one that keeps the result of MarshalText", at, sample))
 	}
 	h.isProbed = true
 	remover, ok := store.(Remover)

@@ -203,7 +203,7 @@ func (h *holder) skipRemoved(ctx context.Context, held *heldEvent) error {
 		Link: &eventstore.Event{Stream: name.stream, Number: name.number}, Event: &eventstore.Event{Stream: target.stream, Number: target.number},
 	}
 	lost.Position, lost.All = held.At.Position()
-	skipped := failureLog{client: h.client, cfg: &h.cfg, stream: cmp.Or(h.failures.stream, SkippedStream(h.cfg.Name))}
+	skipped := failureLog{settings: h.settings, stream: cmp.Or(h.failures.stream, SkippedStream(h.cfg.Name))}
 	_, err = skipped.add(ctx, lost, max(held.Attempts, 1), errRemovedWhileHeld)
 	if err == nil {
 		h.cfg.Logger.WarnContext(ctx, "a listener gave up on an event", slog.String("listener", h.cfg.Name),

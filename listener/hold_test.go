@@ -385,7 +385,7 @@ func TestAStoreThatDropsTheNoteHoldsNothing(t *testing.T) {
 		keepRunning(t, l)
 		time.Sleep(time.Minute)
 		require.Equal(t, eventstore.Start, l.Status().Checkpoint)
-		require.Contains(t, log.String(), "RetryThenHold needs one that keeps the result of MarshalText")
+		require.Contains(t, log.String(), "RetryThenHold and Partitions need one that keeps the result of MarshalText")
 	})
 }
 

@@ -134,22 +134,28 @@ type leasedWork interface {
 
 // leaseHolder acquires, renews and releases the lease of a listener. One goroutine uses it at a time.
 type leaseHolder struct {
-	cfg      *Config
-	tracker  *tracker
-	problems *problems
-	work     leasedWork
-	hadLease bool      // it has acquired the lease before, in any call of Run
-	gaveWay  time.Time // when it last offered the lease after working; zero if it never has
+	*settings
+	use       *leaseUse
+	tracker   *tracker
+	problems  *problems
+	work      leasedWork
+	hadLease  bool      // it has acquired the lease before, in any call of Run
+	hasWaited bool      // it was a standby in this call of Run
+	gaveWay   time.Time // when it last offered the lease after working; zero if it never has
 }
 
 // run waits for the lease and works, again after each loss of the lease. It returns when the work ends for
 // another reason.
 func (h *leaseHolder) run(ctx context.Context, store Leaser) error {
 	waits := pause.Endless(h.cfg.Backoff())
+	h.hasWaited = false
 	for {
 		began := time.Now()
 		err := h.holdLease(ctx, store)
-		if errors.Is(err, errGiveWay) {
+		if errors.Is(err, errPartitions) && h.hasWaited { // a rolling deployment is about to replace this instance
+			err = fmt.Errorf("%w: %w", errNoLease, err)
+		}
+		if errors.Is(err, errGiveWay) && h.part == nil { // a partition is offered through the seat
 			err = h.giveWay(ctx)
 			if err == nil {
 				continue
@@ -204,7 +210,7 @@ func (h *leaseHolder) holdLease(ctx context.Context, store Leaser) error {
 		err = context.Cause(held)
 	}
 	stopRenewing()
-	if errors.Is(err, errGiveWay) {
+	if errors.Is(err, errGiveWay) && h.part == nil {
 		h.gaveWay = time.Now()
 	}
 	if !errors.Is(err, errNoLease) {
@@ -233,12 +239,13 @@ func (h *leaseHolder) acquire(ctx context.Context, store Leaser) (Lease, error) 
 		for wait := shortWait; pause.For(ctx, wait) == nil; wait = time.Minute {
 			h.problems.forget(handlerFails, holdsTooMany, storeFails, eventsHeld) // they are those of the other instance now
 			h.problems.report(leaseTaken, nil)
+			h.hasWaited = true
 			if !h.hadLease {
 				h.work.askForTurn(ctx)
 			}
 		}
 	})
-	lease, err := store.Acquire(h.withReclaim(bookkeeping.Mark(ctx)), h.cfg.Name, h.cfg.Owner, h.cfg.LeaseTTL)
+	lease, err := store.Acquire(h.withReclaim(bookkeeping.Mark(ctx)), h.checkpointName(), h.cfg.Owner, h.cfg.LeaseTTL)
 	cancel()
 	reporter.Wait()
 	if err != nil {
@@ -274,9 +281,10 @@ func (h *leaseHolder) startRenewing(ctx context.Context, lease Lease, requested 
 		defer close(done)
 		for wait := ttl / 3; waitAwake(held, wait, time.Now) == nil; {
 			requested := time.Now()
-			try, cancel := context.WithTimeout(bookkeeping.Mark(held), ttl/5)
-			err := lease.Renew(try)
-			cancel()
+			var err error
+			if !h.use.skipsRenewal() {
+				err = renew(held, lease, ttl)
+			}
 			switch {
 			case errors.Is(err, ErrFenced):
 				lose(wrapFenced(err))
@@ -301,6 +309,12 @@ func (h *leaseHolder) startRenewing(ctx context.Context, lease Lease, requested 
 		timer.Stop()
 		<-done
 	}
+}
+
+func renew(ctx context.Context, lease Lease, ttl time.Duration) error {
+	ctx, cancel := context.WithTimeout(bookkeeping.Mark(ctx), ttl/5)
+	defer cancel()
+	return lease.Renew(ctx)
 }
 
 // waitAwake waits for d. It returns early when the wall clock has moved on by more than that. Timers stop while a

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
@@ -92,7 +93,12 @@ type Config struct {
 	// handled one at a time and in order, and the checkpoint never passes an unhandled event. Up to 64 times Parallel
 	// events are held in memory, and may be redelivered after a crash. Only New supports it. Default: 1.
 	Parallel int
-	// Key returns the ordering key of an event, for Parallel and [RetryThenHold]. It must be safe for concurrent use.
+	// Partitions divides the events by Key into this many partitions, at most 256. Each has its own checkpoint and lease, and they
+	// are handled concurrently. Instances that share a [Leaser] share the partitions evenly. The listener continues at its
+	// checkpoint, but afterwards neither the number nor Key may change. See "Partitions" in the package documentation.
+	// Default: none.
+	Partitions int
+	// Key returns the ordering key of an event, for Parallel, Partitions and [RetryThenHold]. It must be safe for concurrent use.
 	// If it panics, the listener cannot pass the event. Default: the event's stream, or for a link the stream of its target.
 	Key func(eventstore.ResolvedEvent) string
 
@@ -116,6 +122,7 @@ type Config struct {
 type Listener struct {
 	*settings
 	tracker  *tracker
+	problems *problems
 	pauser   *pauser
 	retrier  *retrier
 	sinks    *sinks
@@ -126,6 +133,11 @@ type Listener struct {
 	heldLog  *heldLog
 	waiting  *waiting
 	prober   *prober
+
+	// Only with Config.Partitions:
+	parts    []*Listener
+	crew     atomic.Pointer[crew]
+	caughtUp caughtUp
 
 	mu   sync.Mutex         // guards stop
 	stop context.CancelFunc // ends the context of Run; nil when Run is not running
@@ -142,23 +154,35 @@ func New(c *eventstore.Client, cfg Config, h Handler) (*Listener, error) {
 	return makeListener(c, cfg, func(base sinkBase) (sink, error) { return &handlerSink{sinkBase: base, handle: h}, nil })
 }
 
-// makeListener connects the parts of a listener.
 func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink, error)) (*Listener, error) {
 	s, err := newSettings(c, cfg)
 	if err != nil {
 		return nil, err
 	}
-	l := &Listener{settings: s, recent: &recent{stream: cfg.Stream}}
-	l.failures = &failureLog{client: c, cfg: &s.cfg, stream: s.cfg.failureStream()}
+	l := connect(s, newSink)
+	if cfg.Partitions > 0 {
+		err = l.addPartitions()
+	}
+	return l, err
+}
+
+// connect connects the parts of a listener.
+func connect(s *settings, newSink func(sinkBase) (sink, error)) *Listener {
+	l := &Listener{settings: s, recent: &recent{stream: s.cfg.Stream}}
+	l.failures = &failureLog{settings: s, stream: s.cfg.failureStream()}
 	l.sinks = &sinks{
-		cfg: &s.cfg, newSink: newSink, txSize: newTxSize(s), ids: &checkpointIDs{cfg: &s.cfg, unstored: make(map[string]unstoredIDs)},
+		cfg: &s.cfg, newSink: newSink, txSize: newTxSize(s), ids: &checkpointIDs{settings: s, unstored: make(map[string]unstoredIDs)},
 		noteFailure: func(err error) { l.tracker.noteFailure(handlerFails, err) },
+	}
+	if s.part != nil {
+		l.sinks.use = new(leaseUse)
 	}
 	l.heldLog = &heldLog{settings: s, ids: l.sinks.ids, records: s.heldRecords()}
 	problems := &problems{cfg: &s.cfg}
-	first := snapshot{status: Status{Checkpoint: cfg.From}, held: noneHeld, changed: make(chan struct{})}
+	l.problems = problems
+	first := snapshot{status: Status{Checkpoint: s.cfg.From}, held: noneHeld, changed: make(chan struct{})}
 	l.tracker = &tracker{settings: s, problems: problems, now: first}
-	l.pauser = &pauser{settings: s, tracker: l.tracker, problems: problems, replaySlot: make(chan struct{}, 1)}
+	l.pauser = &pauser{settings: s, tracker: l.tracker, problems: problems, replaySlot: make(chan struct{}, 1), stored: l.storedCheckpoints}
 	l.waiting = &waiting{
 		settings: s, progress: l.tracker, ids: l.sinks.ids, recent: l.recent, failures: l.failures, heldLog: l.heldLog,
 		isInside: l.pauser.isInside,
@@ -169,9 +193,9 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 		settings: s, tracker: l.tracker, problems: problems, pauser: l.pauser, retrier: l.retrier, sinks: l.sinks, recent: l.recent,
 		holder: &holder{retrier: l.retrier, log: l.heldLog, busy: make(chan struct{}, 1)},
 	}
-	l.leases = &leaseHolder{cfg: &s.cfg, tracker: l.tracker, problems: problems, work: l.follower}
+	l.leases = &leaseHolder{settings: s, tracker: l.tracker, problems: problems, work: l.follower, use: l.sinks.use}
 	l.prober = &prober{finder: finder{settings: s}, tracker: l.tracker, heldLog: l.heldLog}
-	return l, nil
+	return l
 }
 
 // Run handles events until ctx is done or Stop is called, and then saves the checkpoint and returns nil. It returns an
@@ -179,6 +203,7 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 //
 //   - the listener is already running, or another one in this process would share its checkpoint; see [Config.Name],
 //   - OnInit fails,
+//   - the checkpoint has another number of partitions than [Config.Partitions] ([eventstore.ErrArgument]),
 //   - the checkpoint cannot be loaded at the start, or cannot be saved within 5 s at the end,
 //   - the checkpoint is past the end of the stream ([*BeyondEndError]),
 //   - the events before the checkpoint differ from those that the listener handled ([eventstore.ErrHistoryChanged]),
@@ -198,18 +223,17 @@ func (l *Listener) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	endReports := startReports(ctx, l.tracker)
+	endReports := startReports(ctx, l)
 	err = whileOpen(ctx, l.client, func(ctx context.Context) error {
-		leaser, hasLeases := l.cfg.Store.(Leaser)
-		if hasLeases {
-			return l.leases.run(ctx, leaser)
-		}
 		release, err := l.claimName()
 		if err != nil {
 			return err
 		}
 		defer release()
-		return l.follower.followWithRestarts(ctx, l.cfg.Store)
+		if l.parts != nil {
+			return l.runPartitions(ctx)
+		}
+		return l.follow(ctx)
 	})
 	endReports(err)
 	if err != nil {
@@ -218,6 +242,15 @@ func (l *Listener) Run(ctx context.Context) error {
 	logEnd(l.cfg.Logger, err)
 	l.end(err)
 	return err
+}
+
+// follow handles events until ctx ends, and under a lease if the store has leases.
+func (l *Listener) follow(ctx context.Context) error {
+	leaser, hasLeases := l.cfg.Store.(Leaser)
+	if hasLeases {
+		return l.leases.run(ctx, leaser)
+	}
+	return l.follower.followWithRestarts(ctx, l.cfg.Store)
 }
 
 // lastSave is how long the save at the end of a run may take. A transaction that has begun when the run ends has the
@@ -246,6 +279,10 @@ func (l *Listener) begin(ctx context.Context) (context.Context, error) {
 		return nil, fmt.Errorf("listener %q: already running", l.cfg.Name)
 	}
 	l.tracker.begin()
+	for _, part := range l.parts {
+		part.tracker.begin()
+		part.tracker.noteWaiting()
+	}
 	ctx, l.stop = context.WithCancel(context.WithValue(l.pauser.markInside(ctx), describedKey{l.cfg.Name}, l.tracker))
 	return ctx, nil
 }
@@ -255,6 +292,9 @@ func (l *Listener) end(err error) {
 	defer l.mu.Unlock()
 	l.stop()
 	l.stop = nil
+	for _, part := range l.parts {
+		part.tracker.end(err)
+	}
 	l.tracker.end(err)
 }
 

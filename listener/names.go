@@ -25,7 +25,7 @@ type checkpointKey struct {
 // claimName refuses to share a checkpoint with a running listener, unless both have chosen its name.
 func (s *settings) claimName() (release func(), err error) {
 	key := checkpointKey{checkpoints.PlaceOf(s.cfg.Store), s.cfg.Name}
-	if !reflect.ValueOf(key.place).Comparable() {
+	if s.hasLeases() || !reflect.ValueOf(key.place).Comparable() {
 		return func() {}, nil
 	}
 	running.Lock()

@@ -191,6 +191,10 @@ func (p *parallel) receive(ctx context.Context) {
 		e, err := p.receivePicked(wait)
 		item := receivedItem{event: e, err: err}
 		if err != nil && wait.Err() != nil && errors.Is(err, wait.Err()) {
+			if ctx.Err() == nil && !p.isTimeToPass() {
+				cancel()
+				continue
+			}
 			point := p.sub.Point(ctx)
 			item = receivedItem{point: &point}
 		}

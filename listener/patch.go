@@ -25,7 +25,7 @@ type PatchConfig struct {
 	From eventstore.Checkpoint
 	// Until is where the patch ends: After(41) includes event 41, and At(41) does not. End means the end of the stream
 	// at the time the patch starts. Default: the listener's checkpoint, which is loaded from the store if the listener
-	// is not running.
+	// is not running. With partitions, each has its own.
 	//
 	// If the listener follows an index, the patch reads events that are not indexed yet from the log. That is
 	// impossible for a user-defined index, so there End means the end of the index, and the patch fails if its range
@@ -37,7 +37,7 @@ type PatchConfig struct {
 // run, the patch ends at the stored checkpoint. This lets you pass Status().Checkpoint, which is only Config.From
 // before the first Run.
 func (l *Listener) Patch(ctx context.Context, from, until eventstore.Checkpoint, h Handler) (eventstore.Checkpoint, error) {
-	isEmpty := until.IsStart() && l.tracker.snapshot().hasSubscribed
+	isEmpty := until.IsStart() && l.parts == nil && l.tracker.snapshot().hasSubscribed
 	if isEmpty && h != nil {
 		return from, nil
 	}
@@ -64,7 +64,25 @@ func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (ev
 		return cfg.From, l.cfg.invalid("the handler is nil")
 	}
 	p := patch{settings: l.settings, retrier: l.retrier, sinks: l.sinks, name: cfg.Name, at: cfg.From, until: cfg.Until, savedAt: time.Now()}
-	err := l.pauser.whilePaused(ctx, func(ctx context.Context, checkpoint eventstore.Checkpoint) error { return p.run(ctx, checkpoint, h) })
+	err := l.pauser.whilePaused(ctx, func(ctx context.Context, checkpoint eventstore.Checkpoint) error {
+		if l.parts == nil || !cfg.Until.IsStart() {
+			return p.run(ctx, checkpoint, h)
+		}
+		stored, err := l.storedCheckpoints(ctx)
+		if err != nil {
+			return err
+		}
+		for _, at := range stored {
+			checkpoint = later(checkpoint, at)
+		}
+		return p.run(ctx, checkpoint, func(ctx context.Context, e eventstore.ResolvedEvent) error {
+			number := l.partitionFor(e)
+			if number == noPartition || !isPassed(&e, stored[number]) {
+				return nil
+			}
+			return h(ctx, e)
+		})
+	})
 	if err != nil {
 		return p.at, fmt.Errorf("listener %q: patch: %w", l.cfg.Name, err)
 	}
@@ -260,12 +278,8 @@ func (p *patch) change(ctx context.Context, f func() error) error {
 // stream returns the events that the listener follows, at least up to until or the current end of the stream. A stream
 // that does not exist has no events.
 func (s *settings) stream(ctx context.Context, from, until eventstore.Checkpoint) iter.Seq2[eventstore.ResolvedEvent, error] {
-	opts := s.readOptions()
-	if s.cfg.Stream == eventstore.AllStreams && s.filter != nil {
-		opts = append(opts, *s.filter)
-	}
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		for e, err := range s.readUntil(ctx, from, until, opts) {
+		for e, err := range s.readUntil(ctx, from, until, s.pageOptions()) {
 			switch {
 			case errors.Is(err, eventstore.ErrStreamNotFound) && s.cfg.Stream != eventstore.AllStreams: // there an index is missing
 				return

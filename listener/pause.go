@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,8 @@ type pauser struct {
 	tracker    *tracker
 	problems   *problems
 	replaySlot chan struct{} // has room for one value, which the running Patch or ReplayFailed has sent
+	parts      []*pauser     // of its partitions
+	stored     func(context.Context) ([]eventstore.Checkpoint, error)
 
 	mu             sync.Mutex         // guards the fields below; locked before that of the tracker
 	pauseRequested bool               // Pause was called, and Resume was not called since
@@ -43,6 +46,9 @@ func (p *pauser) isInside(ctx context.Context) bool { return ctx.Value(insideKey
 // The listener stays paused until [Listener.Resume] is called, even across Stop and another Run, and it keeps its
 // lease. If it is not running, the next Run starts paused.
 //
+// With [Config.Partitions], all instances pause for as long as this one is running and paused. Pause waits for them, and returns the
+// earliest checkpoint. The context of a handler that has not returned after Config.LeaseTTL is canceled.
+//
 // The handler may call Pause with the context that it was given. Pause then immediately returns the checkpoint before
 // the current event, and the listener pauses once the handler returns. With any other context, the call would deadlock.
 func (l *Listener) Pause(ctx context.Context) (eventstore.Checkpoint, error) {
@@ -50,11 +56,8 @@ func (l *Listener) Pause(ctx context.Context) (eventstore.Checkpoint, error) {
 }
 
 func (p *pauser) pause(ctx context.Context) (eventstore.Checkpoint, error) {
-	p.mu.Lock()
-	p.pauseRequested = true
 	at := p.tracker.snapshot().status.Checkpoint
-	p.finishDelivery()
-	p.mu.Unlock()
+	p.request(true)
 	if p.isInside(ctx) {
 		return at, nil
 	}
@@ -67,11 +70,8 @@ func (p *pauser) pause(ctx context.Context) (eventstore.Checkpoint, error) {
 func (l *Listener) Resume(ctx context.Context) error { return l.pauser.resume(ctx) }
 
 func (p *pauser) resume(ctx context.Context) error {
-	p.mu.Lock()
-	p.pauseRequested = false
-	p.tracker.broadcast()
 	running := p.tracker.snapshot().isRunning
-	p.mu.Unlock()
+	p.request(false)
 	if !running || p.isInside(ctx) {
 		return nil
 	}
@@ -106,29 +106,53 @@ func (p *pauser) finishDelivery() {
 	if p.stopDelivery != nil {
 		p.stopDelivery()
 	}
+	for _, part := range p.parts {
+		part.request(true)
+	}
+	p.tracker.broadcast()
+}
+
+// request begins or ends a pause, and does not wait.
+func (p *pauser) request(isPaused bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.pauseRequested = isPaused
+	if isPaused {
+		p.finishDelivery()
+	} else {
+		p.tracker.broadcast()
+	}
 }
 
 // waitUntilPaused waits until the listener handles no events, or until it is resumed, and returns the checkpoint.
 func (p *pauser) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, error) {
+	now, saveErr, err := p.awaitDeliveryEnd(ctx)
+	isKnown := now.isRunning && now.hasCheckpoint && now.status.State != StateWaiting && p.parts == nil
+	if err != nil || isKnown {
+		return now.status.Checkpoint, cmp.Or(err, saveErr)
+	}
+	stored, err := p.stored(ctx)
+	if err != nil {
+		return eventstore.Start, err
+	}
+	at := eventstore.End
+	for _, other := range stored {
+		at = earlier(at, other)
+	}
+	return at, nil
+}
+
+func (p *pauser) awaitDeliveryEnd(ctx context.Context) (now snapshot, saveErr, err error) {
 	for {
 		p.mu.Lock()
-		stopped := p.stopDelivery == nil || !p.isPaused()
-		now, saveErr := p.tracker.snapshot(), p.saveErr
+		isStopped := p.stopDelivery == nil || !p.isPaused()
+		now, saveErr = p.tracker.snapshot(), p.saveErr
 		p.mu.Unlock()
-		isKnown := now.isRunning && now.hasCheckpoint && now.status.State != StateWaiting
-		switch {
-		case stopped && isKnown:
-			return now.status.Checkpoint, saveErr
-		case stopped:
-			at, err := p.cfg.Store.Load(ctx, p.cfg.Name)
-			if errors.Is(err, ErrNoCheckpoint) {
-				return p.cfg.From, nil
-			}
-			at, _ = splitNote(at)
-			return at, err
+		if isStopped {
+			return now, saveErr, nil
 		}
 		if err := waitFor(ctx, now.changed); err != nil {
-			return now.status.Checkpoint, err
+			return now, nil, err
 		}
 	}
 }

@@ -44,10 +44,12 @@ func (l *Listener) CatchUp(ctx context.Context) error {
 	if l.pauser.isInside(ctx) {
 		return l.cfg.invalid("a handler cannot call CatchUp on its own listener")
 	}
-	if err := l.prober.catchUp(ctx); err != nil {
-		return l.prober.failed("catch up", err)
-	}
-	return nil
+	return inEach(ctx, l.units(), func(ctx context.Context, unit *Listener) error {
+		if err := unit.prober.catchUp(ctx); err != nil {
+			return unit.prober.failed("catch up", err)
+		}
+		return nil
+	})
 }
 
 // Check returns nil if no unhandled event is older than maxBehind. Otherwise its error names the oldest one, like that of
@@ -57,6 +59,10 @@ func (l *Listener) CatchUp(ctx context.Context) error {
 // Check is cheap enough for a probe every second: it makes a few small reads, and does not search the same events twice.
 // An instance that is not handling events sees the stored checkpoint, so maxBehind should exceed [Config.SaveAfter].
 func (l *Listener) Check(ctx context.Context, maxBehind time.Duration) error {
+	return inEach(ctx, l.units(), func(ctx context.Context, unit *Listener) error { return unit.check(ctx, maxBehind) })
+}
+
+func (l *Listener) check(ctx context.Context, maxBehind time.Duration) error {
 	limit := time.Now().Add(-maxBehind)
 	m, err := l.prober.measure(ctx, l.prober.load)
 	switch {
@@ -130,11 +136,10 @@ func (p *prober) catchUp(ctx context.Context) error {
 			goal = cmp.Or(goal, &m.finding)
 			err = p.lacks(ctx, &m, goal)
 		}
-		_, hasLeases := p.cfg.Store.(Leaser)
 		switch {
 		case err == nil, isFinal(err), isOtherHistory(err), errors.Is(err, errors.ErrUnsupported), errors.As(err, new(*PanicError)):
 			return err
-		case !now.isRunning && now.runErr != nil && !hasLeases:
+		case !now.isRunning && now.runErr != nil && !p.hasLeases():
 			return fmt.Errorf("the listener has failed: %w", now.runErr)
 		case reason == nil || ctx.Err() == nil: // an interrupted read says less than the one before it
 			reason = err
@@ -188,6 +193,9 @@ func ageOf(t time.Time) time.Duration { return max(0, time.Since(t).Round(time.M
 // failed adds to an error what this instance knows about the cause. The result does not match Status.LastError.
 func (p *prober) failed(operation string, err error) error {
 	s := p.tracker.report()
+	if p.part != nil {
+		operation += fmt.Sprint(": partition ", p.part.number)
+	}
 	facts := []string{"this instance is " + s.State.String(), s.Problem, s.Stuck, shortError(s.LastError)}
 	facts = slices.DeleteFunc(facts, func(fact string) bool { return fact == "" })
 	return fmt.Errorf("listener %q: %s: %w (%s)", p.cfg.Name, operation, err, strings.Join(facts, ": "))

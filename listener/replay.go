@@ -38,7 +38,7 @@ func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.failureStream() == "" {
 		return 0, l.cfg.invalid("ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")
 	}
-	r := failureReplay{settings: l.settings, failures: l.failures, retrier: l.retrier, recent: l.recent}
+	r := failureReplay{settings: l.settings, failures: l.failures, retrier: l.retrier, recent: l.recent, stored: l.storedCheckpoints}
 	err = l.pauser.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) error { return r.run(ctx, l.sinks) })
 	if err != nil {
 		return r.handled, fmt.Errorf("listener %q: replay: %w", l.cfg.Name, err)
@@ -52,6 +52,7 @@ type failureReplay struct {
 	failures *failureLog
 	retrier  *retrier
 	recent   *recent
+	stored   func(context.Context) ([]eventstore.Checkpoint, error)
 
 	sink           sink
 	point          history.Point // after the last replayed event
@@ -91,7 +92,7 @@ func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
 	}
 	for record, err := range readRecords(ctx, r.client, stream, r.readOptions()) {
 		isNew := err == nil && record.event.Link.Number > last
-		isAhead := record.Listener == r.cfg.Name && !record.isVoid && record.isAfter(passed)
+		isAhead := record.Listener == r.cfg.Name && !record.isVoid && record.isAfter(passed(record.Partition))
 		if isNew || isAhead {
 			break
 		}
@@ -106,17 +107,21 @@ func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
 }
 
 // passedByListener returns the checkpoint after which no event may be replayed, because a listener with transactions is still
-// going to apply it. For other listeners that is End, because they may repeat events.
-func (r *failureReplay) passedByListener(ctx context.Context) (eventstore.Checkpoint, error) {
+// going to apply it, for the partition of any record. For other listeners that is End, because they may repeat events.
+func (r *failureReplay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
+	stored, err := []eventstore.Checkpoint{eventstore.End}, error(nil)
 	_, isTx := r.sink.(heldCommitter)
-	if !isTx {
-		return eventstore.End, nil
+	if isTx {
+		stored, err = r.stored(ctx)
 	}
-	at, err := r.cfg.Store.Load(ctx, r.cfg.Name)
-	if errors.Is(err, ErrNoCheckpoint) {
-		return r.cfg.From, nil
-	}
-	return at, err
+	return func(partition string) eventstore.Checkpoint {
+		for number, at := range stored {
+			if partition == partitionName(number) {
+				return at
+			}
+		}
+		return stored[0] // the record is from before the split, and so before every partition
+	}, err
 }
 
 // warnOfOrder logs that an event was replayed after later ones, unless it is the last of its key.

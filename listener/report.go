@@ -24,7 +24,7 @@ const (
 
 // reporter implements Config.Report for one call of Run. One goroutine uses it at a time.
 type reporter struct {
-	*tracker
+	*Listener
 
 	reported activity  // at the last report, even if that was left to another instance
 	checked  time.Time // when that was, or when the last report was read
@@ -40,11 +40,11 @@ type activity struct {
 }
 
 // startReports reports in the background until end is called with the result of Run.
-func startReports(ctx context.Context, t *tracker) (end func(error)) {
-	if !t.cfg.Report {
+func startReports(ctx context.Context, l *Listener) (end func(error)) {
+	if !l.cfg.Report {
 		return func(error) {}
 	}
-	r := &reporter{tracker: t}
+	r := &reporter{Listener: l}
 	running, stop := context.WithCancel(context.WithoutCancel(bookkeeping.Mark(ctx)))
 	writing, cancel := withGrace(running, lastReport)
 	var loop sync.WaitGroup
@@ -57,7 +57,7 @@ func startReports(ctx context.Context, t *tracker) (end func(error)) {
 		defer cancel()
 		stop()
 		loop.Wait()
-		seen := t.observe()
+		seen := l.observe()
 		seen.State = checkpoints.Exited
 		if err != nil {
 			seen.State, seen.Error = checkpoints.Failed, shortError(err)
@@ -67,11 +67,11 @@ func startReports(ctx context.Context, t *tracker) (end func(error)) {
 }
 
 // reportReset reports the checkpoint after a reset, in case no instance is running. One that is replaces the report.
-func reportReset(ctx context.Context, t *tracker, at eventstore.Checkpoint) {
-	if t.cfg.Report && !t.snapshot().isRunning {
-		seen := t.observe()
+func reportReset(ctx context.Context, l *Listener, at eventstore.Checkpoint) {
+	if l.cfg.Report && !l.tracker.snapshot().isRunning {
+		seen := l.observe()
 		seen.State, seen.status.Checkpoint, seen.hasCheckpoint = checkpoints.Exited, at, true
-		r := reporter{tracker: t}
+		r := reporter{Listener: l}
 		r.write(ctx, &seen, true)
 	}
 }

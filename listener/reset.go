@@ -2,6 +2,7 @@ package listener
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"time"
@@ -24,6 +25,9 @@ const resetCheck = time.Second
 // idle in another process, and forgets its held and skipped events. Queries see a partial read model until it has caught up;
 // see [Listener.CatchUp]. Within that second, its WaitFor still confirms the events from before.
 //
+// Reset stops all partitions first and then removes them, so the next run may have another [Config.Partitions]. If its process
+// crashes in between, they wait until Reset is called again.
+//
 // Reset can be repeated after any error. A handler must not call it, and no patch or replay may be running in another process.
 func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.Context, tx T) error) error {
 	store, ok := l.cfg.Store.(TxStore[T])
@@ -42,11 +46,53 @@ func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.
 				return err
 			}
 		}
-		return store.InTx(ctx, l.cfg.Name, func(tx T, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) { return from, deleteData(ctx, tx) })
+		return resetTo(ctx, store, l.cfg.Name, from, deleteData)
 	})
 	if err != nil {
 		return fmt.Errorf("listener %q: reset: %w", l.cfg.Name, err)
 	}
-	reportReset(ctx, l.tracker, from)
+	reportReset(ctx, l, from)
 	return nil
+}
+
+// resetTo makes the changes of Reset; see layout.go.
+func resetTo[T any](ctx context.Context, store TxStore[T], name string, from eventstore.Checkpoint, deleteData func(context.Context, T) error) error {
+	var stopped layout // whose partitions cannot commit any more
+	for {
+		found := stopped
+		err := store.InTx(ctx, name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			found = layoutOf(at)
+			if found != stopped {
+				return at, nil
+			}
+			return from, deleteData(ctx, tx)
+		})
+		if err == nil && found == stopped {
+			return nil
+		}
+		stopped = found
+		for number := 0; number < stopped.partitions && err == nil; number++ {
+			err = store.InTx(ctx, inPartition(name, partitionName(number)), func(_ T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+				return withEpoch(at, max(epochOf(at), stopped.last+1)), nil
+			})
+		}
+		if err != nil {
+			return errors.Join(err, continuePartitions(ctx, store, name, stopped))
+		}
+	}
+}
+
+// continuePartitions lets the partitions continue after a reset has failed, also if ctx has ended.
+func continuePartitions[T any](ctx context.Context, store TxStore[T], name string, stopped layout) error {
+	if stopped.partitions == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSave)
+	defer cancel()
+	return store.InTx(ctx, name, func(_ T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		if layoutOf(at) == stopped { // otherwise the reset has taken effect after all
+			at = withLayout(at, layout{stopped.partitions, stopped.first, stopped.last + 1})
+		}
+		return at, nil
+	})
 }

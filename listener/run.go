@@ -28,6 +28,9 @@ type run struct {
 
 	sharesLease bool // a standby may be waiting for it
 
+	hasLeftOut bool      // Config.Pick has left out an event since passedAt
+	passedAt   time.Time // when the checkpoint last moved over such events
+
 	next  gathered
 	spare []eventstore.ResolvedEvent // the memory of the last batch
 
@@ -195,6 +198,9 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 	if !r.picks() || r.isUnsaved && !r.isCaughtUp && r.deliveryCtx.Err() == nil { // the request for the mark would delay the catch-up
 		return nil
 	}
+	if r.deliveryCtx.Err() == nil && !r.isTimeToPass() {
+		return nil
+	}
 	marking, cancel := withGrace(r.deliveryCtx, lastMark)
 	defer cancel()
 	to := r.sub.Point(marking) //nolint:contextcheck // deliveryCtx is derived from ctx
@@ -224,6 +230,16 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 // It saves no work, but the next run reads fewer events. In a listener of $all, each save is such an event itself if the
 // store is a StreamStore.
 const saveOthersAfter = 30 * time.Second
+
+// isTimeToPass is called every saveOthersAfter. While a listener gets no events at all, its partitions together save less often
+// than it would without them.
+func (r *run) isTimeToPass() bool {
+	isDue := r.hasLeftOut || time.Since(r.passedAt) >= 2*time.Duration(r.cfg.Partitions)*saveOthersAfter
+	if isDue {
+		r.hasLeftOut, r.passedAt = false, time.Now()
+	}
+	return isDue
+}
 
 // stopSaveTimer makes the loop wait for events only. If some events are not picked, a slow timer runs all the same,
 // because the checkpoint advances without events.
@@ -291,8 +307,9 @@ func (r *run) save(ctx context.Context) error {
 		return err
 	}
 	note := r.holder.note()
+	at := withEpoch(withNote(r.point.Checkpoint, note), r.sinks.layout.last)
 	r.holder.storedNote.Store(nil)
-	if err := r.sink.save(ctx, history.Point{Checkpoint: withNote(r.point.Checkpoint, note), Mark: r.point.Mark}); err != nil {
+	if err := r.sink.save(ctx, history.Point{Checkpoint: at, Mark: r.point.Mark}); err != nil {
 		return err
 	}
 	r.holder.storedNote.Store(&note)

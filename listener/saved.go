@@ -39,7 +39,8 @@ func checkNote(note, expected string) error {
 // lastSaved is the last checkpoint that a run has loaded or saved. If the store has an older one, it has lost its last
 // commits, and probably the rows of those events too.
 type lastSaved struct {
-	cfg    *Config
+	*settings
+	layout layout
 	store  Store
 	holder *holder
 	at     atomic.Pointer[eventstore.Checkpoint] // nil while there is none to compare with
@@ -75,16 +76,17 @@ func (s *lastSaved) check(ctx context.Context) error {
 		return nil
 	}
 	note := s.holder.storedNote.Load()
-	at, err := s.store.Load(bookkeeping.Mark(ctx), s.cfg.Name)
+	at, err := s.store.Load(bookkeeping.Mark(ctx), s.checkpointName())
 	switch {
 	case errors.Is(err, ErrNoCheckpoint):
 		at = s.cfg.From
 	case err != nil:
 		return wrapStoreError(fmt.Errorf("load the checkpoint: %w", err))
 	}
+	moved := s.layout.check(at)
 	at, storedNote := splitNote(at)
-	var moved error
 	switch {
+	case moved != nil:
 	case ordering.Before(at, *expected):
 		moved = checkNotMovedBack(at, *expected)
 	case note != nil && storedNote != *note && note == s.holder.storedNote.Load(): // handling held events changes only the note

@@ -22,6 +22,7 @@ type settings struct {
 	client *eventstore.Client
 	cfg    Config
 	filter *eventstore.Filter // nil: all events
+	part   *partition         // nil unless it is a partition of another listener
 
 	hasDefaultName, hasDefaultSaveEvery, hasDefaultKey bool
 }
@@ -76,6 +77,8 @@ func newSettings(c *eventstore.Client, cfg Config) (*settings, error) {
 		return nil, cfg.invalid("Parallel must not be negative, got %d", cfg.Parallel)
 	case cfg.Parallel > maxParallel:
 		return nil, cfg.invalid("Parallel must be at most %d, got %d", maxParallel, cfg.Parallel)
+	case cfg.Partitions < 0 || cfg.Partitions > maxPartitions:
+		return nil, cfg.invalid("Partitions must be between 0 and %d, got %d", maxPartitions, cfg.Partitions)
 	case cfg.OnFailure.action == park && cfg.OnFailure.stream == "":
 		return nil, cfg.invalid("RetryThenPark requires a stream name")
 	case cfg.OnFailure.action != stop && cfg.failureStream() == cfg.Stream:
@@ -94,6 +97,10 @@ func newSettings(c *eventstore.Client, cfg Config) (*settings, error) {
 	cfg.CallOptions = slices.Concat(cfg.Call, cfg.CallOptions)
 	if cfg.Logger == nil {
 		cfg.Logger = c.Logger()
+	}
+	_, isStreamStore := cfg.Store.(*streamStore)
+	if isStreamStore && cfg.Partitions > 0 { // no single checkpoint can describe the listener
+		cfg.Report = true
 	}
 	s.cfg, s.filter = cfg, filter
 	if s.hasDefaultName && s.picks() {
@@ -120,6 +127,11 @@ func (s *settings) isPicked(e eventstore.ResolvedEvent) (picked bool, err error)
 	return picked, err
 }
 
+func (s *settings) hasLeases() bool {
+	_, ok := s.cfg.Store.(Leaser)
+	return ok
+}
+
 // picks reports whether the listener gets only some events of the stream.
 func (s *settings) picks() bool { return s.filter != nil || s.cfg.Pick != nil }
 
@@ -130,6 +142,14 @@ func (s *settings) readOptions() []eventstore.ReadOption {
 		opts = append(opts, eventstore.PageSize(s.cfg.PageSize))
 	}
 	return opts
+}
+
+// pageOptions returns the options with which the server filters the followed stream, if it can.
+func (s *settings) pageOptions() []eventstore.ReadOption {
+	if s.cfg.Stream == eventstore.AllStreams && s.filter != nil {
+		return append(s.readOptions(), *s.filter)
+	}
+	return s.readOptions()
 }
 
 // endOf returns the checkpoint after the last event that a stream has now.

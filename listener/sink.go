@@ -2,6 +2,7 @@ package listener
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
@@ -23,6 +24,8 @@ type sink interface {
 	skipTo(ctx context.Context, after eventstore.Checkpoint, to history.Point, guard guard) (progress, error)
 	// save stores a checkpoint that apply or skipTo has not stored.
 	save(ctx context.Context, at history.Point) error
+	// replace stores what change makes of the stored checkpoint, or of Start if there is none. Only transactions make that atomic.
+	replace(ctx context.Context, change func(eventstore.Checkpoint) (history.Point, error)) error
 }
 
 // guard gets the current checkpoint. With NewTx, no other process can move that during the call.
@@ -45,6 +48,8 @@ type sinks struct {
 	txSize  *txSize
 	ids     *checkpointIDs
 	calls   calls // of the handler
+	use     *leaseUse
+	layout  layout // in which the present run began
 	// noteFailure reports a failed batch that is repeated with fewer events.
 	noteFailure func(error)
 }
@@ -91,6 +96,28 @@ func (k *sinkBase) save(ctx context.Context, at history.Point) error {
 	return nil
 }
 
+func (k *sinkBase) replace(ctx context.Context, change func(eventstore.Checkpoint) (history.Point, error)) error {
+	at, err := k.store.Load(ctx, k.name)
+	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
+		return err
+	}
+	next, err := change(at)
+	if err != nil {
+		return err
+	}
+	return k.save(ctx, next)
+}
+
+// call calls a handler without a transaction. e is its first event.
+func (k *sinkBase) call(ctx context.Context, e *eventstore.ResolvedEvent, handler func() error) error {
+	k.use.add(1)
+	defer k.use.add(-1)
+	if err := k.use.renewIfExpired(ctx, k.store, k.cfg.LeaseTTL); err != nil {
+		return err
+	}
+	return k.calls.doFor(e, handler)
+}
+
 // handlerSink is the sink of New. It handles one event at a time, and its methods may be called concurrently.
 type handlerSink struct {
 	sinkBase
@@ -104,7 +131,7 @@ func (s *handlerSink) batching() batching {
 func (s *handlerSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (progress, error) {
-	err := s.calls.doFor(&events[0], func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) })
+	err := s.call(ctx, &events[0], func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) })
 	if err != nil {
 		return progress{}, err
 	}

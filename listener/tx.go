@@ -106,8 +106,11 @@ func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], work txWork[T]
 		}
 		return &txSink[T]{sinkBase: base, tx: store, work: work}, nil
 	})
-	if err == nil {
-		l.prober.isTx = true
+	if err != nil {
+		return nil, err
 	}
-	return l, err
+	for _, unit := range l.units() {
+		unit.prober.isTx = true
+	}
+	return l, nil
 }

@@ -45,7 +45,7 @@ func (s *txSink[T]) begin(ctx context.Context, from eventstore.Checkpoint, start
 	var taken error
 	err := s.change(ctx, func(_ T, at eventstore.Checkpoint) (history.Point, error) {
 		taken = nil
-		if !at.IsStart() {
+		if at != eventstore.Start {
 			taken = fmt.Errorf("%w: it is %q now", errCheckpointMoved, at)
 			return history.Point{Checkpoint: at}, taken
 		}
@@ -73,6 +73,10 @@ func (s *txSink[T]) change(ctx context.Context, do func(tx T, at eventstore.Chec
 		s.ids.noteSave(ctx, s.name, &call, err)
 	}
 	return err
+}
+
+func (s *txSink[T]) replace(ctx context.Context, change func(eventstore.Checkpoint) (history.Point, error)) error {
+	return s.change(ctx, func(_ T, at eventstore.Checkpoint) (history.Point, error) { return change(at) })
 }
 
 // batching asks for enough events for a transaction that has grown, because they are read before that is decided.
@@ -193,6 +197,8 @@ func (s *txSink[T]) inTx(
 	// the commit need time, and drivers roll back when the context of a statement ends.
 	longer, cancel := withGrace(ctx, lastSave)
 	defer cancel()
+	s.use.add(1)
+	defer s.use.add(-1)
 	var p progress
 	var cause error
 	var earlier, this *committed
@@ -203,11 +209,11 @@ func (s *txSink[T]) inTx(
 		s.unsure, this = nil, new(committed)
 		p = progress{saved: true}
 		p.point.Checkpoint, p.note = splitNote(at)
-		cause = cmp.Or(checkNotMovedBack(p.point.Checkpoint, expected), checkNote(p.note, s.holder.note()))
+		cause = cmp.Or(s.layout.check(at), checkNotMovedBack(p.point.Checkpoint, expected), checkNote(p.note, s.holder.note()))
 		if cause == nil {
 			cause = do(context.WithValue(longer, committedKey{}, this), tx, &p)
 		}
-		this.at = withNote(p.point.Checkpoint, p.note)
+		this.at = withEpoch(withNote(p.point.Checkpoint, p.note), s.layout.last)
 		return history.Point{Checkpoint: this.at, Mark: p.point.Mark}, cause
 	})
 	earlier.run(ctx, s.cfg.Logger, s.name)

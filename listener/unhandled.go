@@ -175,9 +175,18 @@ func (f *finder) first(ctx context.Context, s *scan, empty *stretch) (*eventstor
 func (f *finder) isDelivered(e *eventstore.ResolvedEvent) (bool, error) {
 	filters.Unresolve(f.filter, e)
 	isExcluded := !e.All && !filters.Matches(f.filter, e)
-	isOwnCheckpoint := e.All && e.Original().Type == checkpoints.Type && strings.HasSuffix(e.Original().Stream, f.cfg.Name)
-	if isExcluded || isOwnCheckpoint || f.isOwnFailure(e) {
+	if isExcluded || f.isOwnCheckpoint(e) || f.isOwnFailure(e) {
 		return false, nil
 	}
 	return f.isPicked(*e)
+}
+
+// isOwnCheckpoint reports whether a StreamStore has stored an event of $all for this listener.
+func (s *settings) isOwnCheckpoint(e *eventstore.ResolvedEvent) bool {
+	if !e.All || e.Original().Type != checkpoints.Type {
+		return false
+	}
+	stream := e.Original().Stream
+	isOfPartitions := s.cfg.Partitions > 0 && strings.Contains(stream, s.cfg.Name+"/")
+	return isOfPartitions || strings.HasSuffix(stream, s.cfg.Name)
 }

@@ -22,9 +22,15 @@ const voidKey = "voidFailures"
 
 // void covers the records of a listener that have a number below Before and an event after After.
 type void struct {
-	Listener string                `json:"listener"`
-	Before   int64                 `json:"before"`
-	After    eventstore.Checkpoint `json:"after"`
+	Listener  string                `json:"listener"`
+	Before    int64                 `json:"before"`
+	After     eventstore.Checkpoint `json:"after"`
+	Partition string                `json:"partition,omitzero"` // empty for all
+}
+
+func (v *void) concerns(listener, partition string) bool {
+	isOfPartition := v.Partition == "" || v.Partition == partition
+	return v.Listener == listener && isOfPartition
 }
 
 type voidList []void
@@ -50,13 +56,15 @@ func readVoids(ctx context.Context, c *eventstore.Client, stream string, opts []
 
 // covers reports whether the record with this number is void.
 func (list voidList) covers(r *failureRecord, number int64) bool {
-	return slices.ContainsFunc(list, func(v void) bool { return v.Listener == r.Listener && number < v.Before && r.isAfter(v.After) })
+	return slices.ContainsFunc(list, func(v void) bool {
+		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
+	})
 }
 
 // end returns a number that grows whenever a record of the listener becomes void that was added since the last time.
-func (list voidList) end(listener string) (end int64) {
+func (list voidList) end(listener, partition string) (end int64) {
 	for _, v := range list {
-		if v.Listener == listener {
+		if v.concerns(listener, partition) {
 			end = max(end, v.Before)
 		}
 	}
@@ -70,7 +78,7 @@ func (r *failureRecord) isAfter(at eventstore.Checkpoint) bool {
 
 func (l *failureLog) checkVoidEnd(ctx context.Context, expected int64) error {
 	m, err := l.client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
-	if err == nil && voidsOf(&m).end(l.cfg.Name) != expected {
+	if err == nil && voidsOf(&m).end(l.cfg.Name, l.partitionName()) != expected {
 		err = errors.New("another instance has started and made the record void")
 	}
 	if err != nil {
@@ -82,11 +90,12 @@ func (l *failureLog) checkVoidEnd(ctx context.Context, expected int64) error {
 // makeVoid adds to the list of void records, and removes the entries that it no longer needs.
 func (l *failureLog) makeVoid(ctx context.Context, before int64, after eventstore.Checkpoint) error {
 	return l.setCustom(ctx, voidKey, func(m *eventstore.StreamMetadata) any {
+		next := void{l.cfg.Name, before, after, l.partitionName()}
 		list := slices.DeleteFunc(voidsOf(m), func(v void) bool {
-			isIncluded := v.Listener == l.cfg.Name && v.Before <= before && !ordering.Before(v.After, after)
+			isIncluded := next.concerns(v.Listener, v.Partition) && v.Before <= before && !ordering.Before(v.After, after)
 			return isIncluded || v.Before <= m.TruncateBefore
 		})
-		return append(list, void{l.cfg.Name, before, after})
+		return append(list, next)
 	})
 }
 
@@ -114,11 +123,12 @@ func (r *run) voidFailures(ctx context.Context) error {
 
 // endOfRecordsAhead returns the number after the last record of an event that the run is going to get, or 0 if there is none.
 func (r *run) endOfRecordsAhead(ctx context.Context) (end int64, _ error) {
+	own := void{Listener: r.cfg.Name, Partition: r.partitionName()}
 	for record, err := range readRecords(ctx, r.client, r.retrier.failures.stream, r.readOptions()) {
 		if err != nil {
 			return 0, err
 		}
-		if record.Listener == r.cfg.Name && !record.isVoid && record.isAfter(r.point.Checkpoint) {
+		if own.concerns(record.Listener, record.Partition) && !record.isVoid && record.isAfter(r.point.Checkpoint) {
 			end = record.event.Link.Number + 1
 		}
 	}

@@ -43,8 +43,8 @@ var (
 //
 // The listener must follow the stream, its category, the event's type or [eventstore.AllStreams]. Otherwise, or if
 // [Config.Where] excludes the stream, the error is [ErrNotFollowed]. An event that is excluded by [Config.Pick] or an
-// event type filter, or that precedes Config.From, counts as handled once the events before it are. If listeners
-// partition the work with Pick, ask the one that picks the event. If Where has a pattern that only the server can
+// event type filter, or that precedes Config.From, counts as handled once the events before it are. With
+// [Config.Partitions] and your own Config.Key, or for a link, WaitFor waits for the earlier events of all partitions. If Where has a pattern that only the server can
 // evaluate, such as a lookahead, the error is [eventstore.ErrArgument].
 //
 // If Where selects an index, WaitFor also waits for the server to index the event. It returns ErrNotFollowed if the
@@ -81,7 +81,7 @@ var (
 // timestamp, so the clocks of a cluster must agree. If the listener filters out thousands of consecutive events, the
 // wait can take 30 s, because that is how often the checkpoint advances past them.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
-	if err := l.waiting.waitForEvent(ctx, stream, number); err != nil {
+	if err := l.waitInUnits(ctx, stream, number); err != nil {
 		return fmt.Errorf("listener %q: wait for event %d@%s: %w", l.cfg.Name, number, stream, err)
 	}
 	return nil
@@ -107,7 +107,28 @@ type waiting struct {
 	waiters *waiters   // nil when nobody is in WaitFor
 }
 
-func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64) error {
+// waitInUnits waits in the partitions that can get events of the stream. With the default key that is one, unless they are links.
+func (l *Listener) waitInUnits(ctx context.Context, stream string, number int64) error {
+	if err := l.waiting.checkArguments(ctx, stream, number); err != nil {
+		return err
+	}
+	if number == -1 {
+		return nil
+	}
+	name := eventName{stream, number}
+	if l.parts != nil && l.hasDefaultKey {
+		isLink, err := l.parts[partitionOf(storedKey(stream), len(l.parts))].waiting.waitForEvent(ctx, name)
+		if err != nil || !isLink {
+			return err
+		}
+	}
+	return inEach(ctx, l.units(), func(ctx context.Context, unit *Listener) error {
+		_, err := unit.waiting.waitForEvent(ctx, name)
+		return err
+	})
+}
+
+func (g *waiting) checkArguments(ctx context.Context, stream string, number int64) error {
 	switch {
 	case stream == "" || stream == eventstore.AllStreams:
 		return fmt.Errorf("%w: name the stream to which the event was appended", eventstore.ErrArgument)
@@ -119,14 +140,14 @@ func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64)
 	if err := filters.CheckPattern(g.filter); err != nil {
 		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
 	}
-	err := g.checkFollows(stream)
-	if err != nil || number == -1 {
-		return err
-	}
+	return g.checkFollows(stream)
+}
+
+func (g *waiting) waitForEvent(ctx context.Context, name eventName) (isLink bool, _ error) {
 	for {
-		w, err := g.newWaiter(ctx, eventName{stream, number})
+		w, err := g.newWaiter(ctx, name)
 		if err != nil {
-			return err
+			return false, err
 		}
 		err = g.await(ctx, w)
 		wasHeld := false
@@ -136,15 +157,15 @@ func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64)
 		switch {
 		case err == nil && wasHeld: // a reset ends the hold too, so it looks at the checkpoint again
 		case err == nil:
-			return g.confirm(ctx, w)
+			return w.isLink, g.confirm(ctx, w)
 		case errors.Is(err, errDoubtful):
 			err := g.checkNotGivenUp(ctx, w, false)
 			if errors.Is(err, ErrGivenUp) {
-				return err
+				return false, err
 			}
-			return g.unconfirmed(w.removed)
+			return false, g.unconfirmed(w.removed)
 		case !errors.Is(err, errRemoved):
-			return err
+			return false, err
 		}
 	}
 }
@@ -204,7 +225,7 @@ func (g *waiting) newWaiter(ctx context.Context, name eventName) (*waiter, error
 	if likeIndex && !g.filter.Match(event) {
 		return nil, fmt.Errorf("%w: Config.Where excludes its type %q", ErrNotFollowed, event.Type)
 	}
-	w.created = event.Created
+	w.created, w.isLink = event.Created, event.Type == linkTo
 	return w, nil
 }
 

@@ -26,7 +26,8 @@ const (
 // waiter is a call of WaitFor. After await has added it, only the goroutine of the waiters changes it.
 type waiter struct {
 	event   eventName
-	created time.Time  // of the event; zero if it was removed, until the search or the listener knows it
+	created time.Time // of the event; zero if it was removed, until the search or the listener knows it
+	isLink  bool
 	removed error      // why the event could not be read; nil if it was read
 	done    chan error // the goroutine of the waiters sends the result, once and without waiting
 
@@ -207,15 +208,12 @@ func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoi
 	at, mark := now.status.Checkpoint, now.doubtfulMark(g.client.Transport().Connection())
 	note := now.held.note
 	if !now.isSubscribed && len(list) > 0 {
-		stored, err := g.ids.loadNoted(ctx, g.cfg.Store, g.cfg.Name)
-		at, note = splitNote(stored.Checkpoint)
-		mark = stored.Mark
-		switch {
-		case errors.Is(err, ErrNoCheckpoint):
-			at = g.cfg.From
-		case err != nil:
-			return eventstore.Start, fmt.Errorf("load the checkpoint: %w", err)
+		own, err := g.ids.loadOwn(ctx, g.cfg.Store)
+		if err != nil {
+			return eventstore.Start, err
 		}
+		at, note = splitNote(own.Checkpoint)
+		mark = own.Mark
 	}
 	if at.IsEnd() { // the listener has not begun yet
 		at = eventstore.Start
@@ -242,10 +240,9 @@ func (g *waiting) finishWaiters(ws *waiters, list []*waiter, at eventstore.Check
 	if isFinal(err) || errors.As(err, new(*PanicError)) {
 		final = err
 	}
-	_, hasLeases := g.cfg.Store.(Leaser)
 	if !now.isRunning && now.runErr != nil {
 		isBeyondEnd := isOtherHistory(now.runErr)
-		if isBeyondEnd || !hasLeases {
+		if isBeyondEnd || !g.hasLeases() {
 			final = fmt.Errorf("the listener has failed: %w", now.runErr)
 		}
 		if isBeyondEnd { // the checkpoint says nothing about the events that the stream has now

@@ -1,6 +1,7 @@
 package subscription
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -114,17 +115,15 @@ func (s *Subscription) readNextPage(ctx context.Context) error {
 
 // requestPage reads the page that begins at s.next. Also with ErrStreamNotFound, Last of the page is valid.
 func (s *Subscription) requestPage(ctx context.Context) (eventstore.Page, error) {
-	if s.pages.shared != nil {
-		return s.pages.shared.Read(ctx, s.next)
-	}
 	defer func() {
 		if s.pages.mu.Unlock(); s.ended() != nil {
 			s.pages.close()
 		}
 	}()
 	s.pages.mu.Lock()
-	p, err := s.pages.own.Read(ctx, s.next)
-	if next, isNumber := p.Next.Number(); err == nil && isNumber && next > p.Last+1 {
+	p, err := cmp.Or(s.pages.shared, s.pages.own).Read(ctx, s.next)
+	next, isNumber := p.Next.Number()
+	if err == nil && isNumber && next > p.Last+1 {
 		// The stream is truncated before an event that does not exist yet. New events have lower numbers than that, and
 		// must be delivered.
 		p.Next, p.End = eventstore.At(p.Last+1), true

@@ -43,7 +43,7 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 			return false, nil
 		}
 		if a.Shards != 0 {
-			if err := newCoordinator(r).leaveGeneration(ctx, a); err != nil {
+			if err := r.leaveGeneration(ctx, a); err != nil {
 				return false, err
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 )
 
 // List returns the status of each shard of the read side id, or of all read sides if id is empty. Offsets and
@@ -39,6 +40,7 @@ func (r *ReadSides) list(ctx context.Context, id string) ([]*chiefpb.Shard, erro
 		if err != nil {
 			return nil, err
 		}
+		owners := r.processes.owners(id)
 		for _, s := range shards {
 			if !r.hasStarted(a, id) {
 				list = append(list, &chiefpb.Shard{ReadSideId: id, Number: uint32(s.number), State: chiefpb.Shard_STATE_WAITING})
@@ -47,14 +49,13 @@ func (r *ReadSides) list(ctx context.Context, id string) ([]*chiefpb.Shard, erro
 			if checkpoints[s], err = r.savedCheckpoint(ctx, a, s); err != nil {
 				return nil, err
 			}
-			list = append(list, r.describe(a, s, checkpoints[s]))
+			list = append(list, r.describe(a, s, checkpoints[s], owners[s.number]))
 		}
 	}
 	return list, r.addWaiting(ctx, list, checkpoints)
 }
 
-func (r *ReadSides) describe(a *agreement, s shard, at eventstore.Checkpoint) *chiefpb.Shard {
-	owner := r.processes.workerOf(s)
+func (r *ReadSides) describe(a *agreement, s shard, at eventstore.Checkpoint, owner string) *chiefpb.Shard {
 	about := a.of(s)
 	d := &chiefpb.Shard{
 		ReadSideId: s.side, Number: uint32(s.number), Process: owner, Offset: offsetOf(at), State: chiefpb.Shard_STATE_RUNNING,
@@ -96,7 +97,7 @@ func (r *ReadSides) addWaiting(ctx context.Context, list []*chiefpb.Shard, check
 	}
 	missing, events, bytes := len(checkpoints), 0, 0
 	for from := first; missing > 0 && events < searchedEvents && bytes < searchedBytes; {
-		page, err := r.pages.Read(ctx, from)
+		page, err := r.pages.For(sharedpages.All).Read(ctx, from)
 		if errors.Is(err, eventstore.ErrAccessDenied) {
 			break // the shards have the error too
 		}

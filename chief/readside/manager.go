@@ -49,7 +49,7 @@ func (r *ReadSides) shards(id string, number int) ([]shard, error) {
 
 // change changes what the processes agree on about some shards.
 func (r *ReadSides) change(ctx context.Context, shards []shard, change func(*sideAgreement, *shardAgreement)) (*agreement, error) {
-	defer r.wakeUp()
+	defer r.workers.Wake()
 	return r.update(ctx, func(a *agreement) (bool, error) {
 		if !r.hasStarted(a, shards[0].side) {
 			return false, r.notStarted(a, shards[0].side)
@@ -156,7 +156,7 @@ func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 	if len(failing) == 0 {
 		return fmt.Errorf("skip an event of %q: %w", id, ErrNothingFails)
 	}
-	r.wakeUp()
+	r.workers.Wake()
 	return r.waitUntil(ctx, failing, func(about shardAgreement) bool { return about.Skip == "" })
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/shares"
 )
 
 // processes knows which processes are alive. Each of them appends an event to the same stream every third of ttl. A process
@@ -187,22 +188,25 @@ func (p *processes) find(name string) (isAlive, isDead bool, round int) {
 	return isAlive, p.dead[name] || p.isExclusive && name != p.self.Name, p.rounds
 }
 
-// workerOf returns the process that works on a shard, or "". Each process comes to the same result once it has heard of the
-// same processes. Until then a lease makes sure that only one works on the shard.
-func (p *processes) workerOf(s shard) string {
+// owners returns the process that works on each shard of a read side, or "". The processes claim no shards, so that those of
+// earlier releases come to the same result.
+func (p *processes) owners(side string) []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var names []string
 	for name, other := range p.alive {
-		if slices.Contains(other.Sides, s.side) && other.Shards == p.self.Shards {
+		if slices.Contains(other.Sides, side) && other.Shards == p.self.Shards {
 			names = append(names, name)
 		}
 	}
-	if len(names) == 0 {
-		return ""
-	}
 	slices.Sort(names)
-	return names[s.number%len(names)]
+	owners := make([]string, p.self.Shards)
+	for i, shards := range shares.Plan(p.self.Shards, make([][]int, len(names))) {
+		for _, number := range shards {
+			owners[number] = names[i]
+		}
+	}
+	return owners
 }
 
 // withShards returns a process that has this number of shards, or "".

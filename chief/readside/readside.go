@@ -19,6 +19,9 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
+	"github.com/goeventstore/eventstore/internal/app/shares"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -112,9 +115,9 @@ type ReadSides struct {
 	cfg     Config
 	sides   map[string]*Side
 	control *control
-	fanout  *listener.Fanout // delivers the new events to all shards
-	pages   *pages           // has stored events for all shards
-	wake    chan struct{}    // makes Run look for changes at once; has room for one value
+	fanout  *listener.Fanout   // delivers the new events to all shards
+	pages   *sharedpages.Cache // has stored events for all shards
+	workers *shares.Coordinator[shard, job]
 
 	stopFanout context.CancelFunc // ends the present run of fanout; only the goroutine of follow uses it
 
@@ -156,8 +159,8 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 		return invalid("Config.LeaseTTL must be at least 100ms, got %v", cfg.LeaseTTL)
 	}
 	r := &ReadSides{
-		client: client, cfg: cfg, sides: make(map[string]*Side), wake: make(chan struct{}, 1),
-		pages:   newPages(client, eventstore.StreamPrefix(cfg.Service+"-")),
+		client: client, cfg: cfg, sides: make(map[string]*Side), workers: shares.NewCoordinator[shard, job](),
+		pages:   sharedpages.NewCache(client, eventstore.AllStreams, eventstore.StreamPrefix(cfg.Service+"-")),
 		control: &control{client: client, stream: layout.ControlStream(cfg.Service)},
 		quiet:   newQuiet(client.Logger()),
 	}
@@ -203,6 +206,9 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 // skippedStream returns the stream with links to the events that a read side has skipped.
 func (r *ReadSides) skippedStream(id string) string { return layout.SkippedStream(r.cfg.Service, id) }
 
+// stopLimit is how long Run waits for calls of handlers at the end.
+const stopLimit = 5 * time.Second
+
 // poll is how often each process looks for changes by others.
 const poll = time.Second
 
@@ -219,11 +225,11 @@ func (r *ReadSides) Run(ctx context.Context) error {
 	working, stopWorking := context.WithCancel(context.WithoutCancel(ctx)) // until all workers have ended
 	var others sync.WaitGroup
 	others.Go(func() { r.follow(working) })
-	others.Go(func() { r.processes.run(bookkeeping.Mark(working), r.wakeUp) })
-	c := newCoordinator(r)
+	others.Go(func() { r.processes.run(bookkeeping.Mark(working), r.workers.Wake) })
+	c := &assigner{ReadSides: r, logLimit: throttle.NewLimiter(1, time.Minute)}
 	var closed error
 	for ctx.Err() == nil {
-		r.pages.trim()
+		r.pages.Trim()
 		err := c.step(ctx)
 		if errors.Is(err, eventstore.ErrClosed) {
 			closed = fmt.Errorf("readside: %w", err)
@@ -232,14 +238,9 @@ func (r *ReadSides) Run(ctx context.Context) error {
 		if err != nil && ctx.Err() == nil {
 			c.report(ctx, err)
 		}
-		wait, cancel := context.WithTimeout(ctx, poll)
-		select {
-		case <-wait.Done():
-		case <-r.wake:
-		}
-		cancel()
+		r.workers.Wait(ctx, poll, nil)
 	}
-	c.stop()
+	r.workers.Stop(stopLimit)
 	stopWorking()
 	others.Wait()
 	r.pages.Close()
@@ -264,13 +265,5 @@ func (r *ReadSides) follow(ctx context.Context) {
 			_ = sleep(ctx, poll)
 		}
 		stop()
-	}
-}
-
-// wakeUp makes Run look for changes now.
-func (r *ReadSides) wakeUp() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
 	}
 }

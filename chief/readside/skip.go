@@ -6,6 +6,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -85,7 +86,8 @@ func (w *worker) findSkipped(ctx context.Context, first eventstore.ResolvedEvent
 		if page.End {
 			return new(skipTarget), nil
 		}
-		if page, err = w.pages.Read(ctx, page.Next); err != nil {
+		page, err = w.pages.For(sharedpages.All).Read(ctx, page.Next)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
+	"github.com/goeventstore/eventstore/internal/app/shares"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -58,9 +58,7 @@ type worker struct {
 	job
 	settings *Side
 	cancel   context.CancelFunc
-	done     chan struct{} // closed when the worker has ended
-	calling  chan struct{} // has one element while the handler is called, and after end
-	ending   sync.Once
+	calling  chan struct{} // has one element while the handler is called, and after finish
 
 	// Only the goroutine of the worker uses these fields:
 	failing    *failure // nil after a success
@@ -72,50 +70,25 @@ type worker struct {
 	seen  eventstore.Checkpoint // after the last event of the service, in any shard
 }
 
-// startWorker starts a worker that goes on after ctx has ended.
-func startWorker(ctx context.Context, r *ReadSides, s shard, j job, isFailing bool) *worker {
-	ctx, cancel := context.WithCancel(sharedpages.With(context.WithoutCancel(ctx), r.pages))
-	w := &worker{
-		ReadSides: r, shard: s, job: j, settings: r.sides[s.side], cancel: cancel,
-		done: make(chan struct{}), calling: make(chan struct{}, 1), isReported: isFailing,
-	}
-	go func() {
-		defer r.wakeUp()
-		defer close(w.done)
-		defer cancel()
-		defer w.checkpoints.forget(w.checkpoint, partWorker)
-		w.run(ctx)
-	}()
-	return w
+// newWork returns the work for a job. isFailing says whether the agreement has a failure of the shard.
+func (r *ReadSides) newWork(s shard, j job, isFailing bool) shares.Work {
+	w := &worker{ReadSides: r, shard: s, job: j, settings: r.sides[s.side], calling: make(chan struct{}, 1), isReported: isFailing}
+	return shares.Work{Run: w.run, Finish: w.finish, Limit: w.settings.Timeout}
 }
 
-// end lets the worker end after the present call of the handler, for which it waits at most for limit. It does not wait itself.
-func (w *worker) end(limit time.Duration) {
-	w.ending.Do(func() {
-		go func() {
-			defer w.cancel()
-			timer := time.NewTimer(limit)
-			defer timer.Stop()
-			select {
-			case w.calling <- struct{}{}: // no further call begins
-			case <-w.done:
-			case <-timer.C:
-			}
-		}()
-	})
-}
-
-func (w *worker) hasEnded() bool {
+// finish waits for the present call of the handler, and lets no further call begin.
+func (w *worker) finish(ctx context.Context) {
 	select {
-	case <-w.done:
-		return true
-	default:
-		return false
+	case w.calling <- struct{}{}:
+	case <-ctx.Done():
 	}
 }
 
 // run does the job, again after each error, until it is done or ctx ends.
 func (w *worker) run(ctx context.Context) {
+	defer w.checkpoints.forget(w.checkpoint, partWorker)
+	ctx, w.cancel = context.WithCancel(sharedpages.With(ctx, w.pages.For(sharedpages.All)))
+	defer w.cancel()
 	waits := backoff.NewExponentialBackOff(backoff.WithMaxInterval(30*time.Second), backoff.WithMaxElapsedTime(0))
 	for {
 		err := w.do(ctx)
@@ -180,7 +153,7 @@ func release(ctx context.Context, lease listener.Lease) {
 func (w *worker) agree(ctx context.Context, change func(*shardAgreement)) error {
 	_, err := w.control.update(ctx, func(a *agreement) (bool, error) {
 		if a.Sides[w.side] == nil {
-			return false, nil // it was forgotten while this process seemed dead. The coordinator adds it again
+			return false, nil // it was forgotten while this process seemed dead. The assigner adds it again
 		}
 		before := a.of(w.shard)
 		about := before

@@ -6,31 +6,25 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/shares"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// coordinator starts and stops the workers of this process, so that each shard has one worker in all processes. Only the
-// goroutine of Run uses it.
-type coordinator struct {
+// assigner gives each shard of this process the job that the agreement asks for. Only the goroutine of Run uses it.
+type assigner struct {
 	*ReadSides
-	workers  map[shard]*worker
 	logLimit *throttle.Limiter
 	hasBegun bool // logHalted was called
 }
 
-func newCoordinator(r *ReadSides) *coordinator {
-	return &coordinator{ReadSides: r, workers: make(map[shard]*worker), logLimit: throttle.NewLimiter(1, time.Minute)}
-}
-
 // step looks for changes by others, and starts and stops workers. After an error, the workers go on. They have leases, so
 // that no other process works on their shards.
-func (c *coordinator) step(ctx context.Context) error {
+func (c *assigner) step(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL)
 	defer cancel()
 	if _, _, round := c.processes.find(c.cfg.Process); round == 0 || c.processes.life() == 0 {
@@ -44,10 +38,9 @@ func (c *coordinator) step(ctx context.Context) error {
 		return err
 	}
 	if !c.isPartOf(agreed) {
-		if agreed, err = c.join(ctx); err != nil {
-			for s := range c.workers {
-				c.assign(ctx, s, job{}, false) // another number of shards may be in use
-			}
+		agreed, err = c.join(ctx)
+		if err != nil {
+			c.workers.EndAll() // another number of shards may be in use
 			return err
 		}
 	}
@@ -56,16 +49,18 @@ func (c *coordinator) step(ctx context.Context) error {
 		c.logHalted(ctx, agreed)
 	}
 	for id := range c.sides {
+		owners := c.processes.owners(id)
 		for number := range c.cfg.Shards {
 			s := shard{id, number}
-			c.assign(ctx, s, jobOf(agreed, s, c.processes.workerOf(s) == c.cfg.Process), agreed.of(s).Failure != nil)
+			j := jobOf(agreed, s, owners[number] == c.cfg.Process)
+			c.workers.Assign(context.WithoutCancel(ctx), s, j, func() shares.Work { return c.newWork(s, j, agreed.of(s).Failure != nil) })
 		}
 	}
 	return nil
 }
 
 // logHalted names the shards that are paused or stopped, because a new start does not continue them.
-func (c *coordinator) logHalted(ctx context.Context, a *agreement) {
+func (c *assigner) logHalted(ctx context.Context, a *agreement) {
 	log := c.client.Logger()
 	for _, id := range c.processes.self.Sides {
 		var paused, stopped []int
@@ -88,7 +83,7 @@ func (c *coordinator) logHalted(ctx context.Context, a *agreement) {
 }
 
 // isPartOf reports whether the agreement has the read sides and the number of shards of this process.
-func (c *coordinator) isPartOf(a *agreement) bool {
+func (c *assigner) isPartOf(a *agreement) bool {
 	for id := range c.sides {
 		if !c.hasStarted(a, id) {
 			return false
@@ -104,7 +99,7 @@ func (r *ReadSides) hasStarted(a *agreement, id string) bool {
 
 // join adds the read sides of this process to the agreement. It also changes the number of shards, but not before the last
 // process with the old number has ended. New read sides are added in any case, so that compaction waits for them.
-func (c *coordinator) join(ctx context.Context) (*agreement, error) {
+func (c *assigner) join(ctx context.Context) (*agreement, error) {
 	var mustWait error
 	a, err := c.control.update(ctx, func(a *agreement) (isChanged bool, _ error) {
 		mustWait = nil
@@ -141,13 +136,13 @@ func (r *ReadSides) notStarted(a *agreement, id string) error {
 
 // leaveGeneration makes all read sides begin where their slowest shard is. The new shards are paused if one of the old
 // ones is.
-func (c *coordinator) leaveGeneration(ctx context.Context, a *agreement) error {
+func (r *ReadSides) leaveGeneration(ctx context.Context, a *agreement) error {
 	for id, side := range a.Sides {
 		paused, slowest := false, eventstore.End
 		for number := range a.Shards {
 			s := shard{id, number}
 			paused = paused || a.of(s).Paused
-			at, err := c.savedCheckpoint(ctx, a, s)
+			at, err := r.savedCheckpoint(ctx, a, s)
 			if err != nil {
 				return err
 			}
@@ -157,7 +152,7 @@ func (c *coordinator) leaveGeneration(ctx context.Context, a *agreement) error {
 			slowest = earlier(slowest, at)
 		}
 		side.From, side.Shards = slowest, nil
-		for number := 0; paused && number < c.cfg.Shards; number++ {
+		for number := 0; paused && number < r.cfg.Shards; number++ {
 			a.set(shard{id, number}, shardAgreement{Paused: true})
 		}
 	}
@@ -165,43 +160,8 @@ func (c *coordinator) leaveGeneration(ctx context.Context, a *agreement) error {
 	return nil
 }
 
-// assign gives a shard a worker with this job, and ends the one with another job. The new one starts when the old one has
-// ended. isFailing says whether the agreement has a failure of the shard.
-func (c *coordinator) assign(ctx context.Context, s shard, to job, isFailing bool) {
-	w := c.workers[s]
-	if w != nil && w.hasEnded() {
-		delete(c.workers, s)
-		w = nil
-	}
-	switch {
-	case w != nil && w.job != to:
-		w.end(w.settings.Timeout)
-	case w == nil && to.kind != idle:
-		c.workers[s] = startWorker(ctx, c.ReadSides, s, to, isFailing)
-	}
-}
-
-// stopLimit is how long Run waits for calls of handlers at the end.
-const stopLimit = 5 * time.Second
-
-// stop ends all workers.
-func (c *coordinator) stop() {
-	limit := time.AfterFunc(stopLimit, func() {
-		for _, w := range c.workers {
-			w.cancel()
-		}
-	})
-	defer limit.Stop()
-	for _, w := range c.workers {
-		w.end(stopLimit)
-	}
-	for _, w := range c.workers {
-		<-w.done
-	}
-}
-
 // report logs a problem, at most once a minute.
-func (c *coordinator) report(ctx context.Context, err error) {
+func (c *assigner) report(ctx context.Context, err error) {
 	if c.logLimit.Allow("sharing") {
 		c.client.Logger().LogAttrs(ctx, slog.LevelWarn, "read sides cannot coordinate with other processes, retrying",
 			slog.Any("err", err))

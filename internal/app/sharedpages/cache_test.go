@@ -1,4 +1,4 @@
-package readside
+package sharedpages
 
 import (
 	"context"
@@ -23,20 +23,19 @@ func (pagerFunc) Close() {}
 func TestKeptPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
-		r, err := New(srv.Client(t), Config{Service: "bank"})
-		require.NoError(t, err)
+		c := NewCache(srv.Client(t), eventstore.AllStreams)
 		position := func(n int64) eventstore.Position { return eventstore.Position{Commit: n, Prepare: n} }
 		data := make([]byte, keptBytes/8)
 		// get reads pages of two events, and returns whether it has needed the server.
 		get := func(from int64, size int) (p eventstore.Page, hasRead bool) {
-			r.pages.pager = pagerFunc(func() eventstore.Page {
+			c.pager = pagerFunc(func() eventstore.Page {
 				hasRead = true
 				return eventstore.Page{Next: eventstore.AtPosition(position(from + 2)), End: true, Events: []eventstore.ResolvedEvent{
 					{All: true, Position: position(from), Event: &eventstore.Event{Data: data[:size]}},
 					{All: true, Position: position(from + 1), Event: &eventstore.Event{}},
 				}}
 			})
-			p, err := r.pages.Read(t.Context(), eventstore.AtPosition(position(from)))
+			p, err := c.For(All).Read(t.Context(), eventstore.AtPosition(position(from)))
 			require.NoError(t, err)
 			return p, hasRead
 		}
@@ -54,12 +53,12 @@ func TestKeptPages(t *testing.T) {
 
 		for i := range int64(9) {
 			get(10+2*i, len(data))
-			require.LessOrEqual(t, r.pages.bytes, keptBytes)
+			require.LessOrEqual(t, c.bytes, keptBytes)
 		}
-		require.Len(t, r.pages.kept, 7)
+		require.Len(t, c.kept, 7)
 		time.Sleep(keptTime + time.Second)
-		r.pages.trim()
-		require.Empty(t, r.pages.kept)
-		require.Zero(t, r.pages.bytes)
+		c.Trim()
+		require.Empty(t, c.kept)
+		require.Zero(t, c.bytes)
 	})
 }

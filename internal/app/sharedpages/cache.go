@@ -1,0 +1,170 @@
+package sharedpages
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+)
+
+// Cache keeps the last pages of stored events that one reader has read, so that the others need not read them too. No reader
+// waits for the handler of another one: if its page is not kept any more, it reads it again.
+type Cache struct {
+	client *eventstore.Client
+	// Route returns the only reader that needs an event, so that the others do not have to look at it. It may be nil.
+	Route func(eventstore.ResolvedEvent) (reader int)
+
+	turn  chan struct{} // has a value while a reader reads events, and guards the next two fields
+	pager Pager
+	read  time.Time // when pager was last used
+
+	mu    sync.Mutex // guards the fields below
+	kept  []*page    // the one that was used last is at the end
+	bytes int        // of kept
+}
+
+// page has all events from a checkpoint up to Next.
+type page struct {
+	eventstore.Page
+	readers    []int // of each event
+	from       eventstore.Checkpoint
+	connection int64 // from which it came. After a new one, the server may have other events
+	bytes      int
+	used       time.Time
+}
+
+const (
+	keptBytes = 32 << 20
+	keptTime  = time.Minute // after the last use
+
+	// These are added to the data, so that small events and empty pages are limited too.
+	bytesPerEvent = 300
+	bytesPerPage  = 32 << 10
+)
+
+// NewCache returns a cache for readers of a stream with these options. Call Trim from time to time, and Close at the end.
+func NewCache(client *eventstore.Client, stream string, opts ...eventstore.ReadOption) *Cache {
+	return &Cache{client: client, turn: make(chan struct{}, 1), pager: client.Pager(stream, 0, opts...)}
+}
+
+// All is the reader that gets every event. As a result of Cache.Route, it sends an event to every reader.
+const All = -1
+
+// For returns the pager of one reader. It also gets the last event of each page, which moves its checkpoint.
+func (p *Cache) For(reader int) Pager { return view{p, reader} }
+
+type view struct {
+	*Cache
+	reader int
+}
+
+func (v view) Read(ctx context.Context, from eventstore.Checkpoint) (got eventstore.Page, err error) {
+	k := v.find(from)
+	if k == nil {
+		k, err = v.readInTurn(ctx, from)
+	}
+	got, got.Events = k.Page, nil
+	for i, e := range k.Events {
+		isWanted := v.reader == All || k.readers[i] == All || k.readers[i] == v.reader || i == len(k.Events)-1
+		if isWanted && ordering.Before(from, e.Checkpoint()) {
+			got.Events = append(got.Events, e)
+		}
+	}
+	return got, err
+}
+
+// Close implements Pager. It does nothing while a reader reads.
+func (p *Cache) Close() { p.closeUnusedFor(0) }
+
+func (p *Cache) closeUnusedFor(d time.Duration) {
+	select {
+	case p.turn <- struct{}{}:
+		if time.Since(p.read) >= d {
+			p.pager.Close()
+		}
+		<-p.turn
+	default:
+	}
+}
+
+// readInTurn reads a page as soon as no other reader does, unless that one has read it.
+func (p *Cache) readInTurn(ctx context.Context, from eventstore.Checkpoint) (*page, error) {
+	select {
+	case p.turn <- struct{}{}:
+		defer func() { <-p.turn }()
+	case <-ctx.Done():
+		return new(page), ctx.Err()
+	}
+	k := p.find(from)
+	if k != nil {
+		return k, nil
+	}
+	return p.readAndKeep(ctx, from)
+}
+
+// find returns a page that has the checkpoint, or nil.
+func (p *Cache) find(from eventstore.Checkpoint) *page {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	connection := p.client.Transport().Connection()
+	for i, k := range slices.Backward(p.kept) {
+		if k.connection != connection || ordering.Before(from, k.from) || !ordering.Before(from, k.Next) {
+			continue
+		}
+		k.used = time.Now()
+		p.kept = append(slices.Delete(p.kept, i, i+1), k)
+		return k
+	}
+	return nil
+}
+
+// readAndKeep is called in a turn.
+func (p *Cache) readAndKeep(ctx context.Context, from eventstore.Checkpoint) (*page, error) {
+	connection := p.client.Transport().Connection()
+	got, err := p.pager.Read(ctx, from)
+	p.read = time.Now()
+	if err == nil && got.End && len(got.Events) == 0 {
+		// The pager may have read ahead for another reader, before this one subscribed. After an end, it reads anew.
+		got, err = p.pager.Read(ctx, from)
+	}
+	next, isNumber := got.Next.Number()
+	isPastEnd := isNumber && next > got.Last+1 // the stream is truncated before events that it may still get
+	hasNothing := len(got.Events) == 0 && got.End
+	if err != nil || isPastEnd || hasNothing {
+		got.Events = nil
+		return &page{Page: got}, err
+	}
+	got.End = false
+	k := &page{Page: got, from: from, connection: connection, bytes: bytesPerPage, used: time.Now()}
+	for i, e := range got.Events {
+		got.Events[i] = e.Clone() // without the memory of events that the client has filtered out
+		k.readers = append(k.readers, All)
+		if p.Route != nil {
+			k.readers[i] = p.Route(got.Events[i])
+		}
+		o := e.Original()
+		k.bytes += bytesPerEvent + len(o.Stream) + len(o.Type) + len(o.Data) + len(o.Metadata)
+		if e.Link != nil && e.Event != nil {
+			k.bytes += len(e.Event.Data) + len(e.Event.Metadata)
+		}
+	}
+	p.mu.Lock()
+	p.kept, p.bytes = append(p.kept, k), p.bytes+k.bytes
+	p.mu.Unlock()
+	p.Trim()
+	return k, nil
+}
+
+// Trim drops the pages that exceed keptBytes or keptTime.
+func (p *Cache) Trim() {
+	p.closeUnusedFor(keptTime)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.kept) > 0 && (p.bytes > keptBytes || time.Since(p.kept[0].used) > keptTime) {
+		p.bytes -= p.kept[0].bytes
+		p.kept = slices.Delete(p.kept, 0, 1)
+	}
+}

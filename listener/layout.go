@@ -1,0 +1,189 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+)
+
+// A listener gets partitions by a split, under the lease of its name. That copies its checkpoint to each partition with a new epoch,
+// as in "after 5 with epoch 3", and then makes it "after 5 with partitions 8 epochs 3-3", which no listener without partitions accepts.
+// A partition commits only while its epoch is in that range. Reset raises the epochs out of it, and then removes the tag together with
+// the data. If that fails, it extends the range instead.
+
+// layout is what the tag of a listener's checkpoint says. It is zero without partitions.
+type layout struct{ partitions, first, last int }
+
+const (
+	layoutTag = "partitions %d epochs %d-%d"
+	epochTag  = "epoch %d"
+)
+
+func layoutOf(stored eventstore.Checkpoint) (in layout) {
+	_, tag := checkpoints.SplitTag(stored)
+	_, _ = fmt.Sscanf(tag, layoutTag, &in.partitions, &in.first, &in.last) // as a rule there is no tag
+	return in
+}
+
+func withLayout(at eventstore.Checkpoint, in layout) eventstore.Checkpoint {
+	return checkpoints.WithTag(at, fmt.Sprintf(layoutTag, in.partitions, in.first, in.last))
+}
+
+// epochOf returns 0 for a checkpoint that a user has saved.
+func epochOf(stored eventstore.Checkpoint) (epoch int) {
+	_, tag := checkpoints.SplitTag(stored)
+	_, _ = fmt.Sscanf(tag, epochTag, &epoch)
+	return epoch
+}
+
+func withEpoch(at eventstore.Checkpoint, epoch int) eventstore.Checkpoint {
+	if epoch == 0 {
+		return at
+	}
+	return checkpoints.WithTag(at, fmt.Sprintf(epochTag, epoch))
+}
+
+// check returns errCheckpointMoved unless a run that began in this layout may replace a stored checkpoint.
+func (in layout) check(stored eventstore.Checkpoint) error {
+	epoch := epochOf(stored)
+	isOtherEpoch := epoch != 0 && (epoch < in.first || epoch > in.last)
+	if isOtherEpoch || layoutOf(stored).partitions != 0 {
+		return fmt.Errorf("%w: it is %q now", errCheckpointMoved, stored)
+	}
+	return nil
+}
+
+var (
+	// errSplit ends the work under the lease of the listener's name, because its partitions continue.
+	errSplit = errors.New("the listener has partitions")
+	// errPartitions says that Config.Partitions differs from the stored number.
+	errPartitions = fmt.Errorf("%w: the number of partitions cannot change", eventstore.ErrArgument)
+	errResetBegun = errors.New("a reset has begun; if its process has ended, call Reset again")
+)
+
+// ownCheckpoint is the checkpoint of a listener or a partition, with its note of held events.
+type ownCheckpoint struct {
+	history.Point
+	layout  layout
+	missing error // if it is not nil, Point is where to begin without a checkpoint
+}
+
+// loadWhole loads the checkpoint under Config.Name.
+func (c *checkpointIDs) loadWhole(ctx context.Context, store Store) (ownCheckpoint, error) {
+	p, err := c.loadNoted(ctx, store, c.cfg.Name)
+	in := layoutOf(p.Checkpoint)
+	switch {
+	case errors.Is(err, ErrNoCheckpoint):
+		return ownCheckpoint{Point: history.Point{Checkpoint: c.cfg.From}, missing: err}, nil
+	case err == nil && in.partitions != 0 && in.partitions != c.cfg.Partitions:
+		err = fmt.Errorf("%w from %d to %d: set Config.Partitions to %[2]d, or stop all instances and rebuild the read model, for example with Reset",
+			errPartitions, in.partitions, c.cfg.Partitions)
+	}
+	if err != nil {
+		return ownCheckpoint{}, fmt.Errorf("load the checkpoint: %w", err)
+	}
+	p.Checkpoint, _ = checkpoints.SplitTag(p.Checkpoint)
+	return ownCheckpoint{Point: p, layout: in}, nil
+}
+
+// loadOwn loads the checkpoint that counts for this listener or partition. Before the split, that is the one under Config.Name.
+func (c *checkpointIDs) loadOwn(ctx context.Context, store Store) (ownCheckpoint, error) {
+	if c.part == nil {
+		return c.loadWhole(ctx, store)
+	}
+	own, err := c.loadWhole(ctx, c.cfg.Store)
+	if err != nil || own.layout.partitions == 0 {
+		return own, err
+	}
+	p, err := c.loadNoted(ctx, store, c.checkpointName())
+	switch {
+	case errors.Is(err, ErrNoCheckpoint):
+		own.missing = err
+	case err != nil:
+		return own, fmt.Errorf("load the checkpoint: %w", err)
+	case epochOf(p.Checkpoint) > own.layout.last:
+		return own, errResetBegun
+	case own.layout.check(p.Checkpoint) != nil: // without transactions, a late save can undo the split
+		own.missing = fmt.Errorf("%q is from before the checkpoint was moved", p.Checkpoint)
+	default:
+		own.Point = p
+		own.Checkpoint, _ = checkpoints.SplitTag(p.Checkpoint)
+	}
+	return own, nil
+}
+
+// split gives the listener its partitions, in place of handling events.
+func (r *run) split(ctx context.Context) error {
+	if err := r.holder.probe(ctx); err != nil {
+		return err
+	}
+	epoch := 1
+	for _, part := range r.parts {
+		at, err := r.cfg.Store.Load(ctx, part.checkpointName())
+		if err != nil && !errors.Is(err, ErrNoCheckpoint) {
+			return err
+		}
+		epoch = max(epoch, epochOf(at)+1)
+	}
+	// If the listener is still whole now, any other split has this epoch or a later one. So no write below can undo its work.
+	_, isTx := r.sink.(heldCommitter)
+	expect := func(to history.Point) error {
+		return r.sink.replace(ctx, func(at eventstore.Checkpoint) (history.Point, error) {
+			isUnsaved := at == eventstore.Start && !isTx
+			if at != withNote(r.point.Checkpoint, r.holder.note()) && !isUnsaved {
+				return to, fmt.Errorf("%w: it is %q now", errCheckpointMoved, at)
+			}
+			return to, nil
+		})
+	}
+	if err := expect(history.Point{Checkpoint: withNote(r.point.Checkpoint, r.holder.note()), Mark: r.point.Mark}); err != nil {
+		return err
+	}
+	for _, part := range r.parts {
+		if err := part.inherit(ctx, r.point, r.holder.set.Load(), epoch); err != nil {
+			return err
+		}
+	}
+	if err := expect(history.Point{Checkpoint: withLayout(r.point.Checkpoint, layout{len(r.parts), epoch, epoch}), Mark: r.point.Mark}); err != nil {
+		return err
+	}
+	r.cfg.Logger.InfoContext(ctx, "a listener now has partitions", slog.String("listener", r.cfg.Name), slog.Int("partitions", len(r.parts)),
+		slog.String("from", r.point.Checkpoint.String()))
+	return nil
+}
+
+// inherit stores the first checkpoint of a partition, with its share of the held events.
+func (l *Listener) inherit(ctx context.Context, at history.Point, held *heldSet, epoch int) error {
+	var own []heldEvent
+	for _, e := range held.events {
+		if partitionOf(e.Key, l.cfg.Partitions) == l.part.number {
+			own = append(own, *e)
+		}
+	}
+	var listed heldSet
+	for changes := range slices.Chunk(own, maxChanges) {
+		var err error
+		listed.record, err = l.heldLog.append(ctx, eventstore.Any, listed.record, changes...)
+		if err != nil {
+			return err
+		}
+		listed.note = noteOf(&listed)
+	}
+	to, err := l.sinks.open(l.checkpointName(), l.cfg.Store, nil)
+	if err != nil {
+		return err
+	}
+	at.Checkpoint = withEpoch(withNote(at.Checkpoint, listed.note), epoch)
+	return to.replace(ctx, func(stored eventstore.Checkpoint) (history.Point, error) {
+		if epochOf(stored) >= epoch {
+			return at, fmt.Errorf("%w: another instance has split it", errCheckpointMoved)
+		}
+		return at, nil
+	})
+}

@@ -1,0 +1,182 @@
+package listener
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/shares"
+)
+
+// Each running instance has a seat: the first vacant one of the checkpoints NAME/instance-0, NAME/instance-1 and so on. It rewrites its
+// seat in place of renewing a lease, and reads the others. A seat that stops changing is vacant. Seats only decide who asks for the
+// lease of a partition, so two instances that take the same one do no harm, and one of them moves on after its next read.
+
+// seat is the tag of such a checkpoint, whose number counts the writes.
+type seat struct {
+	ID         string `json:"id,omitzero"` // empty if the seat is vacant
+	TTL        int64  `json:"ttlMilliseconds,omitzero"`
+	Partitions []int  `json:"partitions,omitzero"` // that it claims, followed by those that it is giving up
+	Offers     []int  `json:"offers,omitzero"`     // stuck partitions, for the next instance
+	Pauses     bool   `json:"pauses,omitzero"`     // it asks all instances to pause
+	IsPaused   bool   `json:"paused,omitzero"`     // it has ended all its workers
+	HasProblem bool   `json:"problem,omitzero"`    // only with Config.Report
+	Handled    int64  `json:"handled,omitzero"`    // Status.Handled
+}
+
+// seats reads and writes the seats for one call of Run. With a store that has no leases, there is only the own seat, in memory.
+type seats struct {
+	*settings
+	own     seat // as it was last written
+	index   int  // of the own seat in all
+	written time.Time
+	all     []seenSeat
+}
+
+type seenSeat struct {
+	seat
+	stored eventstore.Checkpoint
+	since  time.Time // when this instance first read that checkpoint
+}
+
+func newSeats(s *settings) *seats {
+	id := uuid.NewString()
+	if s.cfg.ReclaimLease { // a new process continues in the seat of the old one
+		id = s.cfg.Owner
+	}
+	sum := sha256.Sum256([]byte(id))
+	return &seats{settings: s, own: seat{ID: fmt.Sprintf("%x", sum[:8]), TTL: s.cfg.LeaseTTL.Milliseconds()}}
+}
+
+func (s *seats) name(index int) string { return fmt.Sprintf("%s/instance-%d", s.cfg.Name, index) }
+
+// read reads all seats, makes those of dead instances vacant, and chooses the own one.
+func (s *seats) read(ctx context.Context) error {
+	var all []seenSeat
+	for index := 0; s.hasLeases(); index++ {
+		stored, err := s.cfg.Store.Load(ctx, s.name(index))
+		if errors.Is(err, ErrNoCheckpoint) {
+			break
+		}
+		if err == nil {
+			all = append(all, s.see(index, stored))
+			err = s.vacateIfDead(ctx, index, &all[index])
+		}
+		if err != nil {
+			return fmt.Errorf("look for other instances: %w", err)
+		}
+	}
+	s.all = all
+	s.index = slices.IndexFunc(s.all, func(other seenSeat) bool { return other.ID == s.own.ID })
+	if s.index >= 0 {
+		s.own = s.all[s.index].seat
+		return nil
+	}
+	s.all, s.written = append(s.all, seenSeat{}), time.Time{}
+	s.index = slices.IndexFunc(s.all, func(other seenSeat) bool { return other.ID == "" })
+	s.all[s.index].seat = s.own
+	return nil
+}
+
+func (s *seats) see(index int, stored eventstore.Checkpoint) seenSeat {
+	if index < len(s.all) && s.all[index].stored == stored {
+		seen := s.all[index]
+		seen.seat = parseSeat(stored)
+		return seen
+	}
+	return seenSeat{parseSeat(stored), stored, time.Now()}
+}
+
+func parseSeat(stored eventstore.Checkpoint) (s seat) {
+	_, tag := checkpoints.SplitTag(stored)
+	_ = json.Unmarshal([]byte(tag), &s) // then it is vacant
+	return s
+}
+
+// vacateIfDead stores that a seat is vacant, so that an instance that starts later does not have to find out again.
+func (s *seats) vacateIfDead(ctx context.Context, index int, seen *seenSeat) error {
+	isDead := seen.ID != "" && seen.ID != s.own.ID && time.Since(seen.since).Milliseconds() > seen.TTL-seen.TTL/5
+	if !isDead {
+		return nil
+	}
+	seen.seat = seat{}
+	return s.save(ctx, index, seen.stored, &seen.seat)
+}
+
+// restartClocks is called after a failure, which may have kept the others from writing too.
+func (s *seats) restartClocks() {
+	for i := range s.all {
+		s.all[i].since = time.Now()
+	}
+}
+
+func (s *seats) save(ctx context.Context, index int, before eventstore.Checkpoint, next *seat) error {
+	if !s.hasLeases() {
+		return nil
+	}
+	tag, _ := json.Marshal(next) //nolint:errchkjson // it has only numbers and strings
+	return s.cfg.Store.Save(ctx, s.name(index), checkpoints.WithTag(eventstore.At(ordering.NextNumber(before)+1), string(tag)))
+}
+
+// write replaces the own seat if it has changed, and otherwise a little less often than a lease is renewed.
+func (s *seats) write(ctx context.Context, next *seat) (hasChanged bool, _ error) {
+	s.own.Handled = next.Handled
+	hasChanged = !reflect.DeepEqual(&s.own, next)
+	if !hasChanged && time.Since(s.written) < 2*s.cfg.LeaseTTL/5 {
+		return false, nil
+	}
+	began := time.Now()
+	if err := s.save(ctx, s.index, s.all[s.index].stored, next); err != nil {
+		return false, fmt.Errorf("tell the other instances about this one: %w", err)
+	}
+	s.own, s.written = *next, began
+	return hasChanged, nil
+}
+
+// leave makes the own seat vacant, also if ctx has ended. If that fails, another instance does it later.
+func (s *seats) leave(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSave)
+	defer cancel()
+	if !s.written.IsZero() {
+		_ = s.save(ctx, s.index, s.all[s.index].stored, new(seat))
+	}
+}
+
+// taken returns the seats of all instances, and the index of the own one among them.
+func (s *seats) taken() (list []seat, own int) {
+	for i := range s.all {
+		if i == s.index {
+			own = len(list)
+		}
+		if s.all[i].ID != "" {
+			list = append(list, s.all[i].seat)
+		}
+	}
+	return list, own
+}
+
+// others reports whether another instance matches.
+func (s *seats) others(match func(*seat) bool) bool {
+	return slices.ContainsFunc(s.all, func(other seenSeat) bool { return other.ID != "" && other.ID != s.own.ID && match(&other.seat) })
+}
+
+// share returns the partitions that this instance should have.
+func (s *seats) share() []int {
+	list, own := s.taken()
+	claims := make([][]int, len(list))
+	for i := range list {
+		offers := list[(i+len(list)-1)%len(list)].Offers
+		claims[i] = slices.Concat(offers, slices.DeleteFunc(slices.Clone(list[i].Partitions), func(p int) bool { return slices.Contains(offers, p) }))
+	}
+	return shares.Plan(s.cfg.Partitions, claims)[own]
+}
