@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 
@@ -24,9 +26,27 @@ const (
 	handCopy     = "hand-copy"
 	batchCopy    = "txbatch-copy"
 	unqueued     = "sqlstore"
+
+	queuedInParts      = "parts-queue"
+	reading            = "select"
+	readingInParts     = "parts-select"
+	readingInProcesses = "3-processes"
 )
 
-var contenders = []string{handLoop, officialLoop, queued, handCopy, batchCopy, unqueued}
+// setups has what differs from one process that gets all events and has no partitions.
+var setups = map[string]struct {
+	partitions, moreProcesses int
+	share                     int // it gets so many times fewer events, because it needs round trips for each
+	reads                     bool
+}{
+	unqueued:           {share: 50},
+	queuedInParts:      {partitions: 8},
+	reading:            {share: 50, reads: true},
+	readingInParts:     {partitions: 8, share: 5, reads: true},
+	readingInProcesses: {partitions: 8, moreProcesses: 2, share: 5, reads: true},
+}
+
+var contenders = []string{handLoop, officialLoop, queued, handCopy, batchCopy, unqueued, queuedInParts, reading, readingInParts, readingInProcesses}
 
 var warnings = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 
@@ -45,11 +65,33 @@ func connect(ctx context.Context, t orders.Task) (orders.CatchUp, error) {
 		return func(ctx context.Context) error { return loop(ctx, client, conn) }, err
 	}
 	var l *listener.Listener
-	l, _, err = newListener(ctx, client, t, listener.Config{OnCaughtUp: func(context.Context) { l.Stop() }})
+	var cfg listener.Config
+	isAlone := setups[t.Contender].moreProcesses == 0
+	if isAlone {
+		cfg.OnCaughtUp = func(context.Context) { l.Stop() }
+	}
+	l, _, err = newListener(ctx, client, t, cfg)
 	if err != nil {
 		return nil, err
 	}
-	return l.Run, nil
+	if isAlone {
+		return l.Run, nil
+	}
+	return func(ctx context.Context) error { return runUntilCaughtUp(ctx, l) }, nil
+}
+
+// runUntilCaughtUp also waits for the partitions of other processes.
+func runUntilCaughtUp(ctx context.Context, l *listener.Listener) error {
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan error)
+	go func() {
+		err := l.Run(ctx)
+		cancel()
+		ended <- err
+	}()
+	err := l.CatchUp(ctx)
+	cancel()
+	return errors.Join(<-ended, err)
 }
 
 // newListener returns the listener of a contender, with the default settings unless cfg has others.
@@ -57,6 +99,10 @@ func newListener(ctx context.Context, client *eventstore.Client, t orders.Task, 
 	cfg.Name, cfg.Stream, cfg.Where = "orders", eventstore.AllStreams, eventstore.StreamPrefix(orders.Prefix)
 	if t.Contender == unqueued {
 		return newSQLListener(ctx, client, t.Database, cfg)
+	}
+	cfg.Partitions = setups[t.Contender].partitions
+	if cfg.Partitions > 0 {
+		t.Database += fmt.Sprint("&pool_max_conns=", cfg.Partitions+2) // as the manual says
 	}
 	pool, err := pgxpool.New(ctx, t.Database)
 	if err != nil {
@@ -69,9 +115,12 @@ func newListener(ctx context.Context, client *eventstore.Client, t orders.Task, 
 	if err != nil {
 		return nil, nil, err
 	}
-	if t.Contender == batchCopy {
+	switch {
+	case t.Contender == batchCopy:
 		l, err = listener.NewTxBatch(client, cfg, store, copyEvents)
-	} else {
+	case setups[t.Contender].reads:
+		l, err = listener.NewTx(client, cfg, store, selectAndExec)
+	default:
 		l, err = listener.NewTx(client, cfg, store, queueEvent)
 	}
 	return l, pool.Close, err
@@ -100,6 +149,24 @@ func queueEvent(_ context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) 
 	}
 	tx.Queue(statement, args...)
 	return nil
+}
+
+// selectAndExec reads the row of an order before it writes it.
+func selectAndExec(ctx context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) error {
+	var rows int64
+	err := tx.QueryRow(ctx, `SELECT count(*) FROM orders WHERE id = $1`, e.StreamKey()).Scan(&rows)
+	if err != nil {
+		return err
+	}
+	if rows != min(e.Event.Number, 1) {
+		return fmt.Errorf("event %v has found %d rows", e.Event, rows)
+	}
+	statement, args, err := orders.Statement(e.Event.Stream, e.Event.Type, e.Event.Data)
+	if err != nil {
+		return err
+	}
+	_, err = tx.Exec(ctx, statement, args...)
+	return err
 }
 
 func execEvent(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error {

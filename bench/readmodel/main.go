@@ -62,7 +62,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	f := flag.NewFlagSet("readmodel", flag.ContinueOnError)
 	f.SetOutput(progress)
 	f.StringVar(&o.only, "case", "", "only the cases whose names contain one of these texts, separated by commas, such as loopback/pgxstore,live")
-	f.IntVar(&o.events, "events", 150_000, fmt.Sprintf("number of events in a run; sqlstore gets 1/%d of them", smallShare))
+	f.IntVar(&o.events, "events", 150_000, "number of events in a run; contenders that wait for each statement get a part of them")
 	f.IntVar(&o.rounds, "rounds", 5, "how often each case runs")
 	f.StringVar(&o.profiles, "profile", "", "directory for a CPU profile of the contender in each run")
 	if err := f.Parse(args); err != nil {

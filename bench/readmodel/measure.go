@@ -12,13 +12,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/goeventstore/eventstore/bench/contend"
 	"github.com/goeventstore/eventstore/bench/contend/orders"
 )
-
-// smallShare is how many times fewer events sqlstore gets, because it needs a round trip for each.
-const smallShare = 50
 
 // benchCase is a contender on a network.
 type benchCase struct{ network, contender string }
@@ -27,9 +25,9 @@ func (c benchCase) String() string { return c.network + "/" + c.contender }
 
 // arena runs contenders, each in a new process.
 type arena struct {
-	db           *database
-	large, small *eventLog
-	official     string // the program with the official client
+	db       *database
+	logs     map[int]*eventLog // by their share of the events
+	official string            // the program with the official client
 }
 
 // measure returns the result of each case in each round.
@@ -39,22 +37,23 @@ func measure(ctx context.Context, db *database, cases []benchCase, o options, pr
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	a := &arena{db: db, official: filepath.Join(dir, officialLoop)}
+	a := &arena{db: db, logs: map[int]*eventLog{}, official: filepath.Join(dir, officialLoop)}
 	if slices.ContainsFunc(cases, func(c benchCase) bool { return c.contender == officialLoop }) {
 		if err := buildOfficial(ctx, a.official); err != nil {
 			return nil, err
 		}
 	}
-	a.large, err = startLog(ctx, o.events/eventsPerOrder)
-	if err != nil {
-		return nil, err
+	for _, c := range cases {
+		share := setups[c.contender].share
+		if a.logs[share] != nil {
+			continue
+		}
+		a.logs[share], err = startLog(ctx, max(1, o.events/eventsPerOrder/max(share, 1)))
+		if err != nil {
+			return nil, err
+		}
+		defer func() { err = errors.Join(err, a.logs[share].stop()) }() //nolint:contextcheck // also after ctx has ended
 	}
-	defer func() { err = errors.Join(err, a.large.stop()) }() //nolint:contextcheck // also after ctx has ended
-	a.small, err = startLog(ctx, max(1, a.large.count/smallShare))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, a.small.stop()) }() //nolint:contextcheck // also after ctx has ended
 	results := map[benchCase][]contend.Result{}
 	for round := range o.rounds {
 		_, _ = fmt.Fprintf(progress, "round %d of %d\n", round+1, o.rounds)
@@ -77,15 +76,12 @@ func measure(ctx context.Context, db *database, cases []benchCase, o options, pr
 // run builds the read model from the start. It then starts the contender again, which changes no row if the first
 // process has saved its checkpoint.
 func (a *arena) run(ctx context.Context, c benchCase, profile string) (contend.Result, error) {
-	log := a.large
-	if c.contender == unqueued {
-		log = a.small
-	}
+	log := a.logs[setups[c.contender].share]
 	if err := a.db.reset(ctx); err != nil {
 		return contend.Result{}, err
 	}
 	task := orders.Task{Contender: c.contender, Server: log.target, Database: a.db.sources[c.network], Profile: profile}
-	result, err := a.start(ctx, task)
+	result, err := a.startAll(ctx, task)
 	if err != nil {
 		return result, err
 	}
@@ -98,6 +94,27 @@ func (a *arena) run(ctx context.Context, c benchCase, profile string) (contend.R
 		return result, fmt.Errorf("after a restart: %w", err)
 	}
 	return result, a.db.check(ctx, c.contender, log.count)
+}
+
+// startAll runs the processes of a contender at the same time. The result has the longest time and the cost of all.
+func (a *arena) startAll(ctx context.Context, task orders.Task) (sum contend.Result, _ error) {
+	results := make([]contend.Result, 1+setups[task.Contender].moreProcesses)
+	errs := make([]error, len(results))
+	var processes sync.WaitGroup
+	for i := range results {
+		own := task
+		if i > 0 {
+			own.Profile = ""
+		}
+		processes.Go(func() { results[i], errs[i] = a.start(ctx, own) })
+	}
+	processes.Wait()
+	for _, r := range results {
+		sum.Elapsed = max(sum.Elapsed, r.Elapsed)
+		sum.Cost.CPU += r.Cost.CPU
+		sum.Cost.Allocs += r.Cost.Allocs
+	}
+	return sum, errors.Join(errs...)
 }
 
 func (a *arena) start(ctx context.Context, task orders.Task) (result contend.Result, err error) {

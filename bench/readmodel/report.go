@@ -18,6 +18,9 @@ var comparisons = []struct {
 	{queued, handLoop, 1.1},
 	{queued, officialLoop, 1.5},
 	{batchCopy, handCopy, 0.95},
+	{queuedInParts, queued, 0.8},
+	{readingInParts, reading, 6},
+	{readingInProcesses, reading, 6},
 }
 
 // mostRoundTrips has the targets for one live event.
