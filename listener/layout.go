@@ -35,7 +35,7 @@ func withLayout(at eventstore.Checkpoint, in layout) eventstore.Checkpoint {
 	return checkpoints.WithTag(at, fmt.Sprintf(layoutTag, in.partitions, in.first, in.last))
 }
 
-// epochOf returns 0 for a checkpoint that a user has saved.
+// epochOf returns 0 for a checkpoint without an epoch.
 func epochOf(stored eventstore.Checkpoint) (epoch int) {
 	_, tag := checkpoints.SplitTag(stored)
 	_, _ = fmt.Sscanf(tag, epochTag, &epoch)
@@ -52,8 +52,7 @@ func withEpoch(at eventstore.Checkpoint, epoch int) eventstore.Checkpoint {
 // check returns errCheckpointMoved unless a run that began in this layout may replace a stored checkpoint.
 func (in layout) check(stored eventstore.Checkpoint) error {
 	epoch := epochOf(stored)
-	isOtherEpoch := epoch != 0 && (epoch < in.first || epoch > in.last)
-	if isOtherEpoch || layoutOf(stored).partitions != 0 {
+	if epoch < in.first || epoch > in.last || layoutOf(stored).partitions != 0 {
 		return fmt.Errorf("%w: it is %q now", errCheckpointMoved, stored)
 	}
 	return nil
@@ -110,7 +109,7 @@ func (c *checkpointIDs) loadOwn(ctx context.Context, store Store) (ownCheckpoint
 	case epochOf(p.Checkpoint) > own.layout.last:
 		return own, errResetBegun
 	case own.layout.check(p.Checkpoint) != nil: // without transactions, a late save can undo the split
-		own.missing = fmt.Errorf("%q is from before the checkpoint was moved", p.Checkpoint)
+		own.missing = fmt.Errorf("%q has another epoch", p.Checkpoint)
 	default:
 		own.Point = p
 		own.Checkpoint, _ = checkpoints.SplitTag(p.Checkpoint)

@@ -218,13 +218,21 @@ func connect(s *settings, newSink func(sinkBase) (sink, error)) *Listener {
 // If the store is a [Leaser], Run first waits indefinitely for the lease, and does so again whenever it loses it.
 // Status and the log show who holds the lease. Store errors then also go to Status.LastError, and Run returns only
 // those that a retry cannot fix, such as denied access.
-func (l *Listener) Run(ctx context.Context) error {
-	ctx, err := l.begin(ctx)
+func (l *Listener) Run(ctx context.Context) (err error) {
+	ctx, err = l.begin(ctx)
 	if err != nil {
 		return err
 	}
 	endReports := startReports(ctx, l)
-	err = whileOpen(ctx, l.client, func(ctx context.Context) error {
+	defer func() { // also after a panic
+		endReports(err)
+		if err != nil {
+			err = fmt.Errorf("listener %q: %w", l.cfg.Name, err)
+		}
+		logEnd(l.cfg.Logger, err)
+		l.end(err)
+	}()
+	return whileOpen(ctx, l.client, func(ctx context.Context) error {
 		release, err := l.claimName()
 		if err != nil {
 			return err
@@ -235,13 +243,6 @@ func (l *Listener) Run(ctx context.Context) error {
 		}
 		return l.follow(ctx)
 	})
-	endReports(err)
-	if err != nil {
-		err = fmt.Errorf("listener %q: %w", l.cfg.Name, err)
-	}
-	logEnd(l.cfg.Logger, err)
-	l.end(err)
-	return err
 }
 
 // follow handles events until ctx ends, and under a lease if the store has leases.

@@ -17,117 +17,84 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// sharing runs this instance's share of the partitions, for one call of Run. Only the goroutine of Run calls its methods, apart from work.
+// sharing runs this instance's share of the partitions, for one call of Run. Only the goroutine of Run calls its methods, apart
+// from work and relay.
 type sharing struct {
 	*Listener
 	seats   *seats
-	workers *shares.Coordinator[int, layout]
+	workers *shares.Coordinator[*Listener, layout] // that of the whole listener calls OnInit and splits it
 	pages   *sharedpages.Cache
 
 	layout   layout          // as it was last read
 	share    []int           // the partitions that it should have
 	delivery context.Context //nolint:containedctx // ends when a pause begins, and is nil once all instances have paused
 
-	isOffered []atomic.Bool
-	ends      []panics.Relay
-	fail      context.CancelFunc // ends Run
-	errs      []error            // of each partition
+	hasStarted atomic.Bool // OnInit has returned
+	isOffered  []atomic.Bool
+	stop       context.CancelFunc
+	failure    atomic.Pointer[error]
+	panicked   atomic.Pointer[panics.Relay]
 }
 
-// runPartitions splits the listener unless that is done, and runs partitions. It does both again after a reset.
+// runPartitions calls step until ctx ends or a worker fails.
 func (l *Listener) runPartitions(ctx context.Context) (err error) {
-	ctx, fail := context.WithCancel(ctx)
-	n := len(l.parts)
 	s := &sharing{
-		Listener: l, seats: newSeats(l.settings), workers: shares.NewCoordinator[int, layout](), fail: fail,
-		pages: l.newPages(), isOffered: make([]atomic.Bool, n), ends: make([]panics.Relay, n+1), errs: make([]error, n),
+		Listener: l, seats: newSeats(l.settings), workers: shares.NewCoordinator[*Listener, layout](),
+		pages: sharedpages.NewCache(l.client, l.cfg.Stream, l.pageOptions()...), isOffered: make([]atomic.Bool, len(l.parts)),
 	}
+	ctx, s.stop = context.WithCancel(ctx)
+	s.pages.Route = l.route
+	s.hasStarted.Store(l.cfg.OnInit == nil)
+	l.crew.Store(new(crew))
 	var reader sync.WaitGroup
-	reader.Go(func() { s.relay(n, func() { l.runOwnFanout(ctx) }) })
+	reader.Go(func() { s.relay(func() { l.runOwnFanout(ctx) }) })
 	defer func() { // also after a panic
-		fail()
+		s.stop()
 		s.workers.Stop(0)
-		s.endDelivery(ctx)
 		reader.Wait()
+		s.endDelivery(ctx)
 		s.pages.Close()
 		s.seats.leave(bookkeeping.Mark(ctx))
-		for i := range s.ends {
-			s.ends[i].Raise()
-		}
-		err = cmp.Or(cmp.Or(s.errs...), err)
+		cmp.Or(s.panicked.Load(), new(panics.Relay)).Raise()
+		err = *cmp.Or(s.failure.Load(), &err)
 	}()
-	for {
-		err = s.awaitSplit(ctx)
-		if !errors.Is(err, errSplit) {
+	for hasFailed := false; ctx.Err() == nil; s.pages.Trim() {
+		changed := s.tracker.snapshot().changed
+		wait, err := s.step(ctx)
+		switch {
+		case ctx.Err() != nil:
+		case isFinal(err):
 			return err
+		case err != nil:
+			s.seats.restartClocks()
+			s.tracker.noteProblem(storeFails, err)
+		case hasFailed:
+			s.problems.solved(storeFails)
+			s.tracker.setError(nil)
 		}
-		err = s.runShare(ctx)
-		if !errors.Is(err, errCheckpointMoved) {
-			return err
-		}
+		hasFailed = err != nil
+		s.workers.Wait(ctx, wait, changed)
 	}
+	return nil
 }
 
-// relay calls f, and ends Run if that panics.
-func (s *sharing) relay(end int, f func()) {
-	onReturn := s.fail
-	defer func() { onReturn() }()
-	s.ends[end].Run(func() {
-		f()
-		onReturn = func() {}
-	})
-}
-
-func (l *Listener) newPages() *sharedpages.Cache {
-	pages := sharedpages.NewCache(l.client, l.cfg.Stream, l.pageOptions()...)
-	pages.Route = l.route
-	return pages
+// relay calls f, and passes a panic on to Run.
+func (s *sharing) relay(f func()) {
+	end := new(panics.Relay)
+	defer func() {
+		if end.IsAbnormal() {
+			s.panicked.Store(end)
+			s.stop()
+		}
+	}()
+	end.Run(f)
 }
 
 // runOwnFanout supplies the partitions with live events, unless Config.Fanout does. While it fails they read the events themselves.
 func (l *Listener) runOwnFanout(ctx context.Context) {
-	fanout := l.parts[0].cfg.Fanout
-	for waits := pause.Endless(l.cfg.Backoff()); l.cfg.Fanout == nil && fanout.Run(ctx) != nil; {
-		if pause.For(ctx, waits.NextBackOff()) != nil {
-			return
-		}
+	for waits := pause.Endless(l.cfg.Backoff()); l.cfg.Fanout == nil && ctx.Err() == nil; _ = pause.For(ctx, waits.NextBackOff()) {
+		_ = l.parts[0].cfg.Fanout.Run(ctx) // it logs its error
 	}
-}
-
-// awaitSplit returns errSplit once the listener has partitions and OnInit has returned.
-func (s *sharing) awaitSplit(ctx context.Context) error {
-	whole, err := s.sinks.ids.loadWhole(bookkeeping.Mark(ctx), s.cfg.Store)
-	switch {
-	case errors.Is(err, errPartitions):
-		return err
-	case whole.layout.partitions != 0 && s.cfg.OnInit == nil:
-		return errSplit
-	}
-	return s.follow(ctx)
-}
-
-// runShare calls step until ctx ends or the listener is whole again.
-func (s *sharing) runShare(ctx context.Context) error {
-	defer s.workers.Stop(s.cfg.LeaseTTL)
-	for ctx.Err() == nil {
-		changed := s.tracker.snapshot().changed
-		wait, err := s.step(ctx)
-		switch {
-		case err == nil:
-			s.problems.solved(storeFails)
-		case ctx.Err() != nil:
-			return nil
-		case isFinal(err), errors.Is(err, errCheckpointMoved):
-			return err
-		default:
-			s.seats.restartClocks()
-			s.problems.report(storeFails, err)
-		}
-		s.tracker.setError(err)
-		s.pages.Trim()
-		s.workers.Wait(ctx, wait, changed)
-	}
-	return nil
 }
 
 // step reads the store, starts and ends workers, and writes the own seat. It returns how long the next step can wait.
@@ -140,12 +107,14 @@ func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 	}
 	asking, cancel := context.WithTimeout(bookkeeping.Mark(ctx), s.cfg.LeaseTTL/2)
 	defer cancel()
-	if err := s.read(asking); err != nil {
-		if s.pauses() {
-			s.workers.EndAll()
-		}
+	whole, err := s.sinks.ids.loadWhole(asking, s.cfg.Store)
+	if err == nil {
+		err = s.seats.read(asking)
+	}
+	if err != nil {
 		return wait, err
 	}
+	s.layout, s.share = whole.layout, s.seats.share()
 	isPaused := s.pauses() || s.seats.others(func(other *seat) bool { return other.Pauses })
 	next, isWaiting := s.assign(ctx, isPaused)
 	hasOthersWorking := s.seats.others(func(other *seat) bool { return !other.IsPaused })
@@ -163,20 +132,6 @@ func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 	return wait, err
 }
 
-func (s *sharing) read(ctx context.Context) error {
-	whole, err := s.sinks.ids.loadWhole(ctx, s.cfg.Store)
-	if err == nil && whole.layout.partitions == 0 {
-		err = errCheckpointMoved
-	}
-	if err == nil {
-		err = s.seats.read(ctx)
-	}
-	if err == nil {
-		s.layout, s.share = whole.layout, s.seats.share()
-	}
-	return err
-}
-
 func (s *sharing) pauses() bool { return s.delivery == nil || s.delivery.Err() != nil }
 
 func (s *sharing) endDelivery(ctx context.Context) {
@@ -190,8 +145,14 @@ func (s *sharing) endDelivery(ctx context.Context) {
 func (s *sharing) assign(ctx context.Context, isPaused bool) (next seat, isWaiting bool) {
 	own := &s.seats.own
 	next = seat{ID: own.ID, TTL: s.cfg.LeaseTTL.Milliseconds(), Partitions: s.share, Pauses: s.pauses(), IsPaused: isPaused}
+	next.IsStarting = !s.hasStarted.Load()
+	var split layout
+	if s.layout.partitions == 0 || next.IsStarting {
+		split.partitions = len(s.parts)
+	}
+	s.workers.Assign(ctx, s.Listener, split, func() shares.Work { return s.newWork(s.Listener) })
 	for number, part := range s.parts {
-		isOwn, wasRunning := slices.Contains(s.share, number), s.workers.IsRunning(number)
+		isOwn, wasRunning := slices.Contains(s.share, number), s.workers.IsRunning(part)
 		isElsewhere := s.seats.others(func(other *seat) bool { return slices.Contains(other.Partitions, number) })
 		isReturned := isOwn && slices.Contains(own.Offers, number) // there is no other instance
 		if isElsewhere || isReturned {
@@ -204,8 +165,8 @@ func (s *sharing) assign(ctx context.Context, isPaused bool) (next seat, isWaiti
 		if isOwn && mayRun && !isPaused {
 			job = s.layout
 		}
-		s.workers.Assign(ctx, number, job, func() shares.Work { return s.newWork(number) })
-		isRunning := s.workers.IsRunning(number)
+		s.workers.Assign(ctx, part, job, func() shares.Work { return s.newPartitionWork(part) })
+		isRunning := s.workers.IsRunning(part)
 		switch {
 		case isOffered:
 			next.Offers = append(next.Offers, number)
@@ -230,14 +191,15 @@ func (s *sharing) assign(ctx context.Context, isPaused bool) (next seat, isWaiti
 // publish tells Status and the reports what this step has found.
 func (s *sharing) publish(isPaused bool) {
 	list, own := s.seats.taken()
+	isSplit := s.layout.partitions != 0
 	reporter := max(0, slices.IndexFunc(list, func(other seat) bool { return other.HasProblem }))
-	view := crew{isPaused: isPaused, reports: reporter == own}
+	view := crew{isPaused: isPaused, reports: reporter == own && isSplit}
 	for i := range list {
 		view.handled += list[i].Handled
 	}
 	s.crew.Store(&view)
 	state := StateFollowing
-	if isPaused || len(s.share) == 0 {
+	if isPaused || len(s.share) == 0 || !isSplit {
 		state = StateWaiting
 	}
 	if !s.pauses() {
@@ -245,35 +207,46 @@ func (s *sharing) publish(isPaused bool) {
 	}
 }
 
-func (s *sharing) newWork(number int) shares.Work {
-	part, delivery := s.parts[number], s.delivery
-	part.pauser.request(false)
-	if delivery.Err() != nil { // a pause has begun during this step
-		part.pauser.request(true)
-	}
-	s.caughtUp.set(number, false)
-	return shares.Work{
-		Run: func(ctx context.Context) { s.relay(number, func() { s.work(ctx, part) }) },
-		Finish: func(ctx context.Context) {
-			part.pauser.request(true)
-			_, _, _ = part.pauser.awaitDeliveryEnd(ctx) // the log has the error of a save
-		},
-		Limit: s.cfg.LeaseTTL,
-	}
+// newWork returns work that ends at once when it is told to.
+func (s *sharing) newWork(l *Listener) shares.Work {
+	return shares.Work{Run: func(ctx context.Context) { s.relay(func() { s.work(ctx, l) }) }, Finish: func(context.Context) {}}
 }
 
-// work runs a partition until ctx ends or it gives way.
-func (s *sharing) work(ctx context.Context, part *Listener) {
-	number := part.part.number
-	defer part.tracker.noteWaiting()
-	defer s.caughtUp.set(number, true)
-	part.part.pages = s.pages.For(number)
-	err := part.follow(ctx)
+func (s *sharing) newPartitionWork(part *Listener) shares.Work {
+	part.pauser.request(false)
+	if s.pauses() { // since this step has looked
+		part.pauser.request(true)
+	}
+	part.part.pages = s.pages.For(part.part.number)
+	s.caughtUp.set(part.part.number, false)
+	work := s.newWork(part)
+	work.Limit, work.Finish = s.cfg.LeaseTTL, func(ctx context.Context) {
+		part.pauser.request(true)
+		_ = part.pauser.awaitDeliveryEnd(ctx) // then the context of the handler ends
+	}
+	return work
+}
+
+// work runs a partition, or the whole listener until it is split.
+func (s *sharing) work(ctx context.Context, l *Listener) {
+	err := l.follow(ctx)
+	if l.part != nil {
+		l.tracker.noteWaiting()
+		s.caughtUp.set(l.part.number, true)
+	} else {
+		l.problems.forgetAll() // another instance may have split it
+		l.tracker.setError(nil)
+	}
 	switch {
+	case errors.Is(err, errSplit):
+		s.hasStarted.Store(true)
 	case errors.Is(err, errGiveWay):
-		s.isOffered[number].Store(true)
+		s.isOffered[l.part.number].Store(true)
 	case err != nil:
-		s.errs[number] = fmt.Errorf("partition %d: %w", number, err)
-		s.fail()
+		if l.part != nil {
+			err = fmt.Errorf("partition %d: %w", l.part.number, err)
+		}
+		s.failure.CompareAndSwap(nil, &err)
+		s.stop()
 	}
 }

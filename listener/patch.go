@@ -64,7 +64,11 @@ func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (ev
 		return cfg.From, l.cfg.invalid("the handler is nil")
 	}
 	p := patch{settings: l.settings, retrier: l.retrier, sinks: l.sinks, name: cfg.Name, at: cfg.From, until: cfg.Until, savedAt: time.Now()}
-	err := l.pauser.whilePaused(ctx, func(ctx context.Context, checkpoint eventstore.Checkpoint) error {
+	err := l.pauser.whilePaused(ctx, func(ctx context.Context) error {
+		checkpoint, err := l.pauser.waitUntilPaused(ctx)
+		if err != nil {
+			return err
+		}
 		if l.parts == nil || !cfg.Until.IsStart() {
 			return p.run(ctx, checkpoint, h)
 		}

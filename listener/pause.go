@@ -126,7 +126,10 @@ func (p *pauser) request(isPaused bool) {
 
 // waitUntilPaused waits until the listener handles no events, or until it is resumed, and returns the checkpoint.
 func (p *pauser) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, error) {
-	now, saveErr, err := p.awaitDeliveryEnd(ctx)
+	err := p.awaitDeliveryEnd(ctx)
+	p.mu.Lock()
+	now, saveErr := p.tracker.snapshot(), p.saveErr
+	p.mu.Unlock()
 	isKnown := now.isRunning && now.hasCheckpoint && now.status.State != StateWaiting && p.parts == nil
 	if err != nil || isKnown {
 		return now.status.Checkpoint, cmp.Or(err, saveErr)
@@ -142,23 +145,22 @@ func (p *pauser) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, er
 	return at, nil
 }
 
-func (p *pauser) awaitDeliveryEnd(ctx context.Context) (now snapshot, saveErr, err error) {
+func (p *pauser) awaitDeliveryEnd(ctx context.Context) error {
 	for {
 		p.mu.Lock()
-		isStopped := p.stopDelivery == nil || !p.isPaused()
-		now, saveErr = p.tracker.snapshot(), p.saveErr
+		isStopped, changed := p.stopDelivery == nil || !p.isPaused(), p.tracker.snapshot().changed
 		p.mu.Unlock()
 		if isStopped {
-			return now, saveErr, nil
+			return nil
 		}
-		if err := waitFor(ctx, now.changed); err != nil {
-			return now, nil, err
+		if err := waitFor(ctx, changed); err != nil {
+			return err
 		}
 	}
 }
 
-// whilePaused pauses the listener for a patch or a replay, and calls work with the checkpoint of the listener.
-func (p *pauser) whilePaused(ctx context.Context, work func(context.Context, eventstore.Checkpoint) error) error {
+// whilePaused pauses the listener for a patch, a replay or a reset.
+func (p *pauser) whilePaused(ctx context.Context, work func(context.Context) error) error {
 	if p.isInside(ctx) {
 		return fmt.Errorf("%w: a handler cannot call Patch or ReplayFailed on its own listener, nor Reset", eventstore.ErrArgument)
 	}
@@ -180,11 +182,10 @@ func (p *pauser) whilePaused(ctx context.Context, work func(context.Context, eve
 			p.mu.Unlock()
 			<-p.replaySlot
 		}()
-		at, err := p.waitUntilPaused(ctx)
-		if err != nil {
+		if err := p.awaitDeliveryEnd(ctx); err != nil {
 			return err
 		}
-		return work(p.markInside(ctx), at)
+		return work(p.markInside(ctx))
 	})
 }
 

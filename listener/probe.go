@@ -129,7 +129,8 @@ func (p *prober) measure(ctx context.Context, load func(context.Context) (*readM
 func (p *prober) catchUp(ctx context.Context) error {
 	var goal *finding // the first one
 	var reason error
-	for polls := pause.Doubling(firstPoll, lastPoll); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
+	longest := lastPoll * time.Duration(min(max(p.cfg.Partitions, 1), 10)) // each partition polls
+	for polls := pause.Doubling(firstPoll, longest); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
 		now := p.tracker.snapshot()
 		m, err := p.measure(ctx, p.load)
 		if err == nil {

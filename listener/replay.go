@@ -39,7 +39,7 @@ func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 		return 0, l.cfg.invalid("ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")
 	}
 	r := failureReplay{settings: l.settings, failures: l.failures, retrier: l.retrier, recent: l.recent, stored: l.storedCheckpoints}
-	err = l.pauser.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) error { return r.run(ctx, l.sinks) })
+	err = l.pauser.whilePaused(ctx, func(ctx context.Context) error { return r.run(ctx, l.sinks) })
 	if err != nil {
 		return r.handled, fmt.Errorf("listener %q: replay: %w", l.cfg.Name, err)
 	}

@@ -70,7 +70,7 @@ func startReports(ctx context.Context, l *Listener) (end func(error)) {
 func reportReset(ctx context.Context, l *Listener, at eventstore.Checkpoint) {
 	if l.cfg.Report && !l.tracker.snapshot().isRunning {
 		seen := l.observe()
-		seen.State, seen.status.Checkpoint, seen.hasCheckpoint = checkpoints.Exited, at, true
+		seen.State, seen.status, seen.Handled, seen.hasCheckpoint = checkpoints.Exited, Status{Checkpoint: at}, nil, true
 		r := reporter{Listener: l}
 		r.write(ctx, &seen, true)
 	}

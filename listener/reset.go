@@ -39,7 +39,7 @@ func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.
 		return l.cfg.invalid("Reset requires a function that deletes the data")
 	}
 	from := l.cfg.From
-	err := l.pauser.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) (err error) {
+	err := l.pauser.whilePaused(ctx, func(ctx context.Context) (err error) {
 		if from.IsEnd() {
 			from, err = l.endOf(ctx, l.cfg.Stream)
 			if err != nil {

@@ -28,6 +28,7 @@ type seat struct {
 	TTL        int64  `json:"ttlMilliseconds,omitzero"`
 	Partitions []int  `json:"partitions,omitzero"` // that it claims, followed by those that it is giving up
 	Offers     []int  `json:"offers,omitzero"`     // stuck partitions, for the next instance
+	IsStarting bool   `json:"starting,omitzero"`   // OnInit has not returned, so it gets no partitions
 	Pauses     bool   `json:"pauses,omitzero"`     // it asks all instances to pause
 	IsPaused   bool   `json:"paused,omitzero"`     // it has ended all its workers
 	HasProblem bool   `json:"problem,omitzero"`    // only with Config.Report
@@ -55,7 +56,7 @@ func newSeats(s *settings) *seats {
 		id = s.cfg.Owner
 	}
 	sum := sha256.Sum256([]byte(id))
-	return &seats{settings: s, own: seat{ID: fmt.Sprintf("%x", sum[:8]), TTL: s.cfg.LeaseTTL.Milliseconds()}}
+	return &seats{settings: s, own: seat{ID: fmt.Sprintf("%x", sum[:8]), TTL: s.cfg.LeaseTTL.Milliseconds(), IsStarting: s.cfg.OnInit != nil}}
 }
 
 func (s *seats) name(index int) string { return fmt.Sprintf("%s/instance-%d", s.cfg.Name, index) }
@@ -152,17 +153,14 @@ func (s *seats) leave(ctx context.Context) {
 	}
 }
 
-// taken returns the seats of all instances, and the index of the own one among them.
+// taken returns the seats of the instances that can run partitions, and the index of the own one among them or -1.
 func (s *seats) taken() (list []seat, own int) {
 	for i := range s.all {
-		if i == s.index {
-			own = len(list)
-		}
-		if s.all[i].ID != "" {
+		if s.all[i].ID != "" && !s.all[i].IsStarting {
 			list = append(list, s.all[i].seat)
 		}
 	}
-	return list, own
+	return list, slices.IndexFunc(list, func(other seat) bool { return other.ID == s.own.ID })
 }
 
 // others reports whether another instance matches.
@@ -173,6 +171,9 @@ func (s *seats) others(match func(*seat) bool) bool {
 // share returns the partitions that this instance should have.
 func (s *seats) share() []int {
 	list, own := s.taken()
+	if own < 0 {
+		return nil
+	}
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers

@@ -36,6 +36,9 @@ type txSink[T any] struct {
 // process that found no checkpoint in the store, and has subscribed at a later end, can see here that another process
 // was first.
 func (s *txSink[T]) begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error {
+	if s.layout.partitions != 0 {
+		return storeError{fmt.Errorf("the checkpoint %q was removed or replaced; restore it, or call Reset", s.name)}
+	}
 	if from.IsStart() {
 		return nil
 	}

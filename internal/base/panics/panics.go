@@ -19,6 +19,9 @@ func (r *Relay) Run(f func()) {
 	r.exited = false
 }
 
+// IsAbnormal reports whether Raise would not return.
+func (r *Relay) IsAbnormal() bool { return r.exited }
+
 // Raise panics with the same value if the function has panicked, and calls runtime.Goexit if the function has. Call it
 // after the goroutine of Run has signaled its end.
 func (r *Relay) Raise() {

@@ -147,6 +147,16 @@ func (k *check) readStream(ctx context.Context, stream string) (stored, error) {
 		}
 		l.isLeased = l.isLeased || r.TTL > 0
 	}
+	if l.Checkpoint != nil && !l.isReport() {
+		_, tag := checkpoints.SplitTag(*l.Checkpoint)
+		switch {
+		case tag == "":
+		case l.Listener != nil && slices.Contains(k.Listeners, stream): // a listener with partitions always reports
+			return k.readStream(ctx, checkpoints.ReportPrefix+l.Listener.Name)
+		default:
+			return stored{stream: stream}, err
+		}
+	}
 	if l.Listener == nil && !l.isLeased && (l.Checkpoint == nil || patchStream.MatchString(stream)) {
 		l.written = time.Time{}
 	}

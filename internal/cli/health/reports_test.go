@@ -373,3 +373,33 @@ func TestAHintSaysThatNoListenerReports(t *testing.T) {
 		require.Empty(t, check(t, &health.Checker{Listeners: []string{"c"}}, s).Hint)
 	})
 }
+
+func TestAListenerWithPartitionsIsShownOnce(t *testing.T) {
+	overBoth(t, func(t *testing.T, s *incidents.Scene) {
+		cfg := listener.Config{Name: "orders", Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Partitions: 4}
+		var kills []func()
+		for range 2 {
+			own := s.Server.Client(t)
+			cfg.Store = listener.StreamStore(own, "checkpoint-")
+			l, err := listener.New(own, cfg, func(context.Context, eventstore.ResolvedEvent) error { return nil })
+			require.NoError(t, err)
+			s.Go(func(ctx context.Context) error {
+				_ = l.Run(ctx)
+				return nil
+			})
+			kills = append(kills, func() { require.NoError(t, own.Close()) })
+		}
+		trickle(s, "order-2", 3*time.Second)
+		time.Sleep(10 * time.Second)
+		throughout(t, s, 90*time.Second, func(r health.Report) {
+			require.Equal(t, map[string]string{"orders": "ok"}, verdicts(r, health.Listener))
+		})
+		for _, kill := range kills {
+			kill()
+		}
+		time.Sleep(2 * time.Minute)
+		throughout(t, s, time.Second, func(r health.Report) {
+			require.Equal(t, map[string]string{"orders": "stalled!"}, verdicts(r, health.Listener))
+		})
+	})
+}
