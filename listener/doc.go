@@ -25,8 +25,8 @@
 //
 // A [Policy] decides what happens when the handler fails; use [RetryThenHold] for a read model. [Listener.WaitFor] blocks
 // until a write has reached the read model, [Listener.CatchUp] and [Listener.Check] serve probes, and [Listener.Status]
-// reports the lag and any problem. With a store that is a [Leaser], such as [StreamStore], you can run standby instances.
-// [Reset] starts a read model over.
+// reports the lag and any problem. With a store that is a [Leaser], such as [StreamStore], you can run standby instances,
+// or share the work through [Config.Partitions]. [Reset] starts a read model over.
 //
 // A [Fanout] delivers the live events of one subscription to many consumers in the process, without a checkpoint.
 // Listeners can share its subscription through [Config.Fanout].
@@ -50,6 +50,25 @@
 //
 // Without Where, AllStreams also delivers the checkpoint events of a StreamStore and the links that projections write.
 // Those of system projections are not resolved unless Where names their streams, so each event arrives once.
+//
+// # Partitions
+//
+// [Config.Partitions] divides the events by their key. The partitions run concurrently, so the handler, Config.Pick, Config.Key
+// and Config.OnNotice must be safe for concurrent use. The limits on held events and on the size of a transaction apply to each.
+//
+//   - The key of an event must never change, because its partition is the CRC-32 of the key modulo the number of partitions. If
+//     you change Config.Key, rebuild the read model. A panic in it ends Run.
+//   - The error of one partition ends Run. One that retries an event without limit moves to the next instance about once a minute.
+//   - Each instance calls OnInit when Run starts, one instance at a time, and again if it recreates the partitions after a reset.
+//     It is not called when a partition moves.
+//   - OnCaughtUp is called when the last of this instance's partitions catches up. [Listener.CatchUp] covers all instances.
+//   - During a handover the handler may finish its call, for up to Config.LeaseTTL. After a crash, a [StreamStore] needs up to twice
+//     that time, because it compares no clocks.
+//   - The partitions of an instance share one subscription and the last 32 MiB that they have read. One that falls further behind
+//     the others reads its events again.
+//   - The store gets the names NAME/partition-N and NAME/instance-N. To move the checkpoint, save one under NAME as usual, which moves
+//     all partitions. With transactions, stop the instances first or use [Reset].
+//   - A store without leases cannot share partitions, so each instance runs all of them.
 //
 // # Redelivery
 //

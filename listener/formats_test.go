@@ -45,7 +45,7 @@ func TestTheStoredFormOfHeldEvents(t *testing.T) {
 
 func TestACheckpointWithABadNoteIsRefused(t *testing.T) {
 	var at eventstore.Checkpoint
-	for _, text := range []string{"after 2 held ", "after 2 held x", "after x held 1"} {
+	for _, text := range []string{"after 2 held ", "after 2 held x", "after x held 1", "after 2 with ", "after 2 with a\nb", "after 2 with größe"} {
 		require.ErrorIs(t, at.UnmarshalText([]byte(text)), eventstore.ErrArgument, text)
 	}
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
@@ -80,5 +80,31 @@ func TestTheStoredFormOfVoidRecords(t *testing.T) {
 			texts = append(texts, f.Error)
 		}
 		require.Equal(t, []string{"before", "without a position", "later"}, texts)
+	})
+}
+
+func TestTheStoredFormOfTheFailuresOfPartitions(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		for _, partition := range []string{"partition-0", "partition-1"} {
+			record := `{"listener":"l","stream":"s","number":0,"attempts":1,"error":"` + partition + `","partition":"` + partition + `"}`
+			_, err := c.AppendOne(t.Context(), "skipped-l", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@s"), Metadata: []byte(record)})
+			require.NoError(t, err)
+		}
+		var m eventstore.StreamMetadata
+		require.NoError(t, m.UnmarshalJSON([]byte(`{"voidFailures":[{"listener":"l","before":2,"after":"start","partition":"partition-0"}]}`)))
+		_, err := c.SetMetadata(t.Context(), "skipped-l", eventstore.Any, m)
+		require.NoError(t, err)
+		for stream, record := range map[string]string{
+			"skipped-l/held":             `{"listener":"l","partitions":3}`,
+			"skipped-l/held/partition-2": `{"listener":"l","changes":[{"at":"after 1","key":"s","name":"1@s","target":"1@s","attempts":2,"error":"held"}]}`,
+		} {
+			_, err := c.AppendOne(t.Context(), stream, eventstore.Any, eventstore.EventData{Type: "listener-held", Data: []byte(record)})
+			require.NoError(t, err)
+		}
+		var texts []string
+		for _, f := range failures(t, c, "skipped-l") {
+			texts = append(texts, f.Error)
+		}
+		require.Equal(t, []string{"partition-1", "held"}, texts)
 	})
 }

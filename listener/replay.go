@@ -33,7 +33,7 @@ const replayBatch = 100
 //
 // A listener that starts before a recorded event, as after a rebuild or a crash, makes the record void, because it gets the
 // event again. It notes that under the key "voidFailures" in the metadata of the failure stream, so keep that key. If you
-// restore the store to a time between a skip and its replay, the event is lost, because its record is gone.
+// restore the store to a time between a skip and its replay or a reset, the event is lost, because its record is gone.
 func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.failureStream() == "" {
 		return 0, l.cfg.invalid("ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")

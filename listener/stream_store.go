@@ -19,7 +19,8 @@ import (
 
 // StreamStore returns a store that keeps each checkpoint as the last event of its own stream, named prefix followed by
 // the checkpoint's name. The prefix must not be empty. The store is a [Leaser], so you can run standby instances. Each
-// record also describes the listener's stream, filter and state, which "eventstore status" and the web UI display.
+// record also describes the listener's stream, filter and state, which "eventstore status" and the web UI display. A listener
+// with partitions reports instead; see [Config.Report].
 //
 // A listener must not follow these streams, because it would receive its own checkpoints as events and save a new
 // checkpoint for each, forever. A listener on [eventstore.AllStreams] therefore needs a filter that excludes them.
