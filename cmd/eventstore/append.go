@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,6 +62,12 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 		out := newEncoder(std.out)
 		lines := readLines(ctx, std.in, a.Events)
 		last, events := eventstore.NoStream, int64(0)
+		refuse := func(err error) error {
+			if events == 0 {
+				return fmt.Errorf("%w; nothing was stored", err)
+			}
+			return fmt.Errorf("%w; earlier lines were stored", err)
+		}
 		for {
 			var in inputLine
 			select {
@@ -75,22 +82,16 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 				std.done("Appended %s to %q", counted(events, "event"), a.Stream)
 				return nil
 			case errors.Is(in.err, errLongLine):
-				return fmt.Errorf("line %d is longer than %d MiB: write each event on one line; earlier lines were stored", n, maxLine>>20)
+				return refuse(fmt.Errorf("line %d is longer than %d MiB: write each event on one line", n, maxLine>>20))
 			case in.err != nil:
-				return fmt.Errorf("standard input: line %d: %w; earlier lines were stored", n, in.err)
+				return refuse(fmt.Errorf("standard input: line %d: %w", n, in.err))
 			}
-			if err := checkEncoding(line); err != nil {
-				return fmt.Errorf("line %d %w; earlier lines were stored", n, err)
-			}
-			if !json.Valid(line) {
-				if bytes.Contains(line, []byte("\r")) && !bytes.Contains(line, []byte("\n")) {
-					return fmt.Errorf("line %d uses a bare CR as a line break: save the file with LF or CRLF; earlier lines were stored", n)
-				}
-				return fmt.Errorf("line %d is not valid JSON: write each event on one line; earlier lines were stored", n)
+			if err := cmp.Or(checkEncoding(line), checkJSON(line)); err != nil {
+				return refuse(fmt.Errorf("line %d %w", n, err))
 			}
 			event, err := a.event(line)
 			if err != nil {
-				return fmt.Errorf("line %d: %w; earlier lines were stored", n, err)
+				return refuse(fmt.Errorf("line %d: %w", n, err))
 			}
 			written, err := c.AppendOne(ctx, a.Stream, a.expected, event)
 			if a.Expected == nil && errors.Is(err, eventstore.ErrWrongExpectedVersion) {
@@ -100,7 +101,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 				return fmt.Errorf("line %d: %w", n, err)
 			}
 			if written.Last <= last && a.Events { // with Any, servers take a known id for a repeated append
-				return fmt.Errorf("line %d was not stored because event %d has the same ID: to store it anyway, pass a different --expected; earlier lines were stored", n, written.Last)
+				return refuse(fmt.Errorf("line %d was not stored because event %d has the same ID: to store it anyway, pass a different --expected", n, written.Last))
 			}
 			last, events = written.Last, events+1
 			if a.expected != eventstore.Any {
@@ -111,6 +112,20 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			}
 		}
 	})
+}
+
+// checkJSON returns an error that says why a value of the input is not JSON.
+func checkJSON(value []byte) error {
+	err := json.Unmarshal(value, new(json.RawMessage))
+	switch {
+	case err == nil:
+		return nil
+	case bytes.Contains(value, []byte("\n")):
+		return fmt.Errorf("is not valid JSON together with the lines after it (%w): look for a missing or extra comma, quote or bracket", err)
+	case bytes.Contains(value, []byte("\r")):
+		return errors.New("uses a bare CR as a line break: save the file with LF or CRLF")
+	}
+	return fmt.Errorf("is not valid JSON: %w", err)
 }
 
 // event returns the event for a line of valid JSON.

@@ -123,6 +123,20 @@ func TestAppendNamesTheEncodingOfAFile(t *testing.T) {
 	}
 }
 
+func TestAppendSaysWhatIsWrongWithJSONAndWhatWasStored(t *testing.T) {
+	to := "--connect=" + target(t)
+	for input, want := range map[string]string{
+		"{\n  \"a\": 1,\n}\n":            `line 1 is not valid JSON together with the lines after it \(invalid character '}'.*; nothing was stored`,
+		"{\n  \"a\": 1\n  \"b\": 2\n}\n": `line 1 .* missing or extra comma.*; nothing was stored`,
+		"1\n{'a': 1}\n":                  `line 2 is not valid JSON: invalid character .*; earlier lines were stored`,
+		"\"\xfc\"\n":                     `line 1 is not UTF-8.*; nothing was stored`,
+	} {
+		code, _, stderr := runWith(t, input, "append", "malformed", to)
+		require.Equal(t, exitFailed, code)
+		require.Regexp(t, want, stderr)
+	}
+}
+
 // Some programs on Windows write UTF-16, such as > in PowerShell.
 func TestAppendConvertsUTF16(t *testing.T) {
 	to := "--connect=" + target(t)
