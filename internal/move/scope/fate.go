@@ -69,7 +69,8 @@ var table = []*Kind{
 	{
 		Note: "these streams configure server features and are not copied; set up the features on the target",
 		patterns: []string{
-			"$connectors*", "$conn-*", "$auto-scavenge*", "$registry", "$registry-*", "$registry/*", "$UserIndex-*", "$data-protection-*", streammeta.Prefix + "*",
+			"$connectors*", "$conn-*", "$auto-scavenge*", "$registry", "$registry-*", "$registry/*", "$UserIndex-*", "$all-indexes",
+			"$data-protection-*", streammeta.Prefix + "*",
 		},
 	},
 	{Fate: Copied, Note: "streams whose names start with $ are copied, because they are not known system streams", patterns: []string{"$*"}},

@@ -19,6 +19,7 @@ func TestTheFateOfEachStreamOfAServer(t *testing.T) {
 		LeftBehind: {
 			"$settings", "$all", "$user-ada", "$projections-report", "$projections-report-result", "$policies", "$authorization-policy-settings",
 			"$connectors/1/checkpoints", "$connectors-mngt/state-projection", "$auto-scavenges", "$registry/schemas/1", "$UserIndex-orders", "$$order-1",
+			"$all-indexes",
 		},
 	} {
 		for _, name := range names {
