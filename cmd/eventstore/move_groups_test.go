@@ -68,4 +68,15 @@ func TestTheDryRunAsksTheTargetForItsProjections(t *testing.T) {
 	code, stderr = dryRun(eventstoretest.Projections())
 	require.Zero(t, code, stderr)
 	require.NotContains(t, stderr, "projection")
+
+	to := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	overTCP := []string{"copy", "--all", "--dry-run", "--connect=" + from.URL(), "--to=" + to.URL()}
+	code, _, stderr = runWith(t, "", overTCP...)
+	require.Equal(t, exitFailed, code, "an empty server does not tell over TCP")
+	require.Contains(t, stderr, "the copy fails unless projection $by_category is running")
+	require.NoError(t, persistent.Delete(t.Context(), from.Client(t), "$ce-account", "mail"))
+	settings.From = eventstore.Start
+	require.NoError(t, persistent.Create(t.Context(), from.Client(t), "$ce-account", "mail", settings))
+	code, _, stderr = runWith(t, "", overTCP...)
+	require.Zero(t, code, "a group at the start needs no links: %s", stderr)
 }

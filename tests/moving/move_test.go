@@ -149,7 +149,7 @@ func (r *run) move() error {
 	if err := w.during(r.export); err != nil {
 		return err
 	}
-	if err := r.dryRun(); err != nil {
+	if err := r.advisedDryRun(); err != nil {
 		return err
 	}
 	var backup []byte
@@ -263,12 +263,23 @@ func (r *run) dryRun() error {
 	return err
 }
 
+// advisedDryRun repeats a dry run over gRPC if it asks for that, because an empty target does not show its projections over TCP.
+func (r *run) advisedDryRun() error {
+	err := r.dryRun()
+	if err == nil || !strings.Contains(err.Error(), "which the target does not report") {
+		return err
+	}
+	advised := *r
+	advised.to = r.target.relay(overGRPC, 0)
+	return advised.dryRun()
+}
+
 var softDeleteAdvice = regexp.MustCompile(`copy ("[^"]+"): .*soft-delete the stream on the target`)
 
 // followAdvice makes a dry run. If the source or a file has lost the last event that the target has of a stream, the command
 // cannot compare the two. Then followAdvice deletes the stream on the target, as docs/how-to/move-data.md says.
 func (r *run) followAdvice() error {
-	err := r.dryRun()
+	err := r.advisedDryRun()
 	if err == nil || !r.plan.scavenges && r.plan.way != byFile {
 		return err
 	}
@@ -278,7 +289,7 @@ func (r *run) followAdvice() error {
 		_, err = r.target.tcp.Delete(r.t.Context(), name, eventstore.Any)
 		require.NoError(r.t, err)
 	}
-	return r.dryRun()
+	return r.advisedDryRun()
 }
 
 // strike starts a run, and kills something in the middle of it. The first strike comes soon after the first write.

@@ -271,12 +271,18 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 		return fmt.Errorf("%s has a different rule on the target, so the group would receive different events; change the rule to %q, or exclude %s",
 			name, p.others.categoryRule(), g.Stream)
 	}
+	needsLinks := !g.at.IsStart() || g.reader != nil
+	hasParked := g.parked != nil && len(g.parked.messages) > 0
+	canWait := !needsLinks && !hasParked
 	switch state := t.runsProjection(ctx, p, definition); {
 	case state == runs:
+	case state == perhaps && p.DryRun && !canWait: // a run that writes finds out from the first links
+		return fmt.Errorf("the copy fails unless projection %s is running on the target, which the target does not report; "+
+			"connect to it with kurrentdb://, or exclude %s", name, g.Stream)
 	case state == perhaps:
 		p.noteEach("these groups depend on a projection, and the target does not report whether it is running; check that it is, "+
 			"or connect to the target with kurrentdb://", g.key())
-	case g.at.IsStart() && g.reader == nil && (g.parked == nil || len(g.parked.messages) == 0):
+	case canWait:
 		p.noteEach("these groups will receive no events until the target's system projections are running", g.key())
 	default:
 		return fmt.Errorf("projection %s is not running on the target; enable it, or exclude %s", name, g.Stream)
