@@ -161,7 +161,7 @@ func (v *View[E, A]) attemptIn(tx *Tx, key string) (a *attempt[E], err error) {
 		return nil, err
 	}
 	if !isSameStorage(tx.storage, v.stream.storage) {
-		return nil, fmt.Errorf("%w: the view's Stream uses a different storage than Transact: pass the same value to both, as a pointer if the type is your own", eventstore.ErrArgument)
+		return nil, fmt.Errorf("%w: the view's Stream uses a different storage than Transact, or other credentials: pass the same value to both, as a pointer if the type is your own", eventstore.ErrArgument)
 	}
 	a = &attempt[E]{stream: v.stream, key: key, read: tx.read}
 	a.request = engine.Request[round[E]]{Stream: name, Decide: func(ctx context.Context, _ *engine.Turn[round[E]]) ([]eventstore.EventData, error) {
@@ -178,11 +178,11 @@ func (v *View[E, A]) attemptIn(tx *Tx, key string) (a *attempt[E], err error) {
 	return a, err
 }
 
-// isSameStorage reports whether two storages are known to have the same events.
+// isSameStorage reports whether two storages are known to have the same events and the same credentials.
 func isSameStorage(a, b Storage) bool {
 	if a, ok := a.(clientStorage); ok {
 		b, ok := b.(clientStorage)
-		return ok && a.Client == b.Client
+		return ok && a.Client == b.Client && a.Client.Transport(a.Calls).HasCredentialsOf(b.Client.Transport(b.Calls))
 	}
 	return reflect.ValueOf(a).Comparable() && a == b
 }

@@ -262,3 +262,59 @@ func TestATransactionDoesNotStoreErasedDataAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestARepeatedCreationReturnsTheFirstKeys(t *testing.T) {
+	withTransactions(t, func(t *testing.T, storage eventsrc.Storage) {
+		accounts := funded(t, storage, 100)
+		view := func(category string) *eventsrc.View[AccountEvent, Account] {
+			return eventsrc.NewView(eventsrc.NewStream(storage, category, accountEvents), accountConfig{Evolve: evolve})
+		}
+		loans, cards := view("loan"), view("card")
+		create := func(result error, views ...*eventsrc.View[AccountEvent, Account]) (eventsrc.TxResult, error) {
+			return eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+				for _, v := range views {
+					v.Emit(tx, uuid.NewString(), Opened{})
+				}
+				return result
+			}, eventsrc.RequestID("sign-up"))
+		}
+		want, err := create(nil, accounts, loans)
+		require.NoError(t, err)
+		want.Repeated = true
+
+		got, err := create(nil, loans, accounts)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+		got, err = create(errFunds, accounts)
+		require.NoError(t, err, "the repeat has ended early")
+		require.Equal(t, want, got)
+
+		_, err = create(nil, accounts)
+		require.ErrorIs(t, err, eventstore.ErrArgument)
+		_, err = create(errFunds, cards)
+		require.ErrorIs(t, err, eventstore.ErrArgument)
+		_, err = eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+			accounts.Emit(tx, "1", Deposited{1})
+			loans.Emit(tx, uuid.NewString(), Opened{})
+			return nil
+		}, eventsrc.RequestID("sign-up"))
+		require.ErrorIs(t, err, eventstore.ErrArgument, "account 1 exists")
+	})
+}
+
+func TestATransactionWritesWithTheCredentialsOfItsViews(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := distantServer(t)()
+		_, accounts := newAccounts(eventsrc.On(client, eventstore.As("ops", "changeit")), accountConfig{})
+		deposit := func(opts ...eventstore.CallOption) error {
+			_, err := eventsrc.Transact(t.Context(), eventsrc.On(client, opts...), func(tx *eventsrc.Tx) error {
+				accounts.Emit(tx, "1", Deposited{1})
+				return nil
+			})
+			return err
+		}
+		require.ErrorContains(t, deposit(), "other credentials")
+		require.ErrorContains(t, deposit(eventstore.As("admin", "changeit")), "other credentials")
+		require.NoError(t, deposit(eventstore.As("ops", "changeit")))
+	})
+}

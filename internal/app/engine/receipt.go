@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/goeventstore/eventstore"
 )
@@ -22,6 +23,7 @@ const (
 type receipt struct {
 	Stored  []Stored `json:"stored"`
 	Checked []string `json:"checked,omitempty"` // the other streams that the transaction has used
+	Created []string `json:"created,omitempty"` // see newCategories
 }
 
 // errHasReceipt says that the append has found the stream of the receipt.
@@ -29,7 +31,7 @@ var errHasReceipt = errors.New("the request's receipt was deleted")
 
 // receiptPart returns the part that stores the receipt of the current run.
 func (tx *Transaction) receiptPart() *part {
-	var r receipt
+	r := receipt{Created: tx.newCategories()}
 	for _, p := range tx.parts {
 		if len(p.events) == 0 {
 			r.Checked = append(r.Checked, p.stream)
@@ -41,6 +43,30 @@ func (tx *Transaction) receiptPart() *part {
 		stream: receiptPrefix + tx.id, streams: NewStreams(tx.storage), base: &Mark{Last: -1},
 		events: []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
 	}
+}
+
+// newCategories returns the sorted categories of the streams of the current run, or nil if one of these streams exists. Such a
+// run may have made up all its keys, so that a repeat has only the categories in common with it.
+func (tx *Transaction) newCategories() (categories []string) {
+	for _, p := range tx.parts {
+		if p.base.Last >= 0 {
+			return nil
+		}
+		category, _, _ := strings.Cut(p.stream, "-")
+		categories = append(categories, category)
+	}
+	slices.Sort(categories)
+	return slices.Compact(categories)
+}
+
+// createsLike reports whether the current run can be a repeat of a transaction that has only created streams. A run that
+// has ended early may lack some of its categories.
+func (tx *Transaction) createsLike(r *receipt) bool {
+	categories := tx.newCategories()
+	if slices.ContainsFunc(tx.parts, func(p *part) bool { return len(p.events) > 0 }) {
+		return categories != nil && slices.Equal(categories, r.Created)
+	}
+	return slices.ContainsFunc(categories, func(c string) bool { return slices.Contains(r.Created, c) })
 }
 
 // earlier returns what an earlier call with the same id has stored, or nil. It is called after the last run, so it finds the
@@ -58,7 +84,7 @@ func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	wasUsed := func(p *part) bool {
 		return slices.Contains(r.Checked, p.stream) || slices.ContainsFunc(r.Stored, func(s Stored) bool { return s.Stream == p.stream })
 	}
-	if len(tx.parts) > 0 && !slices.ContainsFunc(tx.parts, wasUsed) {
+	if len(tx.parts) > 0 && !slices.ContainsFunc(tx.parts, wasUsed) && !tx.createsLike(&r) {
 		return nil, fmt.Errorf("%w: a transaction on other streams, such as %q, already used RequestID %q: give each transaction its own ID",
 			eventstore.ErrArgument, r.Stored[0].Stream, tx.id)
 	}

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
 
@@ -43,6 +44,11 @@ func (s Session) WithFilter(cannotFilter error, do func(serverFilters bool) erro
 
 // Connection returns a number that grows when the client loses its connection, and before it uses a new one.
 func (s Session) Connection() int64 { return s.t.Connection() }
+
+// HasCredentialsOf reports whether both sessions override the credentials of their clients in the same way.
+func (s Session) HasCredentialsOf(other Session) bool {
+	return bytes.Equal(s.credentials, other.credentials)
+}
 
 // NeedsLeader reports whether only the leader may serve the requests of the session.
 func (s Session) NeedsLeader() bool { return s.needsLeader }
