@@ -40,7 +40,8 @@ type Dialect struct {
 	// Dialect260 and Dialect261.
 	NoAppendRecords bool
 
-	generation core.Generation
+	generation        core.Generation
+	countsWholeEvents bool // see ParseDialect
 }
 
 // Dialect393 emulates 3.9.3 and earlier.
@@ -137,11 +138,17 @@ func DialectNames() []string {
 
 // ParseDialect returns the preset that is closest to a version of the real server. It accepts the names from
 // [DialectNames] and any other version, such as "22.10", "v24.10.4", "5.0.11.0" or "23.10.1-bookworm-slim".
+//
+// For 24.10 and its releases from 24.10.4 on, the result differs from [Dialect2310] in that metadata and types count
+// toward the size of an append.
 func ParseDialect(name string) (Dialect, error) {
 	if version, ok := parseVersion(name); ok {
 		for _, preset := range slices.Backward(presets) {
 			if slices.Compare(version, preset.first) >= 0 {
-				return preset.make(), nil
+				d := preset.make()
+				isRecent := name == "24.10" || slices.Compare(version, []int{24, 10, 4}) >= 0
+				d.countsWholeEvents = isRecent && d.generation == core.Generation2310
+				return d, nil
 			}
 		}
 	}
@@ -171,6 +178,6 @@ func (d *Dialect) rules() *core.Rules {
 	return &core.Rules{
 		Numbers32: d.Numbers32, NoIdentify: d.NoIdentify, OmitZeros: d.OmitZeros, LeaderNames: d.LeaderNames, Filtered: d.Filtered,
 		TLS: d.TLS, NoAnonymous: d.NoAnonymous, NoIndexes: d.NoIndexes, NoAppendRecords: d.NoAppendRecords,
-		Kurrent: d.generation >= core.Generation260, Generation: d.generation,
+		Kurrent: d.generation >= core.Generation260, CountsWholeEvents: d.countsWholeEvents, Generation: d.generation,
 	}
 }

@@ -61,7 +61,7 @@ func TestAVersionSelectsTheNearestDialect(t *testing.T) {
 		Dialect20():   "20.10 20.6 20.10.5 21.2 21.6.0",
 		Dialect2110(): "21.10 21.10.11.0",
 		Dialect226():  "22.6 22.10 22.10.5",
-		Dialect2310(): "23.10 23.6 23.10.1-bookworm-slim 24.2 v24.10.4",
+		Dialect2310(): "23.10 23.6 23.10.1-bookworm-slim 24.2 v24.10.3",
 		Dialect260():  "26.0 25.0.1.2345 25.1 26.0.3",
 		Dialect261():  "26.1 26.1.0 27.0",
 	} {

@@ -281,6 +281,7 @@ func TestLargeEvents(t *testing.T) {
 	client := srv.Client(t)
 	stream := newStream("large")
 	mebi := bytes.Repeat([]byte("0123456789abcdef"), 1<<16)
+	mebi = mebi[:len(mebi)-1000-2] // from 24.10.4 on, the metadata and the type count toward the 1 MiB of an append
 	_, err := client.Append(ctx, stream, eventstore.NoStream, []eventstore.EventData{{Type: "t", Data: mebi, Metadata: mebi[:1000]}})
 	require.NoError(t, err)
 	e, err := client.ReadEvent(ctx, stream, eventstore.Start)

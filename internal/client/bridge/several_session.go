@@ -22,6 +22,10 @@ const (
 	methodSession  = "/" + serviceSeveral + "/AppendSession"
 )
 
+// maxRecordsBody is the limit of the server's web framework for a call with one request. No option raises it, and the server
+// reports it like a failure after which the events may be stored.
+const maxRecordsBody = 30_000_000
+
 // severalFeatures says how a node appends to several streams.
 type severalFeatures struct {
 	method       string // "" if it cannot
@@ -70,6 +74,9 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 	if f.method == methodSession {
 		return encodeSession(&m)
+	}
+	if size := rpc.HeadSize + len(request); size > maxRecordsBody {
+		return nil, tcpext.TooLarge.Errorf("the append takes %d bytes, but servers accept at most %d for several streams", size, maxRecordsBody)
 	}
 	return rpc.EndMessage(append(rpc.BeginMessage(nil), request...), 0), nil
 }

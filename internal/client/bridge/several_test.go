@@ -150,6 +150,10 @@ func TestAppendStreamsRefusesWhatTheServerWouldChange(t *testing.T) {
 		}
 		_, err := w.grpc.AppendStreams(t.Context(), with(es.EventData{Type: "t", Data: make([]byte, 16<<20-10_010)}))
 		require.ErrorIs(t, err, es.ErrTooLarge)
+		half := es.EventData{Type: "t", Data: make([]byte, 15_000_000)}
+		_, err = w.grpc.AppendStreams(t.Context(), []es.StreamAppend{{Stream: "a", Expected: es.Any, Events: []es.EventData{half, half}}})
+		require.ErrorIs(t, err, es.ErrTooLarge, "a real server fails above 30,000,000 bytes")
+		require.False(t, es.MaybeApplied(err))
 		_, err = appendParts(t, w.grpc, part("a", es.Any, 10_001))
 		require.ErrorIs(t, err, es.ErrTooLarge)
 		require.False(t, es.MaybeApplied(err))

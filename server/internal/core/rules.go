@@ -14,6 +14,8 @@ type Rules struct {
 
 	// Kurrent is true for dialects 26.0 and 26.1, which follow KurrentDB 26.1.0 over gRPC. All other dialects follow 23.10.6.
 	Kurrent bool
+	// CountsWholeEvents makes metadata and types count toward MaxAppendSize, as they always do with Kurrent.
+	CountsWholeEvents bool
 
 	Generation Generation
 

@@ -15,6 +15,26 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
+func TestFrom24104MetadataAndTypesCountTowardAnAppend(t *testing.T) {
+	for version, want := range map[string]error{"23.10": nil, "24.10.3": nil, "24.10.4": eventstore.ErrTooLarge, "24.10": eventstore.ErrTooLarge} {
+		dialect, err := server.ParseDialect(version)
+		require.NoError(t, err)
+		dialect.TLS = false
+		withStreams(t, server.Config{Dialect: dialect}, func(t *testing.T, c streamsClient) {
+			target := strings.Replace(c.server.HTTPURL(), "http://", "kurrentdb://admin:changeit@", 1) + "?tls=false"
+			client, err := eventstore.Connect(t.Context(), target, eventstore.WithDialer(c.network.Dial))
+			require.NoError(t, err)
+			defer func() { require.NoError(t, client.Close()) }()
+			e := eventstore.EventData{Type: "four", Data: make([]byte, 1<<20-8-10), Metadata: make([]byte, 10)}
+			_, err = client.AppendOne(t.Context(), "a", eventstore.Any, e)
+			require.NoError(t, err, version)
+			e.Metadata = make([]byte, 11)
+			_, err = client.AppendOne(t.Context(), "a", eventstore.Any, e)
+			require.ErrorIs(t, err, want, version)
+		})
+	}
+}
+
 func TestMaxAppendSizeCountsTheDataOverGRPC(t *testing.T) {
 	for _, limit := range []int{100, 2 << 20} {
 		withStreams(t, server.Config{MaxAppendSize: limit}, func(t *testing.T, c streamsClient) {

@@ -116,6 +116,9 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
 	rules := c.Node.Dialect
 	size, limit := len(e.Data), cmp.Or(rules.MaxAppendSize, maxDraftData)
+	if rules.CountsWholeEvents {
+		size = core.EventSize(e)
+	}
 	if c.kurrent() {
 		size, limit = core.EventSize(e), cmp.Or(rules.MaxAppendSize, math.MaxInt)
 	}
