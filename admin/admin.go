@@ -197,13 +197,25 @@ func (a *Admin) attempt(ctx context.Context, r *request) error {
 	}
 	r.undecided = isUndecided(status, reason)
 	failure := &StatusError{Status: status, Reason: failureText(reason, body), is: statusErrors[status]}
-	if status == http.StatusNotFound && strings.Contains(r.path, "%2F") {
-		failure.Reason += " (real servers cannot manage names with a slash over HTTP)"
+	if status == http.StatusNotFound {
+		failure.Reason += pathAdvice(r.path)
 	}
 	if status == http.StatusUnauthorized {
 		failure.is = a.unauthorizedError(limited, r, authorization)
 	}
 	return failure
+}
+
+// pathAdvice returns why a server may not find a name in an escaped path although it exists, or "".
+func pathAdvice(path string) string {
+	path, _, _ = strings.Cut(path, "?")
+	switch {
+	case strings.Contains(path, "%2F"):
+		return " (real servers cannot manage names with a slash over HTTP)"
+	case strings.Contains(path, "%5C"), strings.Contains(path, "%3F"), strings.Contains(path, "%23"):
+		return ` (real servers may be unable to manage names with a backslash, ? or # over HTTP, even if they list them)`
+	}
+	return ""
 }
 
 // isUndecided reports whether a failure leaves open if the request was carried out. A server, a follower that forwards

@@ -149,8 +149,43 @@ func (a *Admin) AbortProjection(ctx context.Context, name string) error {
 
 // ResetProjection makes a projection discard its state and restart from the first event. The streams that it emits to
 // are truncated and rewritten, so their readers receive each event a second time, under a new number.
+//
+// It returns [ErrUnsupported] for a projection of engine 2, whose state survives both a reset and a delete. Create that
+// projection under a new name instead.
 func (a *Admin) ResetProjection(ctx context.Context, name string) error {
+	op := "reset projection " + name
+	if err := checkProjectionName(name); err != nil {
+		return invalid(op, err)
+	}
+	if err := a.refuseEngine2(ctx, op, name); err != nil {
+		return err
+	}
 	return a.projectionCommand(ctx, name, "reset", "Reset", named(name))
+}
+
+// refuseEngine2 returns an error for a projection of engine 2. Servers do not report the engine, but only engine 1 has a
+// position once it is loaded, and an epoch other than 0.
+func (a *Admin) refuseEngine2(ctx context.Context, op, name string) error {
+	if strings.HasPrefix(name, "$") {
+		return nil
+	}
+	info, err := a.Info(ctx)
+	if err != nil || !info.IsAtLeast(26, 1, 0) {
+		return err
+	}
+	p, err := a.Projection(ctx, name)
+	if errors.Is(err, ErrNotFound) { // the reset reports it
+		return nil
+	}
+	if err != nil || p.Position != "" {
+		return err
+	}
+	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
+	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
+		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, which keeps its state after a reset "+
+			"and after a delete; create it under a new name instead", ErrUnsupported))
+	}
+	return nil
 }
 
 func (a *Admin) projectionCommand(ctx context.Context, name, command, rpcMethod string, rpcOptions []byte) error {

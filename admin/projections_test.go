@@ -68,7 +68,7 @@ func TestTheHTTPRequestsForProjections(t *testing.T) {
 	sends(a.UpdateProjection(ctx, name, source, admin.UpdateProjectionOptions{}), "PUT /projection/"+inPath+"/query"+body)
 	sends(a.UpdateProjection(ctx, name, source, admin.UpdateProjectionOptions{Emit: &no}), "PUT /projection/"+inPath+"/query?emit=false"+body)
 	sends(a.AbortProjection(ctx, name), "POST /projection/"+inPath+"/command/abort")
-	sends(a.ResetProjection(ctx, name), "POST /projection/"+inPath+"/command/reset")
+	sends(a.ResetProjection(ctx, name), "GET /projection/"+inPath+"POST /projection/"+inPath+"/command/reset")
 	sends(a.DeleteProjection(ctx, name, admin.DeleteProjectionOptions{EmittedStreams: true}),
 		"DELETE /projection/"+inPath+"?deleteStateStream=false&deleteCheckpointStream=false&deleteEmittedStreams=true")
 	sends(a.RestartProjections(ctx), "POST /projections/restart application/json")
@@ -125,6 +125,27 @@ func TestWhatAnOlderServerWouldIgnoreOrMisread(t *testing.T) {
 	require.Equal(t, "POST /projection/a%3Fb/command/reset", sent())
 }
 
+// The statistics are those of CoreProjectionV2.cs and ManagedProjection.cs in 26.1.0.
+func TestAProjectionOfEngine2IsNotReset(t *testing.T) {
+	for statistics, want := range map[string]error{
+		`{"status": "Running", "epoch": 0, "version": 0, "position": ""}`:          admin.ErrUnsupported,
+		`{"status": "Stopped", "epoch": -1, "version": -1, "position": ""}`:        admin.ErrUnsupported,
+		`{"status": "Faulted", "epoch": 0, "version": 0, "position": null}`:        admin.ErrUnsupported,
+		`{"status": "Faulted", "epoch": -1, "version": -1, "position": ""}`:        nil, // its query does not compile
+		`{"status": "Stopped", "epoch": 6, "version": 6, "position": "rec-1: -1"}`: nil,
+	} {
+		posts := make(chan string, 1)
+		a := canned(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPost {
+				posts <- r.URL.Path
+			}
+			_, _ = io.WriteString(w, map[string]string{"/info": `{"esVersion": "26.1.0"}`, "/projection/p": statistics}[r.URL.Path])
+		})
+		require.ErrorIs(t, a.ResetProjection(t.Context(), "p"), want, statistics)
+		require.Equal(t, want == nil, len(posts) == 1, statistics)
+	}
+}
+
 // recordedHTTP finds the method, the path, the login, the status and the body of each exchange in a recording.
 var recordedHTTP = regexp.MustCompile(`(?m)^> (\w+) (\S+)( \(admin:changeit\))?\n(?:.+\n)*?< HTTP/1.1 (\d+).*\n(?:<.*\n)*\n((?:[^=\n].*\n)*)`)
 
@@ -176,7 +197,7 @@ func TestAChangeWithoutAReplyIsNotRepeated(t *testing.T) {
 		}), t.Context()
 		changes := []error{
 			a.CreateProjection(ctx, "p", "q", admin.CreateProjectionOptions{}), a.UpdateProjection(ctx, "p", "q", admin.UpdateProjectionOptions{}),
-			a.ResetProjection(ctx, "p"), a.AbortProjection(ctx, "p"), a.DeleteProjection(ctx, "p", admin.DeleteProjectionOptions{}),
+			a.ResetProjection(ctx, "$streams"), a.AbortProjection(ctx, "p"), a.DeleteProjection(ctx, "p", admin.DeleteProjectionOptions{}),
 		}
 		require.EqualValues(t, len(changes), requests.Load(), name)
 		for _, err := range changes {

@@ -56,3 +56,13 @@ func TestNamesWithASlashOnARealServer(t *testing.T) {
 	_, err = a.ParkedCount(t.Context(), "orders/2026", "g")
 	require.ErrorContains(t, err, "names with a slash")
 }
+
+func TestA404NamesCharactersThatAServerMisreads(t *testing.T) {
+	a := canned(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotFound) })
+	for _, login := range []string{`sales\ada`, "ada?", "ada#1"} {
+		require.ErrorContains(t, a.DisableUser(t.Context(), login), "names with a backslash, ? or #")
+	}
+	require.NotContains(t, a.DisableUser(t.Context(), "ada%5C").Error(), "names with")
+	_, err := a.ProjectionState(t.Context(), "p", "a/b")
+	require.NotContains(t, err.Error(), "names with", "a query may have each character")
+}

@@ -34,7 +34,7 @@ func acceptProjections(tb testing.TB) (url string, changes chan string) {
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch body, _ := io.ReadAll(r.Body); {
 		case r.Method == http.MethodGet:
-			_, _ = io.WriteString(w, `{"esVersion": "26.1.0", "state": "leader", "status": "Stopped"}`)
+			_, _ = io.WriteString(w, `{"esVersion": "26.1.0", "state": "leader", "status": "Stopped", "position": "C:0/P:-1"}`)
 		case r.URL.Query().Get("name") == "taken":
 			w.WriteHeader(http.StatusConflict)
 		default:

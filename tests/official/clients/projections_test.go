@@ -53,6 +53,8 @@ func startProjectionServer(t *testing.T, version string) (*projectionServer, *ad
 			_, _ = fmt.Fprintf(w, `{"esVersion": %q, "state": "leader"}`, version)
 		case "/projection/p/query?config=yes":
 			_, _ = io.WriteString(w, `{"emitEnabled": true}`)
+		case "/projections/any": // a reset first looks for engine 2
+			_, _ = io.WriteString(w, `{"projections": []}`)
 		case "/users/%24current":
 			w.WriteHeader(http.StatusUnauthorized)
 		default:
