@@ -74,7 +74,11 @@ func (p *showPage) Run(ctx context.Context, std streams) error {
 				return p.leader(ctx, streams{}, eventstore.WithCredentials(user, password))
 			},
 			AnyNode: func(ctx context.Context, user, password string) (*admin.Admin, error) {
-				return p.admin(ctx, streams{}, eventstore.WithCredentials(user, password))
+				node, err := p.answeringNode(ctx)
+				if err != nil {
+					return nil, err
+				}
+				return node.admin(ctx, streams{}, eventstore.WithCredentials(user, password))
 			},
 		})
 		if err != nil {

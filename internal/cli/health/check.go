@@ -34,8 +34,8 @@ type Server struct {
 	CallOptions []eventstore.CallOption
 	// Admin returns a client for the HTTP API of the leader.
 	Admin func(ctx context.Context) (*admin.Admin, error)
-	// AnyNode returns a client for the HTTP API of any node. It is used to list the nodes if Admin fails, and may be
-	// nil.
+	// AnyNode returns a client for the HTTP API of any node. It is used to list the nodes if Admin fails or the leader
+	// does not answer, and may be nil.
 	AnyNode func(ctx context.Context) (*admin.Admin, error)
 }
 

@@ -18,27 +18,32 @@ import (
 // gossipLimit is how long a leader before version 21.2 gets to send gossip. It never does if it is a single node.
 const gossipLimit = time.Second
 
-// checkNodes adds the nodes that one of them knows. It returns false if they have no leader.
+// checkNodes adds the nodes that one of them knows, or that another one knows if it does not answer. It returns false if
+// they have no leader.
 func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
-	info, err := a.Info(ctx)
-	if err != nil {
+	_, addr, _ := strings.Cut(a.URL(), "://")
+	members, err := k.members(ctx, a)
+	isSilent := err != nil && !errors.As(err, new(*admin.StatusError))
+	if isSilent {
+		members = k.membersOfAnother(ctx, a)
+	}
+	switch {
+	case isSilent && len(members) > 0:
+		k.add(Item{Kind: Node, Name: addr, Verdict: Down, Problem: true, Detail: fmt.Sprintf("It does not answer (%v); restart it, or check its network.", err)})
+	case err != nil:
 		k.fail("Nodes", err)
 		return true
-	}
-	members, err := k.members(ctx, a, info)
-	if err != nil {
-		k.fail("Nodes", err)
-		return true
-	}
-	if len(members) == 0 {
-		_, addr, _ := strings.Cut(a.URL(), "://")
+	case len(members) == 0:
 		k.add(Item{Kind: Node, Name: addr, Verdict: OK, Detail: "It does not respond to gossip requests, which is normal for a standalone server before 21.2."})
 		return true
 	}
 	hasLeader := false
 	for i := range members {
 		hasLeader = hasLeader || members[i].Alive && gossipdoc.IsLeader(members[i].State)
-		k.add(nodeItem(&members[i]))
+		item := nodeItem(&members[i])
+		if !isSilent || item.Name != addr {
+			k.add(item)
+		}
 	}
 	if !hasLeader {
 		k.add(Item{
@@ -49,8 +54,25 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	return hasLeader
 }
 
+// membersOfAnother returns the gossip of a node other than the silent one, or nothing.
+func (k *check) membersOfAnother(ctx context.Context, silent *admin.Admin) []admin.Member {
+	if k.AnyNode == nil {
+		return nil
+	}
+	other, err := k.AnyNode(ctx)
+	if err != nil || other.URL() == silent.URL() {
+		return nil
+	}
+	members, _ := k.members(ctx, other) // the caller reports the first failure
+	return members
+}
+
 // members returns the gossip of a node, or nothing if it is a single node that sends none.
-func (k *check) members(ctx context.Context, a *admin.Admin, info admin.Info) ([]admin.Member, error) {
+func (k *check) members(ctx context.Context, a *admin.Admin) ([]admin.Member, error) {
+	info, err := a.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var major, minor int
 	_, _ = fmt.Sscanf(info.Version, "%d.%d", &major, &minor) // an unknown version counts as old
 	if major > 21 || major == 21 && minor >= 2 || info.State != "" && !gossipdoc.IsLeader(info.State) {

@@ -19,6 +19,8 @@ import (
 // beforeTheLog is the position of a projection of $all that has not handled an event.
 const beforeTheLog = "C:0/P:-1"
 
+const noPosition = "Projections of engine 2 report no position, so check yourself whether its results are current."
+
 // listProjections leaves out queries, which belong to one user and end by themselves.
 func (k *check) listProjections(ctx context.Context, a *admin.Admin) (_ []admin.Projection, ok bool) {
 	list, err := a.Projections(ctx)
@@ -58,6 +60,10 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 		return Item{Kind: Projection, Name: p.Name, Verdict: OK, Detail: "It has completed."}
 	case p.Status == "Stopped" && strings.HasPrefix(p.Name, "$") && (p.Position == "" || p.Position == beforeTheLog):
 		return Item{Kind: Projection, Name: p.Name, Verdict: Disabled, Detail: "This system projection is not in use."}
+	case p.Position == "" && p.Status == "Running":
+		return Item{Kind: Projection, Name: p.Name, Verdict: OK, Detail: "It is running. " + noPosition}
+	case p.Position == "" && isStopped && !isFaulted:
+		return Item{Kind: Projection, Name: p.Name, Verdict: Stopped, Detail: "It is not running. " + noPosition}
 	}
 	var s sample
 	k.limited(func() { s = k.projectionSample(ctx, p) })

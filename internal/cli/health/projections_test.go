@@ -22,8 +22,13 @@ import (
 // reply sends nothing.
 func fakeAPI(t *testing.T, reply func(path string) any) *admin.Admin {
 	t.Helper()
+	return fakeAPIAt(t, "127.0.0.1:2113", reply)
+}
+
+func fakeAPIAt(t *testing.T, addr string, reply func(path string) any) *admin.Admin {
+	t.Helper()
 	network := memnet.New()
-	l, err := network.Listen("tcp", "127.0.0.1:2113")
+	l, err := network.Listen("tcp", addr)
 	require.NoError(t, err)
 	srv := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if body := reply(r.URL.Path); body != nil {
@@ -34,7 +39,7 @@ func fakeAPI(t *testing.T, reply func(path string) any) *admin.Admin {
 	})}
 	go func() { _ = srv.Serve(l) }()
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
-	a, err := admin.New("http://127.0.0.1:2113", eventstore.WithDialer(network.Dial))
+	a, err := admin.New("http://"+addr, eventstore.WithDialer(network.Dial))
 	require.NoError(t, err)
 	return a
 }
@@ -93,6 +98,8 @@ func TestProjectionsOfRealServers(t *testing.T) {
 			{"rebuilds", "Running", "order-2: 0", 10, "behind 9"},
 			{"faulted", "Faulted (Enabled)", last, 100, "faulted! 0"},
 			{"other form", "Running", "1234", 50, "unknown"},
+			{"engine 2", "Running", "", 0, "ok"},
+			{"engine 2 stopped", "Stopped", "", 0, "stopped"},
 			{"one time", "Completed/Stopped/Writing results", "Phase: 1 (completed)", 100, "ok"},
 		}
 		a := oldSingleNode(t, func() []admin.Projection {
@@ -134,6 +141,25 @@ func TestASingleNodeWithoutGossip(t *testing.T) {
 			require.Equal(t, map[string]string{"127.0.0.1:2113": "ok"}, verdicts(r, health.Node))
 			require.Empty(t, r.Notes)
 		}
+	})
+}
+
+func TestAnotherNodeListsALeaderThatHangs(t *testing.T) {
+	inBubble(t, incidents.Options{}, func(t *testing.T, s *incidents.Scene) {
+		follower := fakeAPIAt(t, "127.0.0.1:2123", func(path string) any {
+			return map[string]any{
+				"/info": admin.Info{Version: "4.1.4.0", State: "slave"},
+				"/gossip": json.RawMessage(`{"members": [
+					{"state": "Master", "isAlive": true, "externalHttpIp": "127.0.0.1", "externalHttpPort": 2113},
+					{"state": "Slave", "isAlive": true, "externalHttpIp": "127.0.0.1", "externalHttpPort": 2123}]}`),
+			}[path]
+		})
+		server := serverOf(s.Client, fakeAPI(t, func(string) any { return nil }))
+		server.AnyNode = func(context.Context) (*admin.Admin, error) { return follower, nil }
+		r, err := new(health.Checker).Check(t.Context(), server)
+		require.NoError(t, err)
+		require.Equal(t, map[string]string{"127.0.0.1:2113": "down!", "127.0.0.1:2123": "ok"}, verdicts(r, health.Node))
+		require.Len(t, r.Items, 2)
 	})
 }
 
