@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/goeventstore/eventstore/internal/base/localcert"
 	"github.com/goeventstore/eventstore/internal/base/secure"
 	targets "github.com/goeventstore/eventstore/internal/client/target"
 )
@@ -38,6 +39,13 @@ func loadCertificate(cert, key string, log *slog.Logger) (*tls.Config, error) {
 	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return files.Current(log), nil
 	}}, nil
+}
+
+// generateCertificate is loadCertificate for a new certificate that signs itself. Like that of a real server in
+// development mode, clients can fetch it from the server and trust it.
+func generateCertificate() (*tls.Config, error) {
+	own, err := localcert.SelfSigned()
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return own, nil }}, err
 }
 
 // trustOnly returns the TLS settings of a client that accepts only the current certificate of a result of

@@ -195,6 +195,14 @@ func TestTheImageWithTLS(t *testing.T) {
 	require.ErrorIs(t, err, eventstore.ErrAccessDenied)
 }
 
+func TestTheImageGeneratesACertificateForDev(t *testing.T) {
+	i := newImage(t, "KURRENTDB_MEM_DB=true KURRENTDB_DEV=true")
+	p := i.start(t)
+	code, stderr := i.check(t, "--node-port", p.port(t))
+	require.Zero(t, code, stderr)
+	useFully(t, connect(t, "kurrentdb://127.0.0.1:"+p.port(t)+"?tlsVerifyCert=false", ""))
+}
+
 func TestTheImageWithoutSettingsIsServe(t *testing.T) {
 	i := newImage(t, "KURRENTDB_SERVICE_HOST=10.0.0.1")
 	p := i.start(t)

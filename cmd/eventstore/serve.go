@@ -34,6 +34,7 @@ type serve struct {
 	NoAuth        bool   `name:"no-auth" help:"Disable authorization, so that every request is allowed without credentials. Official clients need this when TLS is off."`
 	Insecure      bool   `help:"Allow connections from other machines even without TLS, with the default passwords or with --no-auth. Also lets a dialect that requires TLS run without a certificate."`
 	Container     string `hidden:"" placeholder:"ROOT" help:"Read the settings of the vendor's image, in a container with this root directory. Set by the Dockerfile."`
+	Generate      bool   `name:"generate-certificate" hidden:"" help:"Generate the certificate. Set for the DEV setting of the vendor's image."`
 
 	dialect server.Dialect
 	ignored []string // settings of the container
@@ -60,7 +61,7 @@ func (s *serve) Validate() (err error) {
 	if s.dialect, err = server.ParseDialect(s.Dialect); err != nil {
 		return fmt.Errorf("--dialect: %w", err)
 	}
-	certified := s.TLSCert != ""
+	certified := s.TLSCert != "" || s.Generate
 	switch {
 	case s.Cluster < 0 || s.Cluster > maxNodes:
 		return fmt.Errorf("--cluster must be between 1 and %d, got %d", maxNodes, s.Cluster)
@@ -68,7 +69,7 @@ func (s *serve) Validate() (err error) {
 		return errors.New("--cluster and --db cannot be used together: a cluster keeps its events in memory")
 	case s.Cluster > 0 && (s.AdvertiseHTTP != 0 || s.AdvertiseTCP != 0):
 		return errors.New("--cluster cannot be used with --advertise-http-port or --advertise-tcp-port: map each of its ports to the same port number")
-	case certified != (s.TLSKey != ""):
+	case (s.TLSCert == "") != (s.TLSKey == ""):
 		return errors.New("--tls-cert and --tls-key must be used together")
 	case s.Secure != "" && !certified:
 		return errors.New("--secure requires --tls-cert and --tls-key")
@@ -93,6 +94,9 @@ func (s *serve) Validate() (err error) {
 func (s *serve) Run(ctx context.Context, std streams) error {
 	log := logger(s.Log, std.err, slog.LevelInfo)
 	secure, err := loadCertificate(s.TLSCert, s.TLSKey, log)
+	if s.Generate {
+		secure, err = generateCertificate()
+	}
 	if err != nil {
 		return err
 	}

@@ -67,7 +67,7 @@ var plainPath = regexp.MustCompile(`^[\w./:~-]+$`)
 // authorityFile returns the path of --tls-cert if each official client accepts it as tlsCAFile for these hosts, or "".
 // The certificate must be self-signed. It must not be a CA certificate, which the Node client refuses from a server.
 func (s *serve) authorityFile(secure *tls.Config, hosts ...string) string {
-	if secure == nil {
+	if secure == nil || s.Generate {
 		return ""
 	}
 	pair, err := secure.GetCertificate(nil)

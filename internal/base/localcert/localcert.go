@@ -34,11 +34,7 @@ func New(dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := newCertificate(&x509.Certificate{
-		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "eventstoretest"},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
-	}, authority)
+	own, err := newCertificate(ofServer(), authority)
 	if err != nil {
 		return nil, err
 	}
@@ -52,6 +48,17 @@ func New(dir string) (*Identity, error) {
 	trust := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost", MinVersion: tls.VersionTLS12}
 	trust.RootCAs.AddCert(authority.Leaf)
 	return &Identity{Server: &tls.Config{Certificates: []tls.Certificate{*own}}, Client: trust, CAFile: ca}, nil
+}
+
+// SelfSigned generates a certificate for the same hosts as New, but without a CA and without a file.
+func SelfSigned() (*tls.Certificate, error) { return newCertificate(ofServer(), nil) }
+
+func ofServer() *x509.Certificate {
+	return &x509.Certificate{
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "eventstoretest"},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}
 }
 
 // newCertificate makes a certificate with a new key. Without a signer, it signs itself.

@@ -1,8 +1,11 @@
 package container
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -86,8 +89,21 @@ func (t *translation) refuseFiles() {
 		for _, pattern := range []string{"*.conf", "config/*.json"} {
 			found, _ := fs.Glob(t.Root, "etc/"+name+"/"+pattern) // the patterns are valid
 			for _, file := range found {
-				t.fail("/%s is not supported: %s", file, noFiles)
+				if t.configuresOnlyLogs(file) {
+					t.Ignored = append(t.Ignored, "/"+file)
+				} else {
+					t.fail("/%s is not supported: %s", file, noFiles)
+				}
 			}
 		}
 	}
+}
+
+// configuresOnlyLogs reports whether a file is a JSON object that has no sections other than those for the log.
+func (t *translation) configuresOnlyLogs(file string) bool {
+	text, _ := fs.ReadFile(t.Root, file) // without a text, Unmarshal fails
+	var sections map[string]json.RawMessage
+	err := json.Unmarshal(bytes.TrimPrefix(text, []byte("\uFEFF")), &sections)
+	maps.DeleteFunc(sections, func(name string, _ json.RawMessage) bool { return keyOf(name) == "logging" || keyOf(name) == "serilog" })
+	return err == nil && len(sections) == 0
 }

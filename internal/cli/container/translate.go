@@ -171,8 +171,12 @@ func (t *translation) security() {
 	case hasCert && hasKey:
 		t.add("--tls-cert", cert.value)
 		t.add("--tls-key", key.value)
-	case t.serve["--tls-cert"] == "":
-		t.fail("TLS is required because KURRENTDB_INSECURE is not true: set KURRENTDB_INSECURE=true, or %s", usePEM)
+	case t.serve["--tls-cert"] != "":
+	case t.boolean("DEV", false) && !hasCert && !hasKey:
+		t.add("--generate-certificate", true)
+	default:
+		t.fail("TLS is required because KURRENTDB_INSECURE is not true: set KURRENTDB_INSECURE=true, or %s; "+
+			"if the settings are for version 4 or 5, whose clients use TCP, add --dialect 4.1 or --dialect 5.0 instead", usePEM)
 	}
 }
 

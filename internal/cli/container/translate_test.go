@@ -90,6 +90,7 @@ func TestSettingsBecomeFlags(t *testing.T) {
 		"projections":         {start: start{args: "--insecure --run-projections system --start-standard-projections"}, want: "--projections=system"},
 		"nothing to start":    {start: start{args: "--insecure --run-projections 0 --start-standard-projections"}},
 		"dev":                 {start: start{args: "--insecure --dev"}, want: "--projections=system --enable-atom-pub-over-http"},
+		"dev with TLS":        {start: start{args: "--dev"}, want: "--projections=system --enable-atom-pub-over-http --no-auth=false --generate-certificate"},
 		"AtomPub":             {start: start{args: "--insecure --enable-atom-pub-over-http"}, want: "--enable-atom-pub-over-http"},
 		"append size":         {start: start{env: insecure + "KURRENTDB_MAX_APPEND_SIZE=4096 KURRENTDB_MAX_APPEND_EVENT_SIZE=1024"}, want: "--max-append-size=4096 --max-append-event-size=1024"},
 		"advertised": {
@@ -148,7 +149,8 @@ func TestSettingsThatStopTheStart(t *testing.T) {
 		{start{env: "KURRENTDB_MEM_DB=true"}, "set KURRENTDB_INSECURE=true, or set KURRENTDB_CERTIFICATE_FILE"},
 		{start{env: "EVENTSTORE_INSECURE=true KURRENTDB_INSECURE=false"}, "TLS is required"},
 		{start{env: "KURRENTDB_INSECURE=true", args: "--insecure=false"}, "TLS is required"},
-		{start{args: "--dev"}, "TLS is required"},
+		{start{args: "--dev --certificate-file /c.p12"}, "TLS is required"},
+		{start{env: "EVENTSTORE_EXT_HTTP_PORT=2113"}, "add --dialect 4.1 or --dialect 5.0"},
 		{start{env: "KURRENTDB_CERTIFICATE_FILE=/c.p12"}, "PEM files"},
 		{start{env: certs, args: "--dialect 5.0"}, "KURRENTDB_CERTIFICATE_FILE requires TLS on every port"},
 		{start{env: "KURRENTDB_INSECURE=false", args: "--dialect 5.0"}, "KURRENTDB_INSECURE requires TLS on every port"},
@@ -180,6 +182,24 @@ func TestSettingsThatStopTheStart(t *testing.T) {
 		require.ErrorContains(t, err, c.want)
 		require.NotContains(t, err.Error(), "s3c")
 		require.Zero(t, got)
+	}
+}
+
+func TestOnlyFilesAboutTheLogAreIgnored(t *testing.T) {
+	const file = "etc/kurrentdb/config/a.json"
+	for text, isIgnored := range map[string]bool{
+		`{"Logging": {"LogLevel": {"Default": "Error"}}}`:  true,
+		"\uFEFF" + `{"logging": {}, "Serilog": {}}`:        true,
+		`{"Logging": {}, "KurrentDB": {"Insecure": true}}`: false,
+		`{"Logging": `: false,
+	} {
+		got, err := Translate(&Input{Root: fstest.MapFS{file: {Data: []byte(text)}}})
+		if isIgnored {
+			require.NoError(t, err, text)
+			require.Equal(t, []string{"/" + file}, got.Ignored)
+		} else {
+			require.ErrorContains(t, err, "does not read configuration files", text)
+		}
 	}
 }
 
