@@ -144,3 +144,15 @@ test("the command passes signals on", async (t) => {
   command.kill("SIGTERM");
   assert.deepEqual(await once(command, "close"), [0, null]);
 });
+
+for (const [victim, script] of [
+  ["the command", "exec node_modules/.bin/eventstore dev --port=0"],
+  ["the shell of npx", "node_modules/.bin/eventstore dev --port=0; exit"],
+]) {
+  test(`the server exits when ${victim} is killed`, async () => {
+    const shell = spawn("sh", ["-c", script]);
+    assert.match(String(await once(shell.stdout, "data")), /^kurrentdb:/);
+    shell.kill("SIGKILL");
+    await once(shell.stdout, "close"); // the server holds it open
+  });
+}

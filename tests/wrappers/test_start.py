@@ -84,16 +84,27 @@ def test_a_long_log_is_forwarded_and_does_not_block(
     assert len(capsys.readouterr().err) == 2_000_000
 
 
-@pytest.mark.parametrize(("then", "code"), [("pass", 0), ("os.kill(os.getpid(), 9)", -signal.SIGKILL)])
-def test_the_server_exits_with_its_parent(db: Path, then: str, code: int) -> None:
-    script = f"import goeventstore, os, sys; goeventstore.start(db=sys.argv[1]); {then}"
-    parent = subprocess.run([sys.executable, "-c", script, db], capture_output=True, timeout=120)
-    assert (parent.returncode, parent.stderr) == (code, b"")
+def wait_for_the_exit(db: Path) -> None:
     for _ in range(600):
         with contextlib.suppress(Error), start(db=db):
             return
         time.sleep(0.1)
     pytest.fail("the server still has the directory open")
+
+
+@pytest.mark.parametrize(("then", "code"), [("pass", 0), ("os.kill(os.getpid(), 9)", -signal.SIGKILL)])
+def test_the_server_exits_with_its_parent(db: Path, then: str, code: int) -> None:
+    script = f"import goeventstore, os, sys; goeventstore.start(db=sys.argv[1]); {then}"
+    parent = subprocess.run([sys.executable, "-c", script, db], capture_output=True, timeout=120)
+    assert (parent.returncode, parent.stderr) == (code, b"")
+    wait_for_the_exit(db)
+
+
+def test_a_fork_does_not_keep_the_server(db: Path) -> None:
+    script = "import goeventstore, os, sys; goeventstore.start(db=sys.argv[1]); os.fork() or os.read(0, 1); os._exit(0)"
+    with subprocess.Popen([sys.executable, "-c", script, db], stdin=subprocess.PIPE) as parent:  # the fork reads it
+        assert parent.wait(120) == 0
+        wait_for_the_exit(db)
 
 
 @pytest.mark.eventstore(faults=True)

@@ -33,6 +33,8 @@ class Server:
         # The server exits when its standard input closes, which also happens when this process is killed.
         command, pipe = [_PROGRAM, "dev", "--exit-with-stdin", *flags], subprocess.PIPE
         self._process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe)
+        if sys.platform != "win32" and self._process.stdin:  # a fork must not keep the pipe open
+            os.register_at_fork(after_in_child=self._process.stdin.close)
         self._messages: deque[str] = deque(maxlen=100)
         self._forwarder = threading.Thread(target=self._forward_stderr, daemon=True)
         self._forwarder.start()
@@ -85,7 +87,7 @@ class Server:
         with self._process as process:  # closes the pipes
             assert process.stdin
             process.stdin.close()
-            if os.name != "nt":  # a forked process may hold the pipe open
+            if os.name != "nt":  # a fork in native code may hold the pipe open
                 process.terminate()
             try:
                 process.wait(10)
