@@ -36,6 +36,7 @@ type shownGroup struct {
 
 // shownConsumer is an admin.Consumer for the browser.
 type shownConsumer struct {
+	Name      string `json:"name,omitempty"`
 	From      string `json:"from"`
 	User      string `json:"user"`
 	InFlight  int    `json:"inFlight"`
@@ -63,7 +64,7 @@ func showGroup(g *admin.Group) shownGroup {
 		shown.Checkpoint = p.String()
 	}
 	for _, c := range g.Consumers[:min(len(g.Consumers), maxConsumers)] {
-		shown.Connections = append(shown.Connections, shownConsumer{cut(c.From, maxName), cut(c.User, maxName), c.InFlight, c.Slots, c.Processed})
+		shown.Connections = append(shown.Connections, shownConsumer{cut(c.Name, maxName), cut(c.From, maxName), cut(c.User, maxName), c.InFlight, c.Slots, c.Processed})
 	}
 	return shown
 }

@@ -1,6 +1,8 @@
 package page
 
 import (
+	"os"
+	"path/filepath"
 	"strconv"
 	"testing"
 	"time"
@@ -118,6 +120,7 @@ func TestAGroupHasItsCheckpointConsumersAndFilter(t *testing.T) {
 	require.Empty(t, g.Filter)
 	require.Len(t, g.Connections, 1)
 	require.Equal(t, "admin", g.Connections[0].User)
+	require.Equal(t, filepath.Base(os.Args[0]), g.Connections[0].Name)
 	require.Equal(t, 1, g.Connections[0].InFlight)
 
 	settings := persistent.DefaultSettings()

@@ -42,6 +42,7 @@ type groupConnection struct {
 	Extra         []groupMeasurement `json:"extraStatistics"`
 	Slots         int                `json:"availableSlots"`
 	InFlight      int                `json:"inFlightMessages"`
+	Name          string             `json:"connectionName,omitempty"`
 }
 
 // groupMeasurement is one of the extra statistics of a group.
@@ -252,7 +253,7 @@ func (c *call) groupInfo() response {
 		one := &g.Consumers[i]
 		connection := groupConnection{
 			From: one.From, User: cmp.Or(one.User, anonymousName), PerSecond: one.PerSecond, Processed: one.Total,
-			SinceMeasured: one.SinceLast, Extra: []groupMeasurement{}, Slots: one.Free, InFlight: one.InFlight,
+			SinceMeasured: one.SinceLast, Extra: []groupMeasurement{}, Slots: one.Free, InFlight: one.InFlight, Name: one.Name,
 		}
 		for _, m := range one.Measured {
 			connection.Extra = append(connection.Extra, groupMeasurement(m))

@@ -261,6 +261,9 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   assert(await page.evaluate(() => document.querySelector('svg polyline').points.length) > 0, 'the chart has no line');
   assert.match(await text(), /Checkpoint\s+4\s.*Consumers.*127\.0\.0\.1:\d+.*admin/s);
   assert.deepEqual(await texts('.reasons td:nth-child(-n+2)'), ['the tax service does not reply', '4', 'the address has no <b>country</b>', '1']);
+  await see('Messages are parked;');
+  assert.match(await text(), /billing\s+parked .*Parked messages.*Checkpoint/s, 'the verdict and the parked messages are first');
+  assert.deepEqual(await texts('.heading .danger'), ['Discard all…']);
   await press('Replay all…');
   await see('Replay 5 messages?');
   await page.keyboard.press('Escape');
@@ -311,6 +314,7 @@ async function status({site, page, text, texts, see, go, press, signIn, look}) {
   assert.equal(verdicts.length, 5);
   assert.match(await text(), /billing.*?Consumers\s+0\s+Parked\s+0\s+Lag\s+30\s+Oldest waiting\s+1\d min.*Everything else.*stock.*totals/s);
   assert.equal(await page.getAttribute('a:text-is("balances")', 'href'), '#stream?name=checkpoint-balances');
+  assert.match((await texts('.system'))[0], /^System projections: ok .*\$by_event_type, /);
   await look('status');
   await go(() => press('emails'), 'the address is not valid');
 
@@ -326,6 +330,7 @@ async function status({site, page, text, texts, see, go, press, signIn, look}) {
   assert.match(await text(), /"order-2"\): <img src=x>.*Set aside\s+1,200.*A hint/s);
   assert.deepEqual(await texts('td[data-title=Lag]'), ['20,000+', '510 to 100,012']);
   await look('status-bounds');
+  await page.unroute('**/api/status*');
 }
 
 // The proxy replaces the header Host, and has the page below a prefix. Only tools.example is a host of the page.

@@ -2,6 +2,7 @@
 import {get, repeat} from './api.js';
 import {count, h, heading, lag, link, note, number, parkedCount, refill, streamLink, table} from './dom.js';
 import {parkedPart} from './parked.js';
+import {verdict} from './status.js';
 import {age} from './time.js';
 
 const chartTime = 5 * 60_000;
@@ -76,28 +77,45 @@ function facts(g) {
 function consumers({consumers, connections = []}) {
   return [
     h('h2.part', null, 'Consumers'),
-    consumers === 0 ? note('No consumer is connected.') : table(['Address', 'User', ' In flight', ' Free slots', ' Deliveries'],
-      connections.map(c => [c.from, c.user, number(c.inFlight), number(c.slots), number(c.processed)])),
+    consumers === 0 ? note('No consumer is connected.') : table(['Name', 'Address', 'User', ' In flight', ' Free slots', ' Deliveries'],
+      connections.map(c => [c.name || '–', c.from, c.user, number(c.inFlight), number(c.slots), number(c.processed)])),
     connections.length < consumers && h('p.foot', null, `Showing ${number(connections.length)} of ${count(consumers, 'consumer')}.`),
   ];
 }
 
+// verdictLine shows what the status view says about a group. The check can take seconds, so the view does not wait for it.
+function verdictLine({stream, name}, signal) {
+  const line = h('p.note.judged', null, 'Checking the group…');
+  const update = async () => {
+    const report = await get('status', {}, signal).catch(() => ({items: []})); // the view itself reports failures
+    const item = report.items.find(item => item.kind === 'group' && item.stream === stream && item.name === name);
+    refill(line, item ? [verdict(item), ' ', item.detail] : 'The status view has no verdict for this group.');
+  };
+  update().then(() => repeat(10_000, signal, h('p'), update));
+  return {line, update};
+}
+
 export async function group(params, signal) {
   const {stream, name} = params;
-  const state = h('div');
+  const [warning, state] = [h('div'), h('div')];
   const status = h('p.error', {role: 'alert'});
-  const parked = parkedPart(params, signal, update);
+  const judged = verdictLine(params, signal);
+  const parked = parkedPart(params, signal, () => {
+    judged.update();
+    return update();
+  });
 
   async function update() {
     const g = await get('group', {stream, name}, signal);
     const all = record(g);
     const tile = (title, value, key) => h('div.card', null, h('p.kind', null, title), h('p.value', null, value), chart(all, key));
-    refill(state, g.filter && filterWarning(g), facts(g),
+    refill(warning, g.filter && filterWarning(g));
+    refill(state, h('h2.part', null, 'Progress'), facts(g),
       h('div.tiles', null, tile('Lag', lag(g), 'lag'), tile('Deliveries per second', rateText(all.at(-1).rate), 'rate')), consumers(g));
     await parked.update(g);
   }
 
   await update();
   repeat(2000, signal, status, update);
-  return [heading('Group', name), status, state, parked.elements];
+  return [heading('Group', name), status, judged.line, warning, parked.elements, state];
 }

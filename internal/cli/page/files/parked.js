@@ -33,8 +33,8 @@ function ask(title, text, yes, style) {
 export function parkedPart({stream, name, from = 'start'}, signal, changed) {
   const content = h('div');
   const outcome = h('p.note', {role: 'status', tabindex: -1});
-  const button = (route, text, last) => h('button', {click: () => act(route, last)}, `${actions[route].verb} ${text}…`);
-  const [replayAll, discardAll] = [button('replay', 'all'), button('discard', 'all')];
+  const button = (route, text, last, tag = 'button') => h(tag, {click: () => act(route, last)}, `${actions[route].verb} ${text}…`);
+  const [replayAll, discardAll] = [button('replay', 'all'), button('discard', 'all', undefined, 'button.danger')];
   let shown; // says which parked messages are in the list
 
   // act replays or discards the messages up to the number last, or all of them.

@@ -11,7 +11,7 @@ function nameOf({kind, name, stream, checkpointStream}) {
   return checkpointStream ? link(name, 'stream', {name: checkpointStream}) : h('bdi', null, name);
 }
 
-const verdict = item => h(item.isProblem ? 'span.verdict.bad' : quiet[item.verdict] ?? 'span.verdict.notable', null, item.verdict);
+export const verdict = item => h(item.isProblem ? 'span.verdict.bad' : quiet[item.verdict] ?? 'span.verdict.notable', null, item.verdict);
 
 // figures returns the titles and the values of what is measured for a kind of item.
 const figures = (item, now) => [
@@ -28,6 +28,15 @@ const problem = (item, now) => h('li', null,
     h('h3', null, h('span.muted', null, item.kind), ' ', nameOf(item), item.stream && h('span.muted', null, ' on ', streamLink(item.stream))),
     h('p', null, item.detail), failures(item)),
   h('dl', null, figures(item, now).map(([title, value]) => h('div', null, h('dt', null, title), h('dd', null, value || '–')))));
+
+const isQuietSystemProjection = item => item.kind === 'projection' && item.name.startsWith('$') && !item.isProblem && item.verdict in quiet;
+
+// systemProjections shows those that need no attention on one line.
+function systemProjections(items) {
+  const parts = Object.keys(quiet).map(word => items.filter(item => item.verdict === word)).filter(some => some.length > 0);
+  return parts.length > 0 && h('p.note.system', null, 'System projections:',
+    parts.map(some => [' ', verdict(some[0]), ' ', some.map(item => item.name).join(', ')]));
+}
 
 // section shows the items of one kind that are no problem.
 function section(kind, items, now) {
@@ -51,13 +60,15 @@ function summary({problems, notes, incomplete, total, time: now}) {
 
 function content(report) {
   const {items, notes, total, time: now} = report;
-  const others = Object.keys(kinds).map(kind => [kind, items.filter(item => item.kind === kind && !item.isProblem)]).filter(([, some]) => some.length > 0);
+  const rows = items.filter(item => !item.isProblem && !isQuietSystemProjection(item));
+  const others = Object.keys(kinds).map(kind => [kind, rows.filter(item => item.kind === kind)]).filter(([, some]) => some.length > 0);
   return [
     summary(report),
     report.problems > 0 && h('ul.card.problems', null, items.filter(item => item.isProblem).map(item => problem(item, now))),
     notes.length > 0 && [h('h2.part', null, 'Not checked'), h('ul.note.notes', null, notes.map(text => h('li', null, text)))],
     others.length > 0 && h('h2.part', null, report.problems > 0 ? 'Everything else' : 'Checked'),
     others.map(([kind, some]) => section(kind, some, now)),
+    systemProjections(items.filter(isQuietSystemProjection)),
     report.hint && h('p.foot', null, report.hint),
     items.length < total && h('p.foot', null, `Showing the first ${number(items.length)} of ${number(total)}. Run eventstore status to list them all.`),
   ];
