@@ -236,7 +236,7 @@ func TestSavingTheCheckpointMovesAllPartitions(t *testing.T) {
 }
 
 func TestPartitionsBeginAtTheEnd(t *testing.T) {
-	eachTeam(t, func(t *testing.T, m *team) {
+	eachTeam(t, func(_ *testing.T, m *team) {
 		m.round()
 		m.cfg.From, m.next = eventstore.End, map[string]int64{}
 		for stream := range m.written {

@@ -132,9 +132,11 @@ func earlier(a, b eventstore.Checkpoint) eventstore.Checkpoint {
 }
 
 // partitionsStatus is Status.
+//
+//nolint:contextcheck,nolintlint // refresh has its own time limit; contextcheck reads this line itself
 func (l *Listener) partitionsStatus() Status {
 	_ = inEach(context.Background(), l.parts, func(_ context.Context, part *Listener) error {
-		part.prober.refresh() //nolint:contextcheck // it has its own time limit
+		part.prober.refresh()
 		return nil
 	})
 	own := l.tracker.report()
