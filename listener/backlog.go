@@ -46,7 +46,8 @@ func (t *tracker) describeBacklog(s *Status) {
 	if model != nil {
 		at, s.Held = model.at.Checkpoint, model.held.summary
 	}
-	if s.State == StateWaiting || !t.now.hasSubscribed {
+	isWhole := t.part == nil && t.cfg.Partitions > 0
+	if s.State == StateWaiting || !t.now.hasSubscribed || isWhole {
 		s.Checkpoint = at
 	}
 	s.Progress = 1
@@ -123,6 +124,13 @@ func (t *tracker) passed() eventstore.Checkpoint {
 		}
 	}
 	return later(t.now.status.Checkpoint, at)
+}
+
+// passedNow is passed for a caller that has not locked t.mu.
+func (t *tracker) passedNow() eventstore.Checkpoint {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.passed()
 }
 
 // later returns b if it is after a, and otherwise a.

@@ -60,7 +60,7 @@ func (l *Listener) observe() observation {
 		seen.status.State, seen.hasCheckpoint = StateWaiting, false
 		return seen
 	}
-	s := l.partitionsStatus()
+	s, handled := l.partitionsStatus()
 	s.Handled = all.handled
 	if s.State == StateWaiting { // it has no partition
 		s.State = StateFollowing
@@ -68,12 +68,6 @@ func (l *Listener) observe() observation {
 	d := l.describe(&s)
 	if d.State == "" && s.Progress == 1 {
 		d.State = checkpoints.CaughtUp
-	}
-	handled := eventstore.End
-	for _, part := range l.parts {
-		part.tracker.mu.Lock()
-		handled = earlier(handled, part.tracker.passed())
-		part.tracker.mu.Unlock()
 	}
 	addProgress(&d, &s, handled)
 	return observation{Listener: d, status: s, hasCheckpoint: true, isBusy: d.State == ""}

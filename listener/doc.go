@@ -58,7 +58,8 @@
 //
 //   - The key of an event must never change, because its partition is the CRC-32 of the key modulo the number of partitions. If
 //     you change Config.Key, rebuild the read model. A panic in it ends Run.
-//   - The error of one partition ends Run. One that retries an event without limit moves to the next instance about once a minute.
+//   - The error of one partition ends Run. One that retries an event without limit moves to the next instance about once a minute,
+//     and a new instance gets those with a problem first, because it may have the fix.
 //   - Each instance calls OnInit when Run starts, one instance at a time, and again if it recreates the partitions after a reset.
 //     It is not called when a partition moves.
 //   - OnCaughtUp is called when the last of this instance's partitions catches up. [Listener.CatchUp] covers all instances.

@@ -173,13 +173,17 @@ type heldLog struct {
 // stored loads the checkpoint with its held events. It returns Config.From if the store has none.
 func (l *heldLog) stored(ctx context.Context) (history.Point, *heldSet, error) {
 	own, err := l.ids.loadOwn(ctx, l.cfg.Store)
-	p := own.Point
 	if err != nil {
-		return p, nil, err
+		return own.Point, nil, err
 	}
 	if l.part != nil && own.layout.partitions == 0 {
 		l = l.part.whole.heldLog
 	}
+	return l.withHeld(ctx, own.Point)
+}
+
+// withHeld returns a loaded checkpoint without its note, and the events that the note names.
+func (l *heldLog) withHeld(ctx context.Context, p history.Point) (history.Point, *heldSet, error) {
 	var note string
 	p.Checkpoint, note = splitNote(p.Checkpoint)
 	set, err := l.named(ctx, note)

@@ -32,7 +32,8 @@ func layoutOf(stored eventstore.Checkpoint) (in layout) {
 }
 
 func withLayout(at eventstore.Checkpoint, in layout) eventstore.Checkpoint {
-	return checkpoints.WithTag(at, fmt.Sprintf(layoutTag, in.partitions, in.first, in.last))
+	// Earlier releases quote the checkpoint in an error that advises to clear it.
+	return checkpoints.WithTag(at, fmt.Sprintf(layoutTag+" (in use: do not clear)", in.partitions, in.first, in.last))
 }
 
 // epochOf returns 0 for a checkpoint without an epoch.
@@ -100,6 +101,11 @@ func (c *checkpointIDs) loadOwn(ctx context.Context, store Store) (ownCheckpoint
 	if err != nil || own.layout.partitions == 0 {
 		return own, err
 	}
+	return c.loadPartition(ctx, store, own)
+}
+
+// loadPartition continues after loadWhole has returned own.
+func (c *checkpointIDs) loadPartition(ctx context.Context, store Store, own ownCheckpoint) (ownCheckpoint, error) { //nolint:gocritic // it changes its copy
 	p, err := c.loadNoted(ctx, store, c.checkpointName())
 	switch {
 	case errors.Is(err, ErrNoCheckpoint):

@@ -194,7 +194,7 @@ func connect(s *settings, newSink func(sinkBase) (sink, error)) *Listener {
 		holder: &holder{retrier: l.retrier, log: l.heldLog, busy: make(chan struct{}, 1)},
 	}
 	l.leases = &leaseHolder{settings: s, tracker: l.tracker, problems: problems, work: l.follower, use: l.sinks.use}
-	l.prober = &prober{finder: finder{settings: s}, tracker: l.tracker, heldLog: l.heldLog}
+	l.prober = &prober{finder: finder{settings: s}, tracker: l.tracker, heldLog: l.heldLog, report: l.tracker.report}
 	return l
 }
 

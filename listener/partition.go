@@ -64,6 +64,10 @@ func (s *settings) partitionFor(e eventstore.ResolvedEvent) int {
 	if isLeftOut || s.isOwnFailure(&e) {
 		return noPartition
 	}
+	return s.partitionByKey(e)
+}
+
+func (s *settings) partitionByKey(e eventstore.ResolvedEvent) int {
 	return partitionOf(storedKey(s.cfg.Key(e)), s.cfg.Partitions)
 }
 

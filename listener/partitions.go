@@ -32,6 +32,7 @@ type sharing struct {
 	hasStarted atomic.Bool // OnInit has returned
 	isOffered  []atomic.Bool
 	stop       context.CancelFunc
+	runErr     func() error // of the context of Run
 	failure    atomic.Pointer[error]
 	panicked   atomic.Pointer[panics.Relay]
 }
@@ -43,7 +44,7 @@ func (l *Listener) runPartitions(ctx context.Context) (err error) {
 		pages: sharedpages.NewCache(l.client, l.cfg.Stream, l.pageOptions()...), isOffered: make([]atomic.Bool, len(l.parts)),
 	}
 	ctx, s.stop = context.WithCancel(ctx)
-	s.pages.Route = l.route
+	s.runErr, s.pages.Route = ctx.Err, l.route
 	s.hasStarted.Store(l.cfg.OnInit == nil)
 	l.crew.Store(new(crew))
 	var reader sync.WaitGroup
@@ -144,13 +145,14 @@ func (s *sharing) endDelivery(ctx context.Context) {
 // assign starts and ends workers, and returns the next own seat. isWaiting says that another instance still has a partition of this one.
 func (s *sharing) assign(ctx context.Context, isPaused bool) (next seat, isWaiting bool) {
 	own := &s.seats.own
-	next = seat{ID: own.ID, TTL: s.cfg.LeaseTTL.Milliseconds(), Partitions: s.share, Pauses: s.pauses(), IsPaused: isPaused}
+	next = seat{ID: own.ID, TTL: s.cfg.LeaseTTL.Milliseconds(), Pauses: s.pauses(), IsPaused: isPaused}
 	next.IsStarting = !s.hasStarted.Load()
 	var split layout
 	if s.layout.partitions == 0 || next.IsStarting {
 		split.partitions = len(s.parts)
 	}
 	s.workers.Assign(ctx, s.Listener, split, func() shares.Work { return s.newWork(s.Listener) })
+	rank := make([]int, len(s.parts)) // in the claims. Those with a problem are given up first, since a new instance may have the fix
 	for number, part := range s.parts {
 		isOwn, wasRunning := slices.Contains(s.share, number), s.workers.IsRunning(part)
 		isElsewhere := s.seats.others(func(other *seat) bool { return slices.Contains(other.Partitions, number) })
@@ -170,21 +172,24 @@ func (s *sharing) assign(ctx context.Context, isPaused bool) (next seat, isWaiti
 		switch {
 		case isOffered:
 			next.Offers = append(next.Offers, number)
-			next.Partitions = slices.DeleteFunc(slices.Clone(next.Partitions), func(p int) bool { return p == number })
-		case isRunning && !isOwn:
-			next.Partitions = append(slices.Clip(next.Partitions), number)
-		case !isRunning && !isOwn:
+		case isOwn, isRunning:
+			next.Partitions = append(next.Partitions, number)
+		default:
 			part.problems.forgetAll()
 		}
 		status := part.tracker.report()
+		switch {
+		case !isOwn:
+			rank[number] = 2
+		case status.Problem != "":
+			rank[number] = 1
+		}
 		next.Handled += status.Handled
 		next.HasProblem = next.HasProblem || s.cfg.Report && status.Problem != ""
 		next.IsPaused = next.IsPaused && !isRunning
 		isWaiting = isWaiting || isOwn && isElsewhere
 	}
-	if len(next.Partitions) == 0 {
-		next.Partitions = nil // as after a read
-	}
+	slices.SortStableFunc(next.Partitions, func(a, b int) int { return rank[a] - rank[b] })
 	return next, isWaiting
 }
 
@@ -242,6 +247,8 @@ func (s *sharing) work(ctx context.Context, l *Listener) {
 		s.hasStarted.Store(true)
 	case errors.Is(err, errGiveWay):
 		s.isOffered[l.part.number].Store(true)
+	case err != nil && ctx.Err() != nil && s.runErr() == nil: // the next owner repeats what was not saved
+		l.problems.report(saveFails, err)
 	case err != nil:
 		if l.part != nil {
 			err = fmt.Errorf("partition %d: %w", l.part.number, err)

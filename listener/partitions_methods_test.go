@@ -361,3 +361,31 @@ func TestOneReportCoversAllPartitions(t *testing.T) {
 		}
 	})
 }
+
+func TestANewInstanceGetsThePartitionWithHeldKeys(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		m.cfg.OnFailure = listener.RetryThenHold(1)
+		m.failFor("order-1", "a")
+		a, _ := m.start("a")
+		m.round()
+		require.ErrorIs(t, catchUpWithin(t, a, 5*time.Second), listener.ErrHeld)
+		m.start("fixed")
+		m.requireCaughtUp(a)
+	})
+}
+
+// All partitions but one stay at the start, so the search passes handled events.
+func TestCheckNoticesThatOnePartitionHasMovedBack(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		db, name := m.cfg.Store, fmt.Sprint("l/partition-", partitionOf("order-1", 6))
+		a, _ := m.start("a")
+		before, err := db.Load(t.Context(), name)
+		require.NoError(t, err)
+		writeTypes(t, m.client, "order-1", "changed")
+		require.NoError(t, catchUpWithin(t, a, time.Second))
+		m.failFor("order-1", "a")
+		require.NoError(t, db.Save(t.Context(), name, before))
+		time.Sleep(time.Millisecond)
+		require.ErrorContains(t, checkBriefly(t, a, 0), "0@order-1")
+	})
+}

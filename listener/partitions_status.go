@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/panics"
 	"github.com/goeventstore/eventstore/subscription"
@@ -49,6 +50,7 @@ func (l *Listener) addPartitions() error {
 		part := connect(s, l.sinks.newSink)
 		l.parts, l.pauser.parts = append(l.parts, part), append(l.pauser.parts, part.pauser)
 	}
+	l.prober.parts, l.prober.report = l.parts, l.ownStatus
 	// The split handles no events, and the other instances need it, so it does not pause.
 	l.follower.parts, l.follower.pauser = l.parts, &pauser{settings: l.settings, tracker: l.tracker}
 	return nil
@@ -76,22 +78,22 @@ func (l *Listener) units() []*Listener {
 	return l.parts
 }
 
-// inEach calls f for all listeners at once. The first error ends the other calls, unless it is ErrHeld, which says that nothing
+// inEach calls f for the numbers below n at once. The first error ends the other calls, unless it is ErrHeld, which says that nothing
 // else is missing.
-func inEach(ctx context.Context, list []*Listener, f func(context.Context, *Listener) error) error {
-	if len(list) == 1 {
-		return f(ctx, list[0])
+func inEach(ctx context.Context, n int, f func(context.Context, int) error) error {
+	if n == 1 {
+		return f(ctx, 0)
 	}
 	others, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var mu sync.Mutex
 	var first, held error
 	var calls sync.WaitGroup
-	ends := make([]panics.Relay, len(list))
-	for i, l := range list {
+	ends := make([]panics.Relay, n)
+	for i := range n {
 		calls.Go(func() {
 			ends[i].Run(func() {
-				err := f(others, l)
+				err := f(others, i)
 				mu.Lock()
 				defer mu.Unlock()
 				if errors.Is(err, ErrHeld) {
@@ -131,14 +133,53 @@ func earlier(a, b eventstore.Checkpoint) eventstore.Checkpoint {
 	return a
 }
 
-// partitionsStatus is Status.
-//
-//nolint:contextcheck,nolintlint // refresh has its own time limit; contextcheck reads this line itself
-func (l *Listener) partitionsStatus() Status {
-	_ = inEach(context.Background(), l.parts, func(_ context.Context, part *Listener) error {
-		part.prober.refresh()
-		return nil
+// loadPartitions is prober.load for a listener with partitions.
+func (p *prober) loadPartitions(ctx context.Context) (*readModel, error) {
+	whole, err := p.heldLog.ids.loadWhole(ctx, p.cfg.Store)
+	if err != nil {
+		return nil, err
+	}
+	model := &readModel{at: history.Point{Checkpoint: eventstore.End}}
+	if whole.layout.partitions == 0 {
+		model.at, model.held, err = p.heldLog.withHeld(ctx, whole.Point)
+		return model, err
+	}
+	points, held := make([]history.Point, len(p.parts)), make([]*heldSet, len(p.parts))
+	err = inEach(ctx, len(p.parts), func(ctx context.Context, i int) error {
+		log, now := p.parts[i].heldLog, p.parts[i].tracker.snapshot()
+		if now.isSubscribed && !p.isTx {
+			points[i], held[i] = now.readModel().at, now.held
+			return nil
+		}
+		own, err := log.ids.loadPartition(ctx, p.cfg.Store, whole)
+		if err == nil {
+			points[i], held[i], err = log.withHeld(ctx, own.Point)
+		}
+		return err
 	})
+	if err != nil {
+		return nil, err
+	}
+	for _, at := range points {
+		model.at.Checkpoint = earlier(model.at.Checkpoint, at.Checkpoint)
+	}
+	model.parts, model.held = points, unionOf(held)
+	return model, nil
+}
+
+func unionOf(sets []*heldSet) *heldSet {
+	var all []heldEvent
+	for _, set := range sets {
+		for _, e := range set.events {
+			all = append(all, *e)
+		}
+	}
+	slices.SortFunc(all, func(a, b heldEvent) int { return cmp.Compare(offsetOf(a.At), offsetOf(b.At)) }) // so that with only appends
+	return noneHeld.with(all...)
+}
+
+// ownStatus returns the status of the partitions in this instance. Its Lag is -1 unless it has all of them.
+func (l *Listener) ownStatus() Status {
 	own := l.tracker.report()
 	s := Status{
 		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1,
@@ -147,21 +188,29 @@ func (l *Listener) partitionsStatus() Status {
 	if s.State == StateWaiting && l.crew.Load().isPaused {
 		s.State = StatePaused
 	}
-	held := make(map[string]HeldKey) // before the split, each partition lists all keys
 	for _, part := range l.parts {
 		p := part.tracker.report()
 		s.add(&p)
-		for _, key := range cmp.Or(p.Held, new(Held)).Keys {
-			held[key.Key] = key
-		}
-	}
-	if len(held) > 0 {
-		s.Held = &Held{Keys: slices.SortedFunc(maps.Values(held), func(a, b HeldKey) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Key, b.Key)) })}
-		for _, key := range s.Held.Keys {
-			s.Held.Events += key.Events
-		}
 	}
 	return s
+}
+
+// partitionsStatus returns Status, and the point before which all events are handled or left out.
+func (l *Listener) partitionsStatus() (_ Status, passed eventstore.Checkpoint) {
+	s, passed := l.ownStatus(), eventstore.End
+	var held []*heldSet
+	for _, part := range l.parts {
+		now := part.tracker.snapshot()
+		if !now.isSubscribed {
+			l.prober.refresh()
+			all := l.tracker.report()
+			s.Checkpoint, s.Behind, s.Progress, s.Remaining, s.Held = all.Checkpoint, all.Behind, all.Progress, all.Remaining, all.Held
+			return s, l.tracker.passedNow()
+		}
+		held, passed = append(held, now.held), earlier(passed, part.tracker.passedNow())
+	}
+	s.Held = unionOf(held).summary
+	return s, passed
 }
 
 // add adds the figures of a partition, and its problem unless s has a worse one.

@@ -307,7 +307,7 @@ func TestTheStoredFormOfPartitions(t *testing.T) {
 	withTeam(t, "tx", func(t *testing.T, m *team) {
 		db := m.cfg.Store.(*leasedTxStore)
 		for name, text := range map[string]string{
-			"l": "after 0 with partitions 3 epochs 2-3", "l/partition-0": "after 4 with epoch 2",
+			"l": "after 0 with partitions 3 epochs 2-3 (in use: do not clear)", "l/partition-0": "after 4 with epoch 2",
 			"l/partition-1": "after 0 with epoch 3", "l/partition-2": "after 4 with epoch 3",
 			"l/instance-0": `at 9 with {"id":"0123456789abcdef","ttlMilliseconds":15000,"partitions":[0,1,2]}`,
 		} {
@@ -384,7 +384,7 @@ func TestAStuckPartitionStopsNoOtherAndTriesTheNextInstance(t *testing.T) {
 		require.Equal(t, listener.StateFollowing, b.Status().State)
 		for _, l := range []*listener.Listener{a, b, m.instance("observer")} {
 			require.InDelta(t, 20, l.Status().Behind.Seconds(), 1)
-			require.ErrorContains(t, checkBriefly(t, l, 10*time.Second), fmt.Sprintf("partition %d: the oldest unhandled event", partitionOf(stuck, 6)))
+			require.ErrorContains(t, checkBriefly(t, l, 10*time.Second), "the oldest unhandled event, 0@"+stuck)
 			require.NoError(t, checkBriefly(t, l, time.Minute))
 			require.NoError(t, waitBriefly(t, l, free, 0))
 		}

@@ -66,7 +66,7 @@ func (p *pauser) pause(ctx context.Context) (eventstore.Checkpoint, error) {
 
 // Resume ends a pause, and blocks until the listener is following the stream again from the stored checkpoint. If Run
 // returns instead, Resume returns its error. Resume does not block if the handler calls it, or if the listener is not
-// running or is waiting for the lease. It has no effect if the listener is not paused.
+// running or is waiting for the lease. It has no effect unless Pause was called on this Listener.
 func (l *Listener) Resume(ctx context.Context) error { return l.pauser.resume(ctx) }
 
 func (p *pauser) resume(ctx context.Context) error {

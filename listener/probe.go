@@ -44,12 +44,10 @@ func (l *Listener) CatchUp(ctx context.Context) error {
 	if l.pauser.isInside(ctx) {
 		return l.cfg.invalid("a handler cannot call CatchUp on its own listener")
 	}
-	return inEach(ctx, l.units(), func(ctx context.Context, unit *Listener) error {
-		if err := unit.prober.catchUp(ctx); err != nil {
-			return unit.prober.failed("catch up", err)
-		}
-		return nil
-	})
+	if err := l.prober.catchUp(ctx); err != nil {
+		return l.prober.failed("catch up", err)
+	}
+	return nil
 }
 
 // Check returns nil if no unhandled event is older than maxBehind. Otherwise its error names the oldest one, like that of
@@ -59,10 +57,6 @@ func (l *Listener) CatchUp(ctx context.Context) error {
 // Check is cheap enough for a probe every second: it makes a few small reads, and does not search the same events twice.
 // An instance that is not handling events sees the stored checkpoint, so maxBehind should exceed [Config.SaveAfter].
 func (l *Listener) Check(ctx context.Context, maxBehind time.Duration) error {
-	return inEach(ctx, l.units(), func(ctx context.Context, unit *Listener) error { return unit.check(ctx, maxBehind) })
-}
-
-func (l *Listener) check(ctx context.Context, maxBehind time.Duration) error {
 	limit := time.Now().Add(-maxBehind)
 	m, err := l.prober.measure(ctx, l.prober.load)
 	switch {
@@ -82,7 +76,9 @@ type prober struct {
 	finder
 	tracker *tracker
 	heldLog *heldLog
-	isTx    bool // only the store knows the checkpoint, because another process may have reset it
+	parts   []*Listener
+	report  func() Status // without requests
+	isTx    bool          // only the store knows the checkpoint, because another process may have reset it
 
 	refreshing sync.Mutex    // guards the fields below
 	state      chan struct{} // snapshot.changed at the last refresh
@@ -91,8 +87,9 @@ type prober struct {
 
 // readModel says which events are handled.
 type readModel struct {
-	at   history.Point
-	held *heldSet
+	at    history.Point // of the slowest partition
+	held  *heldSet
+	parts []history.Point // nil without partitions
 }
 
 // measurement is a read model with what it lacks.
@@ -103,6 +100,9 @@ type measurement struct {
 
 func (p *prober) load(ctx context.Context) (*readModel, error) {
 	now := p.tracker.snapshot()
+	if p.parts != nil {
+		return p.loadPartitions(ctx)
+	}
 	if now.isSubscribed && !p.isTx {
 		return now.readModel(), nil
 	}
@@ -110,7 +110,7 @@ func (p *prober) load(ctx context.Context) (*readModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &readModel{at, held}, nil
+	return &readModel{at: at, held: held}, nil
 }
 
 // measure returns a panic of the store as an error.
@@ -119,7 +119,7 @@ func (p *prober) measure(ctx context.Context, load func(context.Context) (*readM
 	err = invoke.Handler(func() (err error) {
 		m.readModel, err = load(ctx)
 		if err == nil {
-			m.finding, err = p.find(ctx, m.at)
+			m.finding, err = p.find(ctx, m.readModel)
 		}
 		return err
 	})
@@ -129,8 +129,7 @@ func (p *prober) measure(ctx context.Context, load func(context.Context) (*readM
 func (p *prober) catchUp(ctx context.Context) error {
 	var goal *finding // the first one
 	var reason error
-	longest := lastPoll * time.Duration(min(max(p.cfg.Partitions, 1), 10)) // each partition polls
-	for polls := pause.Doubling(firstPoll, longest); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
+	for polls := pause.Doubling(firstPoll, lastPoll); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
 		now := p.tracker.snapshot()
 		m, err := p.measure(ctx, p.load)
 		if err == nil {
@@ -193,10 +192,7 @@ func ageOf(t time.Time) time.Duration { return max(0, time.Since(t).Round(time.M
 
 // failed adds to an error what this instance knows about the cause. The result does not match Status.LastError.
 func (p *prober) failed(operation string, err error) error {
-	s := p.tracker.report()
-	if p.part != nil {
-		operation += fmt.Sprint(": partition ", p.part.number)
-	}
+	s := p.report()
 	facts := []string{"this instance is " + s.State.String(), s.Problem, s.Stuck, shortError(s.LastError)}
 	facts = slices.DeleteFunc(facts, func(fact string) bool { return fact == "" })
 	return fmt.Errorf("listener %q: %s: %w (%s)", p.cfg.Name, operation, err, strings.Join(facts, ": "))
@@ -225,7 +221,7 @@ func (p *prober) refresh() {
 		defer cancel()
 		model, err := p.load(ctx)
 		if err != nil {
-			model = cmp.Or(now.readModel(), &readModel{history.Point{Checkpoint: p.cfg.From}, noneHeld})
+			model = cmp.Or(now.readModel(), &readModel{at: history.Point{Checkpoint: p.cfg.From}, held: noneHeld})
 		}
 		return model, nil
 	})

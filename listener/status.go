@@ -105,7 +105,8 @@ func (l *Listener) Name() string { return l.cfg.Name }
 // of all. The counters, the state and the problem are those of this instance's partitions. Lag is -1 unless it runs all of them.
 func (l *Listener) Status() Status {
 	if l.parts != nil {
-		return l.partitionsStatus()
+		s, _ := l.partitionsStatus()
+		return s
 	}
 	l.prober.refresh()
 	return l.tracker.report()

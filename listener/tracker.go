@@ -57,7 +57,7 @@ func (s *snapshot) readModel() *readModel {
 	if s.measured != nil || !s.hasSubscribed {
 		return s.measured
 	}
-	return &readModel{history.Point{Checkpoint: s.status.Checkpoint, Mark: s.mark}, s.held}
+	return &readModel{at: history.Point{Checkpoint: s.status.Checkpoint, Mark: s.mark}, held: s.held}
 }
 
 func (t *tracker) snapshot() snapshot {

@@ -106,11 +106,8 @@ func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], work txWork[T]
 		}
 		return &txSink[T]{sinkBase: base, tx: store, work: work}, nil
 	})
-	if err != nil {
-		return nil, err
+	if err == nil {
+		l.prober.isTx = true
 	}
-	for _, unit := range l.units() {
-		unit.prober.isTx = true
-	}
-	return l, nil
+	return l, err
 }

@@ -219,10 +219,10 @@ func (s *txSink[T]) inTx(
 		this.at = withEpoch(withNote(p.point.Checkpoint, p.note), s.layout.last)
 		return history.Point{Checkpoint: this.at, Mark: p.point.Mark}, cause
 	})
-	earlier.run(ctx, s.cfg.Logger, s.name)
+	earlier.run(ctx, s.cfg.Logger, s.cfg.Name)
 	err = explainTx(err, cause, this != nil)
 	if err == nil {
-		this.run(ctx, s.cfg.Logger, s.name)
+		this.run(ctx, s.cfg.Logger, s.cfg.Name)
 		return p, nil
 	}
 	if cause == nil && p.handled > 0 && isStoreError(err) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -27,8 +28,8 @@ type finder struct {
 // memo saves a finder from repeating its reads. It holds for one connection, because the server may be restored before the next.
 type memo struct {
 	connection  int64
-	verified    history.Point // belongs to the history of the server
-	stream, log stretch       // of the followed stream, and of the log from which the server derives it
+	verified    []history.Point // belong to the history of the server; one for each partition
+	stream, log stretch         // of the followed stream, and of the log from which the server derives it
 }
 
 // stretch is a range without an event for the handler.
@@ -54,14 +55,14 @@ func (f *finding) includes(e *eventstore.ResolvedEvent) bool {
 }
 
 // find starts over if the client reconnects meanwhile.
-func (f *finder) find(ctx context.Context, at history.Point) (finding, error) {
-	for !at.Checkpoint.IsEnd() { // that is Config.From, and after all stored events
+func (f *finder) find(ctx context.Context, model *readModel) (finding, error) {
+	for !model.at.Checkpoint.IsEnd() { // that is Config.From, and after all stored events
 		known := *cmp.Or(f.memo.Load(), new(memo))
 		connection := f.client.Transport().Connection()
 		if connection != known.connection {
 			known = memo{connection: connection}
 		}
-		found, err := f.findWith(ctx, at, &known)
+		found, err := f.findWith(ctx, model, &known)
 		f.memo.Store(&known)
 		if err != nil || f.client.Transport().Connection() == known.connection {
 			return found, err
@@ -70,18 +71,22 @@ func (f *finder) find(ctx context.Context, at history.Point) (finding, error) {
 	return finding{}, nil
 }
 
-func (f *finder) findWith(ctx context.Context, at history.Point, known *memo) (found finding, err error) {
-	if at != known.verified && at != (history.Point{Checkpoint: f.cfg.From}) {
-		if err := f.verify(ctx, at); err != nil {
-			return found, err
-		}
-		known.verified = at
+func (f *finder) findWith(ctx context.Context, model *readModel, known *memo) (found finding, err error) {
+	at := model.at
+	if err := f.verifyNew(ctx, model, known); err != nil {
+		return found, err
 	}
 	source, err := f.underived(ctx, at.Checkpoint) // first, so that the followed stream has what was derived before that part
 	if err != nil {
 		return found, fmt.Errorf("read how far the server has linked or indexed the log: %w", err)
 	}
-	followed := scan{stream: f.cfg.Stream, from: at.Checkpoint, wants: f.isDelivered}
+	followed := scan{stream: f.cfg.Stream, from: at.Checkpoint, wants: func(e *eventstore.ResolvedEvent) (bool, error) {
+		isDelivered, err := f.isDelivered(e)
+		if isDelivered && model.parts != nil {
+			return !isPassed(e, model.parts[f.partitionByKey(*e)].Checkpoint), nil
+		}
+		return isDelivered, err
+	}}
 	followed.end, err = f.endOf(ctx, f.cfg.Stream)
 	if err != nil {
 		return found, err
@@ -96,6 +101,28 @@ func (f *finder) findWith(ctx context.Context, at history.Point, known *memo) (f
 		found.isUnderived = found.next != nil
 	}
 	return found, err
+}
+
+// verifyNew verifies the checkpoints that have changed since the last call.
+func (f *finder) verifyNew(ctx context.Context, model *readModel, known *memo) error {
+	points := model.parts
+	if points == nil {
+		points = []history.Point{model.at}
+	}
+	hasNotMovedBack := func(was, at history.Point) bool { return !ordering.Before(at.Checkpoint, was.Checkpoint) }
+	if f.cfg.Partitions > 0 && !slices.EqualFunc(known.verified, points, hasNotMovedBack) {
+		known.stream = stretch{} // it may have events that a partition had handled
+	}
+	err := inEach(ctx, len(points), func(ctx context.Context, i int) error {
+		if slices.Contains(known.verified, points[i]) || points[i] == (history.Point{Checkpoint: f.cfg.From}) {
+			return nil
+		}
+		return f.verify(ctx, points[i])
+	})
+	if err == nil {
+		known.verified = points
+	}
+	return err
 }
 
 // verify returns an error if a checkpoint is from before a restore. It waits for a follower that lags.

@@ -122,8 +122,9 @@ func (l *Listener) waitInUnits(ctx context.Context, stream string, number int64)
 			return err
 		}
 	}
-	return inEach(ctx, l.units(), func(ctx context.Context, unit *Listener) error {
-		_, err := unit.waiting.waitForEvent(ctx, name)
+	units := l.units()
+	return inEach(ctx, len(units), func(ctx context.Context, i int) error {
+		_, err := units[i].waiting.waitForEvent(ctx, name)
 		return err
 	})
 }

@@ -120,6 +120,8 @@ func (g *waiting) await(ctx context.Context, w *waiter) error {
 		return fmt.Errorf("%w; %s", ctx.Err(), s.Problem)
 	case !isRunning:
 		return fmt.Errorf("%w; the listener is not running in this process", ctx.Err())
+	case g.part != nil && s.State == StateWaiting:
+		return fmt.Errorf("%w; partition %d is paused or belongs to another instance", ctx.Err(), g.part.number)
 	}
 	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q%s", ctx.Err(), s.State, s.Checkpoint, g.indexHint(&s))
 }
