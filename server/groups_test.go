@@ -156,11 +156,11 @@ func TestGroupReplay(t *testing.T) {
 
 	require.Equal(t, groupservice.Success, first(n.groups.Replay(adminUser, "s", "g", -1)), "the rest")
 	m.gets(got{"1@s", "2@" + parked, 0})
-	// After an update, replayed messages without an ack are still there.
+	// After an update, replayed messages without an ack are lost, as on a real server.
 	require.Equal(t, groupAnswer{groupservice.Success, ""}, managed(func(done groupservice.Done) { n.groups.Update(adminUser, usualGroup("s"), done) }))
 	require.Equal(t, messages.SubscriptionDropped, m.reply(m.id).command)
 	m = p.connect("s", 10)
-	m.gets(got{"1@s", "2@" + parked, 0}, got{"2@s", "0@" + parked, 0}, got{subject: "0@s"})
+	m.gets(got{subject: "0@s"})
 }
 
 func first(result groupservice.Result, _ string) groupservice.Result { return result }

@@ -328,26 +328,6 @@ func (g *Group) Close() {
 	g.reading, g.replaying, g.live, g.closed = false, false, true, true
 }
 
-// Unfinished returns the replayed messages that are not finished. They are not in the parked stream any more, so a
-// group that replaces this one has to get them.
-func (g *Group) Unfinished() []Event {
-	var events []Event
-	for _, m := range g.table.byID {
-		for ; m != nil; m = m.sameID {
-			if m.Replayed && m.outstanding {
-				events = append(events, m.Event)
-			}
-		}
-	}
-	for i := range g.retrying.len() {
-		if it := g.retrying.at(i); it.Replayed {
-			events = append(events, it.Event)
-		}
-	}
-	slices.SortFunc(events, func(a, b Event) int { return cmp.Compare(a.Number(), b.Number()) })
-	return events
-}
-
 // Ack finishes messages of a consumer. Unknown ids are ignored.
 func (g *Group) Ack(of ID, ids []uuid.UUID) {
 	for _, id := range ids {
@@ -561,13 +541,6 @@ func (g *Group) ParkedPage(events []Event, next int64, end bool) {
 		done = min(done, next)
 	}
 	g.out.Replayed(done)
-}
-
-// Resume adds the replayed messages that the previous group has not finished.
-func (g *Group) Resume(events []Event) {
-	for i := range events {
-		g.insertRetry(item{Event: events[i]})
-	}
 }
 
 // checkpointIfDue writes a checkpoint if it is due.

@@ -457,7 +457,6 @@ func TestReplayOfParkedEvents(t *testing.T) {
 	w.ParkedPage([]Event{parked(20, 1), parked(25, 9)}, 26, true)
 	require.Equal(t, []int64{18, 19, 20}, slices.Sorted(slices.Values(c.numbers)))
 	require.Equal(t, []int64{25}, w.replayed)
-	require.Len(t, w.Unfinished(), 3)
 	w.ack(c, 7, 3) // not with the ids of the links
 	require.Equal(t, 3, w.table.size)
 	w.ack(c, 118, 119, 120)

@@ -135,8 +135,8 @@ func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
 	}
 }
 
-// Update replaces a group by one with other settings. It continues from the last checkpoint. A group on $all
-// keeps its filter.
+// Update replaces a group by one with other settings. It continues from the last checkpoint, and forgets replayed
+// messages, as a real server does. A group on $all keeps its filter.
 func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
 	if !s.MayManage(u) {
 		s.deny(done, textUpdateDenied)
@@ -172,9 +172,7 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 			l.Filter, l.Lossy = old.Settings().Log.Filter, old.Settings().Log.Lossy
 		}
 	}
-	var unfinished []groups.Event
 	if old != nil {
-		unfinished = old.Unfinished()
 		s.remove(old)
 	}
 	g, err := s.add(settings)
@@ -182,7 +180,6 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 		done(Failed, core.TextReadFailed)
 		return
 	}
-	g.Resume(unfinished)
 	s.storeConfig(u, settings.Log != nil, done)
 	s.readForGroup(g) // it may write a checkpoint, which must not be stored without its group
 }

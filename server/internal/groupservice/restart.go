@@ -7,13 +7,12 @@ func (s *Service) Restart() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, old := range slices.Clone(s.entries) {
-		settings, unfinished := *old.Settings(), old.Unfinished()
+		settings := *old.Settings()
 		s.remove(old)
 		g, err := s.add(&settings)
 		if err != nil {
 			return err
 		}
-		g.Resume(unfinished)
 		s.readForGroup(g)
 	}
 	return nil
