@@ -41,7 +41,8 @@ type Group struct {
 	Checkpoint eventstore.Checkpoint
 	// OldestWaiting is when the oldest event included in Lag was written. Because servers do not report which event
 	// that is, this is the time of the newest candidate, and the real event may be older. It is exact if Lag is exact
-	// and messages are completed in order. It is zero if there is no backlog or the events cannot be read.
+	// and messages are completed in order. It is zero if there is no backlog or the events cannot be read. If only
+	// replayed messages wait, it is the time of the replay.
 	OldestWaiting time.Time
 	// Filter describes the server-side filter of a group on $all, such as `stream prefix "order-"`. It is empty if the
 	// group has none, or if the user may not read it. By default, only administrators may.

@@ -213,16 +213,33 @@ func (m *measurement) mostUnstored(s span) int64 {
 	return int64(max(limit-1, 0))
 }
 
-// mayHaveReplayed reports whether parked messages may have been replayed. Each replay writes the metadata of their stream.
+// mayHaveReplayed reports whether parked messages may have been replayed.
 func (m *measurement) mayHaveReplayed(ctx context.Context) bool {
-	e, err := m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
-	return e != nil || err != nil && !errors.Is(err, ErrNotFound)
+	e, err := m.lastReplay(ctx)
+	isUnknown := err != nil && !errors.Is(err, ErrNotFound)
+	return e != nil || isUnknown
+}
+
+// lastReplay returns the metadata of the parked stream, which each replay writes.
+func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error) {
+	return m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
+}
+
+// dateReplay sets OldestWaiting for a group in which only replayed messages wait.
+func (m *measurement) dateReplay(ctx context.Context) {
+	if replay, _ := m.lastReplay(ctx); replay != nil {
+		m.OldestWaiting = replay.Created
+	}
 }
 
 // findOldest sets OldestWaiting from the messages in memory, of which none is after end.
 func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint) {
 	waiting := m.inMemory()
-	if waiting == 0 || end.IsStart() {
+	if waiting == 0 {
+		return
+	}
+	if end.IsStart() { // the group has read no event since it was loaded
+		m.dateReplay(ctx)
 		return
 	}
 	if m.origin.IsEnd() || m.Filter != "" { // the checkpoint of a filtered group can be past waiting events
@@ -231,7 +248,11 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	}
 	enough := waiting + min(m.Processed, int64(m.Settings.MaxCheckpoint))
 	limit := min(2*enough, backlog.DefaultLimit) // some events of $all are not for groups
-	if s := m.span(ctx, m.origin, end, limit); s.complete || s.count >= enough {
+	s := m.span(ctx, m.origin, end, limit)
+	switch {
+	case s.complete && s.count+s.hidden == 0: // only replayed messages are before the checkpoint
+		m.dateReplay(ctx)
+	case s.complete || s.count >= enough:
 		m.OldestWaiting = s.created(max(min(s.count-waiting, m.mostUnstored(s)), 0))
 	}
 }

@@ -16,7 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
-// ReplayParked makes the server redeliver all parked messages of a group.
+// ReplayParked makes the server redeliver all parked messages of a group. The server removes them from the parked
+// stream at once, so a restart, an election or an update of the group loses those that no worker has finished.
 func (a *Admin) ReplayParked(ctx context.Context, stream, name string) error {
 	return a.replay(ctx, stream, name, "")
 }

@@ -125,7 +125,13 @@ type replayParked struct {
 
 // Run replays the parked messages.
 func (r *replayParked) Run(ctx context.Context, std streams) error {
-	return r.withGroup(ctx, std, func(a *admin.Admin, _ *admin.Group) error {
+	return r.withGroup(ctx, std, func(a *admin.Admin, g *admin.Group) error {
+		parked, isCounted := g.Parked()
+		mayHaveParked := parked > 0 || !isCounted
+		if mayHaveParked && g.Connections == 0 {
+			_, _ = fmt.Fprintln(std.err, "Warning: no worker is connected. The server keeps replayed messages only in memory, "+
+				"so a restart, an election or an update of the group loses them. Start a worker first.")
+		}
 		if r.UpTo == nil {
 			return r.replayAll(ctx, std, a)
 		}

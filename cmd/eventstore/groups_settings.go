@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/app/seek"
 	"github.com/goeventstore/eventstore/persistent"
 )
@@ -128,20 +129,49 @@ func (u *updateGroup) Validate() error {
 // Run changes the settings. The server then starts the group again at its checkpoint.
 func (u *updateGroup) Run(ctx context.Context, std streams) error {
 	return u.withGroup(ctx, std, func(_ *admin.Admin, g *admin.Group) error {
-		if g.Processed > 0 || g.InFlight > 0 || g.Connections > 0 {
-			most := g.Processed + int64(g.InFlight)
-			if u.Stream != eventstore.AllStreams {
-				most = min(most, max(g.LastKnown-g.LastProcessed, 0))
-			}
-			err := u.confirm(ctx, std, "disconnect %s from %s and redeliver up to %s after its checkpoint",
-				counted(int64(g.Connections), "consumer"), &u.oneGroup, counted(most, "message"))
-			if err != nil {
+		return u.manage(ctx, std, func(c *eventstore.Client) error {
+			if err := u.checkReplayed(ctx, std, c, g); err != nil {
 				return err
 			}
-		}
-		return u.manage(ctx, std, func(c *eventstore.Client) error {
+			if err := u.confirmRestart(ctx, std, g); err != nil {
+				return err
+			}
 			err := persistent.Update(ctx, c, u.Stream, u.Group, u.apply(g.Settings.ForCreate()))
 			return std.doneUnless(withFlagNames(err), "Updated %s", &u.oneGroup)
 		}, withGroupWarnings(std))
 	})
+}
+
+// checkReplayed refuses an update that may lose replayed messages.
+func (u *updateGroup) checkReplayed(ctx context.Context, std streams, c *eventstore.Client, g *admin.Group) error {
+	if g.RetryBuffer+g.InFlight == 0 {
+		return nil
+	}
+	err := groupconfig.CheckReplayed(ctx, c, &groupconfig.Settings{
+		Stream: g.Stream, Name: g.Name, MessageTimeout: g.Settings.MessageTimeout.Milliseconds(), MaxRetries: g.Settings.MaxRetries,
+	})
+	switch {
+	case errors.Is(err, groupconfig.ErrReplayed):
+		return fmt.Errorf("nothing was changed: %w, so an update would lose them; let a worker finish them, and run the command again", err)
+	case errors.Is(err, eventstore.ErrAccessDenied):
+		_, _ = fmt.Fprintln(std.err, "Warning: an update loses replayed messages that no worker has finished. Only administrators can check for those.")
+		return nil
+	}
+	return err
+}
+
+// confirmRestart asks before a group is updated that is in use.
+func (u *updateGroup) confirmRestart(ctx context.Context, std streams, g *admin.Group) error {
+	if before := g.Settings.ForCreate(); u.apply(before) != before {
+		_, _ = fmt.Fprintln(std.err, "Warning: a worker that calls CreateAndJoin with the old settings will fail at its next start. Change them in its code too.")
+	}
+	if g.Processed == 0 && g.InFlight == 0 && g.Connections == 0 {
+		return nil
+	}
+	most := g.Processed + int64(g.InFlight)
+	if u.Stream != eventstore.AllStreams {
+		most = min(most, max(g.LastKnown-g.LastProcessed, 0))
+	}
+	return u.confirm(ctx, std, "disconnect %s from %s and redeliver up to %s after its checkpoint",
+		counted(int64(g.Connections), "consumer"), &u.oneGroup, counted(most, "message"))
 }

@@ -227,17 +227,27 @@ func (w *world) pickGroup(random *rand.Rand, take bool) (g group, found bool) {
 }
 
 func (w *world) consumeAny(ctx context.Context, random *rand.Rand) error {
+	w.consuming.RLock()
+	defer w.consuming.RUnlock()
 	if g, found := w.pickGroup(random, false); found {
 		return w.consume(ctx, random, g, false)
 	}
 	return nil
 }
 
+// replay replays the parked messages of a group. A copy refuses it while it has unfinished messages, so an update drops
+// those, and the group gets no more consumers.
 func (w *world) replay(ctx context.Context, _ string) error {
-	if g, found := w.pickGroup(w.random, false); found {
-		return errors.Join(w.admin.ReplayParked(ctx, g.stream, g.name), w.consume(ctx, w.fork(), g, false))
+	w.consuming.Lock()
+	defer w.consuming.Unlock()
+	g, found := w.pickGroup(w.random, true)
+	if !found {
+		return nil
 	}
-	return nil
+	s := w.settings()
+	s.From = eventstore.End
+	return errors.Join(w.admin.ReplayParked(ctx, g.stream, g.name), w.consume(ctx, w.fork(), g, false),
+		persistent.Update(ctx, w.clientFor(g.stream), g.stream, g.name, s))
 }
 
 func (w *world) deleteGroup(ctx context.Context, stream string) error {

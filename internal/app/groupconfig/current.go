@@ -34,6 +34,7 @@ func Current(ctx context.Context, c *eventstore.Client, stream, name string, opt
 		MaxSubscribers: int(info.GetMaxConsumers()), Strategy: info.GetStrategy(),
 	}}
 	g.Busy = len(info.GetConsumers()) > 0 || info.GetTotal() > 0
+	g.Unfinished = int(info.GetRetrying() + max(info.GetInFlight(), info.GetOutstanding()))
 	g.From, g.Err = ParseStart(info.GetStartFrom())
 	return g, nil
 }

@@ -28,6 +28,7 @@ const (
 	CheckpointSuffix = "-checkpoint"
 	ParkedSuffix     = "-parked"
 	CopiedSuffix     = "-copied" // of a third stream, in which a copy or an import records that it has created the group
+	WhereSuffix      = "-where"  // of a fourth stream, in which workers record their filter
 )
 
 // CheckpointStream returns the name of the stream with the checkpoints of a group.
@@ -49,6 +50,8 @@ type Group struct {
 	Filter *Filter               // of a group on $all, or nil
 	Err    error                 // why From or Filter is not understood
 	Busy   bool                  // it has consumers, or has had some since the server loaded it. Only Current over gRPC sets this
+
+	Unfinished int // messages that are in flight, or wait for a redelivery. Only Current over gRPC sets this
 }
 
 // Settings has the names that servers use.
@@ -207,14 +210,20 @@ func Find(ctx context.Context, c *eventstore.Client, stream, name string, opts .
 }
 
 func read(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.CallOption) ([]Group, error) {
-	e, err := c.ReadEvent(ctx, stream, eventstore.End, ReadOptions(opts)...)
-	switch {
-	case errors.Is(err, eventstore.ErrStreamNotFound), errors.Is(err, eventstore.ErrEventNotFound):
-		return nil, nil
-	case err != nil:
+	e, err := LastEvent(ctx, c, stream, opts...)
+	if e == nil {
 		return nil, err
 	}
-	return Decode(e.Event)
+	return Decode(e)
+}
+
+// LastEvent returns the last event of a stream that concerns groups, or nil if it has none.
+func LastEvent(ctx context.Context, c *eventstore.Client, stream string, opts ...eventstore.CallOption) (*eventstore.Event, error) {
+	e, err := c.ReadEvent(ctx, stream, eventstore.End, ReadOptions(opts)...)
+	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
+		return nil, nil
+	}
+	return e.Event, err
 }
 
 // ReadOptions returns the options for a read that concerns a group: the caller's, without resolving links, and from the

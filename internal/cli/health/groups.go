@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
-var errUnreadable = errors.New("this user is not allowed to read the streams, or the reads failed or reached their limit")
+var errUnreadable = errors.New("the reads failed, were denied, reached their limit, or found that the events are deleted")
 
 func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
 	if k.Client != nil {

@@ -48,6 +48,25 @@ func TestWorkingGroupsAreNoProblem(t *testing.T) {
 	})
 }
 
+func TestAWorkerThatHangsOnReplayedMessagesIsStalled(t *testing.T) {
+	overBoth(t, func(t *testing.T, s *incidents.Scene) {
+		s.Append("jobs", 10)
+		s.Work("jobs", "mail", func(ctx context.Context, m *persistent.Message) error {
+			if m.Link != nil {
+				return incidents.Hang(ctx, m)
+			}
+			return &persistent.NackError{Action: persistent.ActionPark}
+		})
+		time.Sleep(time.Hour)
+		require.NoError(t, s.Admin.ReplayParked(t.Context(), "jobs", "mail"))
+		time.Sleep(time.Second)
+		checker := func() *health.Checker { return &health.Checker{StalledAfter: 10 * time.Second} }
+		require.Equal(t, "ok", verdicts(check(t, checker(), s), health.Group)["mail"], "the replay is new")
+		time.Sleep(15 * time.Second)
+		require.Equal(t, "stalled!", verdicts(check(t, checker(), s), health.Group)["mail"])
+	})
+}
+
 // The server delivers messages again after their timeout, which is no progress.
 func TestGroupsThatFinishNothingAreStalled(t *testing.T) {
 	overBoth(t, func(t *testing.T, s *incidents.Scene) {

@@ -30,6 +30,8 @@ type group struct {
 
 	parked *parked // may be nil
 	err    error   // why it is not copied
+
+	mayHaveReplayed bool // the source cannot be asked whether replayed messages wait
 }
 
 // groupPlan is what a run knows about the groups.
@@ -73,7 +75,9 @@ const (
 	noteGroupRemoved = "groups that an earlier run copied have since been deleted in the source, so they are deleted on the target too"
 	noteGroupRepeat  = "a group will receive some events again, because their order differs on the target or the source no longer lists them"
 	noteGroupLeft    = "a group is not copied"
-	noteGroupLinks   = "this export is from an older release and does not record which events these groups' parked messages point to, " +
+	noteGroupReplay  = "replayed messages that no worker has finished are lost in a copy, and TCP does not show them; " +
+		"check that eventstore groups info shows a lag of 0 on the source"
+	noteGroupLinks = "this export is from an older release and does not record which events these groups' parked messages point to, " +
 		"so a replay may deliver different events; export again, or check the messages before you replay them"
 )
 
@@ -98,7 +102,8 @@ func (p *plan) addGroup(g *group) {
 
 // noteOrphan names a stream with content whose name is like that of a stream of a group, but which no group has.
 func (p *plan) noteOrphan(name string) {
-	if !strings.HasSuffix(name, groupconfig.CopiedSuffix) && !scope.Matches(p.Select.Exclude, name) &&
+	isRecord := strings.HasSuffix(name, groupconfig.CopiedSuffix) || strings.HasSuffix(name, groupconfig.WhereSuffix)
+	if !isRecord && !scope.Matches(p.Select.Exclude, name) &&
 		(p.mayBeOfGroup(name) || p.Select.All() && !strings.Contains(name, "::")) {
 		p.noteEach(noteGroupOrphans, name)
 	}
@@ -119,6 +124,9 @@ func (p *plan) summarizeGroups(r *Report) {
 		case g.err != nil:
 			r.Errors = append(r.Errors, fmt.Errorf("copy group %q of %q: %w", g.Name, g.Stream, g.err))
 		default:
+			if g.mayHaveReplayed {
+				r.Notes = append(r.Notes, fmt.Sprintf("%s (%q)", noteGroupReplay, g.key()))
+			}
 			if r.Groups++; g.Where != nil {
 				r.Notes = append(r.Notes, fmt.Sprintf("group %q of %s has a server-side filter (%s) and may have lost events: %s",
 					g.Name, g.Stream, g.Where, groupconfig.FilterRisk))

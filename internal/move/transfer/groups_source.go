@@ -197,7 +197,7 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 	}
 	err := eachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
 		if g := p.groups[i]; g.err == nil {
-			return g.tolerate(f.locate(ctx, p, g, stored[i]))
+			return g.tolerate(errors.Join(f.locate(ctx, p, g, stored[i]), f.checkReplayed(ctx, g)))
 		}
 		return nil
 	})
@@ -205,6 +205,28 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 		return err
 	}
 	return f.readLinks(ctx, p)
+}
+
+// checkReplayed refuses a group whose replayed messages wait, because a copy would not have them.
+func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
+	if g.parked == nil || g.parked.firstByRules() <= 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	err := groupconfig.CheckReplayed(ctx, f.Client, &g.Settings, f.calls())
+	if !errors.Is(err, groupconfig.ErrReplayed) {
+		return err
+	}
+	if !f.Client.Transport().Protocol().GroupInfo {
+		g.mayHaveReplayed = true
+		return nil
+	}
+	current, infoErr := groupconfig.Current(ctx, f.Client, g.Stream, g.Name, f.calls())
+	if current != nil && current.Unfinished > 0 {
+		g.fail(fmt.Errorf("%w, so a copy would lose them; let a worker finish them on the source, and rerun the command", err))
+	}
+	return infoErr
 }
 
 // newGroup returns a group with its checkpoint in the source.
