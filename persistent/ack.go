@@ -25,12 +25,13 @@ func (s *Subscription) Ack(_ context.Context, m ...*Message) error {
 			s.window.remove(m)
 			s.acks = append(s.acks, m.id)
 			s.stats.Acked++
+			s.sizing.failures = 0
 		}
 	}
 	if len(s.acks) == 0 || c.disconnected {
 		return c.err()
 	}
-	if len(s.acks) >= s.cfg.AckEvery || s.acksBlockRecv() {
+	if len(s.acks) >= s.ackEvery() || s.acksBlockRecv() {
 		if err := s.sendAcks(); err != nil { //nolint:contextcheck // see send
 			c.notSent(m, err)
 		}
@@ -82,9 +83,15 @@ func (s *Subscription) RetryAfter(ctx context.Context, d time.Duration, reason s
 	taken = slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
 	if len(taken) > 0 {
 		for _, m := range taken {
+			if m.Retries == 0 {
+				s.sizing.failures++
+			}
 			d = min(d, m.received+s.cfg.MessageTimeout*9/10-time.Since(s.epoch))
 		}
 		s.delayRetry(d, reason, taken) //nolint:contextcheck // see send
+	}
+	if len(s.delayed) >= s.sizing.size { // no other message may end the measurement for a long time
+		s.decideSize(s.timeout())
 	}
 	return c.err()
 }
@@ -125,6 +132,8 @@ func (c *claim) take(m *Message) bool {
 		return false
 	}
 	m.answered = true
+	now := time.Since(c.sub.epoch)
+	c.sub.measure(now-m.taken, now)
 	return true
 }
 
@@ -145,7 +154,7 @@ func (c *claim) err() error {
 
 // acksBlockRecv reports whether Recv waits, and the server sends nothing before it has the acknowledgements that wait.
 func (s *Subscription) acksBlockRecv() bool {
-	return s.waiting && len(s.acks) > 0 && s.window.n+len(s.acks) >= s.cfg.Window
+	return s.waiting && len(s.acks) > 0 && s.window.n+len(s.acks) >= s.sizing.size
 }
 
 // send queues a request, which unlock flushes. It has no context, because it does not wait, and because the request
@@ -158,13 +167,17 @@ func (s *Subscription) send(r messages.Request) error {
 	return err
 }
 
-// unlock unlocks mu, and then flushes the requests that were queued while it was locked.
+// unlock lets a resize go on and unlocks mu. It then flushes the requests that were queued meanwhile, and logs advice.
 func (s *Subscription) unlock() {
-	x := s.unflushed
-	s.unflushed = nil
+	s.continueResize()
+	x, advice := s.unflushed, s.sizing.advice
+	s.unflushed, s.sizing.advice = nil, nil
 	s.mu.Unlock()
 	if x != nil {
 		x.Flush()
+	}
+	if advice != nil {
+		s.logProblem(Notice{Kind: NoticeWindowFull, Err: advice})
 	}
 }
 

@@ -12,12 +12,21 @@ import (
 type Config struct {
 	Stream, Group string
 	// Where filters the messages that Recv and Run deliver. The others are acknowledged without being handled, so all
-	// workers of a group must use the same filter. They still pass through the window, so increase Window if there are
-	// many. A link is matched by its own stream and type on [eventstore.AllStreams], and by those of its target on any
-	// other stream. Default: all messages.
+	// workers of a group must use the same filter. They still pass through the window.
+	// A link is matched by its own stream and type on [eventstore.AllStreams], and by those of its target on any
+	// other stream, where a link that the group has not resolved is always delivered. Default: all messages.
+	//
+	// A worker that joins records its filter on the server, and logs a warning if the previous one was different. That
+	// requires access to system streams. After a Join without a filter, Run does it once 10 messages have arrived.
 	Where eventstore.Filter
 	// Window is the maximum number of unacknowledged messages that the server sends to this consumer. They are all held
-	// in memory. Default: 10.
+	// in memory. The worker uses a smaller window while its handlers cannot finish that many in time.
+	//
+	// By default the window starts at 10, and Run grows it up to 8,192 messages or about 4 MiB while handlers are idle.
+	// It does not grow beyond the number of handlers if the group is pinned or has fewer than 3 retries.
+	//
+	// To change its window, a worker lets its handlers finish, leaves the group and joins again. That uses up one retry
+	// of each message that waits in the window, and ends the delay of those that have failed.
 	Window int
 	// AckEvery is the number of acks that are sent in one batch, capped at Window and at 2,000. A smaller batch is sent
 	// after AckAfter, when Recv is blocked by a full window, on Close, and when Run returns. Default: half of Window.
@@ -25,7 +34,7 @@ type Config struct {
 	// AckAfter is the longest that an ack is held back for batching. Default: 10 ms.
 	AckAfter time.Duration
 	// MessageTimeout should equal the group's [Settings.MessageTimeout]. Retries are never delayed beyond it, because
-	// the server would redeliver the message anyway. Default: 30 s, as in [DefaultSettings].
+	// the server would redeliver the message anyway, and the window is sized by it. Default: 30 s, as in [DefaultSettings].
 	MessageTimeout time.Duration
 	// RetryDelay is how long Run waits before it nacks a message whose handler failed with an error other than a
 	// [NackError]. The message stays in the window meanwhile. [Never] disables the delay. The default is an exponential
@@ -69,12 +78,6 @@ func (c *Config) target(client *eventstore.Client) target {
 // check sets the defaults, and refuses values that are not valid.
 func (c *Config) check(client *eventstore.Client) error {
 	c.CallOptions = slices.Concat(c.Call, c.CallOptions)
-	if c.Window == 0 {
-		c.Window = defaultWindow
-	}
-	if c.AckEvery == 0 {
-		c.AckEvery = max(1, c.Window/2)
-	}
 	for d, value := range map[*time.Duration]time.Duration{
 		&c.AckAfter: defaultAckAfter, &c.MessageTimeout: defaultMessageTimeout, &c.StallAfter: defaultStallAfter,
 	} {
@@ -89,11 +92,11 @@ func (c *Config) check(client *eventstore.Client) error {
 		return err
 	}
 	switch {
-	case c.Window < 1 || c.Window > math.MaxInt32:
+	case c.Window < 0 || c.Window > math.MaxInt32:
 		return argument("Window must be between 1 and %d, got %d", math.MaxInt32, c.Window)
 	case c.MaxRetries < 0:
 		return argument("MaxRetries must be 0 or the group's MaxRetries, got %d", c.MaxRetries)
-	case c.AckEvery < 1:
+	case c.AckEvery < 0:
 		return argument("AckEvery must be at least 1, got %d", c.AckEvery)
 	case c.AckAfter < 0 || c.MessageTimeout < 0 || c.StallAfter < 0 || c.RetryDelay < 0 && c.RetryDelay != Never:
 		return argument("durations must not be negative, got AckAfter %v, MessageTimeout %v, StallAfter %v, RetryDelay %v",
@@ -103,6 +106,5 @@ func (c *Config) check(client *eventstore.Client) error {
 	case c.RetryDelay >= c.MessageTimeout:
 		return argument("RetryDelay must be less than the MessageTimeout of %v, got %v", c.MessageTimeout, c.RetryDelay)
 	}
-	c.AckEvery = min(c.AckEvery, c.Window, maxIDs)
 	return nil
 }

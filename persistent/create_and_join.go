@@ -30,10 +30,8 @@ func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Sett
 	if err := cfg.takeFrom(c, &s); err != nil {
 		return nil, wrap("join", cfg.Stream, cfg.Group, err)
 	}
-	t, toCreate := cfg.target(c), s
-	if t.isAll() && !cfg.Where.IsZero() {
-		toCreate.RawLinks = true
-	}
+	t := cfg.target(c)
+	toCreate := t.withRawLinks(s, !cfg.Where.IsZero())
 	err := t.create(ctx, toCreate)
 	for retries := pause.NewRetries(); eventstore.MaybeApplied(err) && retries.Wait(ctx) == nil; {
 		err = t.create(ctx, toCreate) // the reply was lost, and it does not matter who has created the group
@@ -43,6 +41,9 @@ func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Sett
 		if err := t.compare(ctx, &s, toCreate.RawLinks == s.RawLinks && s.Where.IsZero()); err != nil {
 			return nil, wrap("join", t.stream, t.group, err)
 		}
+		if t.isAll() && s.From.IsEnd() {
+			t.awaitStart(ctx)
+		}
 	} else if err != nil {
 		return nil, managed("create group", t.stream, t.group, err)
 	}
@@ -51,7 +52,11 @@ func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Sett
 		return nil, managed("create group", t.stream, t.group, fmt.Errorf("%w, and the user has no permission to create it: %w", ErrGroupNotFound, err))
 	}
 	if sub != nil { // links are taken as resolved, with which a filter leaves out the fewest replayed messages
-		sub.settings.given = &groupconfig.Group{Settings: groupconfig.Settings{MaxRetries: s.MaxRetries, ResolveLinks: true}}
+		sub.settings.given = &groupconfig.Group{Settings: groupconfig.Settings{
+			MaxRetries: s.MaxRetries, MessageTimeout: cfg.MessageTimeout.Milliseconds(), Strategy: string(s.Strategy), ResolveLinks: true,
+		}}
+		sub.settings.last.Store(sub.settings.given)
+		sub.recordWhere(ctx, err == nil)
 	}
 	return sub, joinErr
 }

@@ -2,7 +2,7 @@
 // state and sends each event of its stream to one of the consumers that have joined, so that they compete for the work.
 // A consumer acknowledges (acks) a [Message] once it has processed it, or rejects (nacks) it.
 //
-//	cfg := persistent.Config{Stream: "orders", Group: "billing", Window: 64}
+//	cfg := persistent.Config{Stream: "orders", Group: "billing"}
 //	sub, err := persistent.CreateAndJoin(ctx, client, cfg, persistent.DefaultSettings())
 //	if err != nil {
 //		return err

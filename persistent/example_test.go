@@ -43,7 +43,7 @@ func Example() {
 	defer end()
 
 	sub, err := persistent.CreateAndJoin(ctx, client, persistent.Config{
-		Stream: "orders", Group: "billing", Window: 64,
+		Stream: "orders", Group: "billing",
 		OnNotice: func(n persistent.Notice) { log.Print(n) },
 	}, persistent.DefaultSettings())
 	if err != nil {

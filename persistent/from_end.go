@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
@@ -63,6 +65,24 @@ func (t target) passLastEvent(ctx context.Context, s Settings) {
 	}
 	if err != nil {
 		t.logger().WarnContext(ctx, "a group that starts at End may also deliver the last event before it", slog.Any("err", err))
+	}
+}
+
+// awaitStart gives another process that is creating a group at the end of $all the time for passLastEvent. That is done
+// when the group has a consumer, or starts at the event in which the server has stored it.
+func (t target) awaitStart(ctx context.Context) {
+	ctx, cancel := lookupContext(ctx)
+	defer cancel()
+	for {
+		g, _ := groupconfig.Current(ctx, t.client, t.stream, t.group, t.opts...)
+		if g == nil || g.Busy || g.From.IsEnd() || g.From.IsStart() {
+			return
+		}
+		page, _ := t.client.ReadPage(ctx, t.stream, g.From, 1, groupconfig.ReadOptions(t.opts)...)
+		if len(page.Events) == 0 || strings.HasPrefix(page.Events[0].Original().Stream, groupconfig.Stream) {
+			return
+		}
+		_ = pause.For(ctx, lookupTime/20) // after the end of ctx, the next request fails
 	}
 }
 

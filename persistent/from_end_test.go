@@ -3,6 +3,7 @@ package persistent_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -50,6 +51,27 @@ func TestAGroupFromTheEndOfAllGetsExactlyTheNewEvents(t *testing.T) {
 		require.Equal(t, []string{"2@order-1"}, w.drain(w.join(persistent.Config{Stream: all, Group: group, Where: eventstore.Category("order")})))
 		require.Empty(t, w.log.String())
 	})
+}
+
+func TestAWorkerWaitsForTheCreatorOfAGroupAtTheEndOfAll(t *testing.T) {
+	for _, later := range []int{50, 150, 250, 350} {
+		inWorlds(t, overGRPC, func(t *testing.T, w *world) {
+			for _, name := range []string{"$by_category", "$by_event_type", "$stream_by_category", "$streams"} {
+				require.NoError(t, w.server.Admin(t).DisableProjection(t.Context(), name))
+			}
+			w.add("other-1")
+			w.add("order-1")
+			creator, created := w.far(100*time.Millisecond), make(chan error)
+			go func() { created <- persistent.Create(t.Context(), creator, all, group, fromEnd) }()
+			time.Sleep(time.Duration(later) * time.Millisecond)
+			sub, err := persistent.CreateAndJoin(t.Context(), w.client, persistent.Config{Stream: all, Group: group}, fromEnd)
+			require.NoError(t, err)
+			require.NotContains(t, w.drain(sub), "0@order-1")
+			if err := <-created; err != nil {
+				require.ErrorIs(t, err, persistent.ErrGroupExists)
+			}
+		})
+	}
 }
 
 func TestAGroupFromAnEndThatTheUserMayNotReadWarns(t *testing.T) {

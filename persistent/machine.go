@@ -37,9 +37,10 @@ func (s *Subscription) tryJoin(ctx context.Context) error {
 		attempt, stop = context.WithTimeout(ctx, s.cfg.StallAfter)
 	}
 	defer stop()
+	begun := time.Now()
 	x, err := s.client.Transport(s.cfg.CallOptions...).Open(attempt, messages.Of(messages.ConnectToPersistentSubscription, &pb.ConnectToPersistentSubscription{
 		SubscriptionId: &s.cfg.Group, EventStreamId: &s.cfg.Stream,
-		AllowedInFlightMessages: proto.Int32(int32(s.cfg.Window)),
+		AllowedInFlightMessages: proto.Int32(int32(s.sizing.size)),
 	}), s.exchangeWindow())
 	opened := err == nil
 	var m *pb.PersistentSubscriptionConfirmation
@@ -50,7 +51,7 @@ func (s *Subscription) tryJoin(ctx context.Context) error {
 	}
 	switch {
 	case err == nil:
-		s.joined(x, m)
+		s.joined(x, m, time.Since(begun))
 		return nil
 	case ctx.Err() != nil:
 		return err
@@ -70,11 +71,11 @@ func (s *Subscription) tryJoin(ctx context.Context) error {
 	return err
 }
 
-// exchangeWindow returns how much the exchange may hold. The server sends no more than Config.Window, and sends
+// exchangeWindow returns how much the exchange may hold. The server sends no more than the window, and sends
 // messages again when their timeout has passed. The exchange has room for these once. When more arrive, the
 // subscription joins again, and they are dropped.
 func (s *Subscription) exchangeWindow() transport.Window {
-	return transport.Window{Frames: 2*s.cfg.Window + 16, Bytes: math.MaxInt} // the number of frames limits the bytes
+	return transport.Window{Frames: 2*s.sizing.size + 16, Bytes: math.MaxInt} // the number of frames limits the bytes
 }
 
 func (s *Subscription) reportNotJoined(err error) {
@@ -125,7 +126,7 @@ func dropReason(r messages.Reply) error {
 const lastOfDeletedStream = math.MaxInt64
 
 // joined begins a membership with the exchange x, unless the subscription was closed meanwhile.
-func (s *Subscription) joined(x *transport.Exchange, m *pb.PersistentSubscriptionConfirmation) {
+func (s *Subscription) joined(x *transport.Exchange, m *pb.PersistentSubscriptionConfirmation, took time.Duration) {
 	id := m.GetSubscriptionId()
 	if id == "" {
 		id = s.cfg.Stream + "::" + s.cfg.Group
@@ -140,7 +141,13 @@ func (s *Subscription) joined(x *transport.Exchange, m *pb.PersistentSubscriptio
 	s.exchange, s.id = x, id
 	s.membership = &membership{sub: s}
 	s.progress, s.reportedFull, s.answered = time.Now(), false, false
-	if s.wasJoined {
+	z := &s.sizing
+	isResized := z.hasLeftToResize()
+	z.resize, z.begun, z.busy, z.finished = nil, time.Since(s.epoch), 0, 0
+	if !s.wasJoined || took < z.roundTrip {
+		z.roundTrip = took
+	}
+	if s.wasJoined && !isResized {
 		kind = NoticeRejoined
 		s.stats.Rejoins++
 	}
@@ -149,7 +156,9 @@ func (s *Subscription) joined(x *transport.Exchange, m *pb.PersistentSubscriptio
 	s.joinedAt, s.streamDeleted = time.Now(), m.GetLastEventNumber() == lastOfDeletedStream
 	s.retries.Confirmed()
 	s.trouble.Over()
-	s.notify(Notice{Kind: kind})
+	if !isResized {
+		s.notify(Notice{Kind: kind})
+	}
 	s.reportNoStream(m.GetLastEventNumber() < 0)
 }
 
@@ -190,7 +199,7 @@ func (s *Subscription) receive(ctx context.Context, x *transport.Exchange) error
 
 // receiveFrames waits for frames until wait ends. That is ctx, or a context that ends earlier.
 func (s *Subscription) receiveFrames(ctx, wait context.Context, x *transport.Exchange) error {
-	n, err := x.RecvMany(wait, s.frames[:min(s.cfg.Window, slabSize)])
+	n, err := x.RecvMany(wait, s.frames[:min(s.sizing.size, slabSize)])
 	s.mu.Lock()
 	s.waiting = false
 	s.mu.Unlock()
@@ -211,7 +220,7 @@ func (s *Subscription) handlePending(ctx context.Context, x *transport.Exchange)
 	r := s.pending[0]
 	switch r.Command {
 	case messages.PersistentSubscriptionStreamEventAppeared:
-		return s.decodePending(ctx, x.Held())
+		return s.decodePending(ctx, x)
 	case messages.PersistentSubscriptionConfirmation:
 		s.pending = s.pending[1:]
 		return nil // a second confirmation changes nothing
@@ -250,13 +259,13 @@ func (s *Subscription) isGroupDead() bool {
 }
 
 // slabSize is how many messages are allocated and decoded together at most. They take 4 KiB.
-const slabSize = 39
+const slabSize = 36
 
 // decodePending decodes the messages at the beginning of pending. It makes those ready that Config.Where picks, and
-// acknowledges the others. held is how many frames have arrived after pending.
-func (s *Subscription) decodePending(ctx context.Context, held int) error {
+// acknowledges the others.
+func (s *Subscription) decodePending(ctx context.Context, x *transport.Exchange) error {
 	var slab []Message
-	now := time.Since(s.epoch)
+	held, bytes := x.Held(), 0
 	n, leftOut := 0, s.leftOut[:0]
 	for ; n < len(s.pending) && s.pending[n].Command == messages.PersistentSubscriptionStreamEventAppeared; n++ {
 		m, err := s.decode(s.pending[n].Body)
@@ -265,6 +274,7 @@ func (s *Subscription) decodePending(ctx context.Context, held int) error {
 		} else if err != nil {
 			break // Recv returns the messages before it first, and then this error
 		}
+		bytes += len(s.pending[n].Body)
 		if !s.picks(ctx, &m.ResolvedEvent) {
 			leftOut = append(leftOut, m.id)
 			continue
@@ -273,7 +283,7 @@ func (s *Subscription) decodePending(ctx context.Context, held int) error {
 		if slab == nil {
 			slab = make([]Message, 0, len(s.pending)-n)
 		}
-		m.membership, m.received = s.membership, now
+		m.membership, m.received = s.membership, transport.Arrival(x, len(s.pending)-n).Sub(s.epoch)
 		slab = append(slab, m)
 		s.cloner.Clone(&slab[len(slab)-1].ResolvedEvent, len(s.pending)-1-n+held)
 	}
@@ -282,8 +292,12 @@ func (s *Subscription) decodePending(ctx context.Context, held int) error {
 	s.retries.Received()
 	s.mu.Lock()
 	defer s.unlock()
-	s.ready = append(slices.Clip(slab), s.ready...) // returnToRecv may have added one meanwhile
-	s.ackLeftOut(leftOut)                           //nolint:contextcheck // see send
+	if len(s.ready) > 0 { // from returnToRecv, or held back by a resize
+		slab = slices.Concat(s.ready, slab)
+	}
+	s.ready = slab
+	s.noteArrivals(n, bytes)
+	s.ackLeftOut(leftOut) //nolint:contextcheck // see send
 	return nil
 }
 
@@ -309,16 +323,20 @@ func (s *Subscription) decode(body []byte) (m Message, err error) {
 
 // lost ends the membership, so that Recv joins again. It returns cause when that is final.
 func (s *Subscription) lost(cause error) error {
-	final := !errors.Is(cause, eventstore.ErrOverflow) && !errors.Is(cause, eventstore.ErrConnectionLost) && !errors.Is(cause, errDropped)
 	s.mu.Lock()
+	isResizing := s.sizing.hasLeftToResize()
+	final := !isResizing && !errors.Is(cause, eventstore.ErrOverflow) && !errors.Is(cause, eventstore.ErrConnectionLost) && !errors.Is(cause, errDropped)
 	if s.err != nil || final {
 		s.mu.Unlock()
 		return cause // fail ends the subscription
 	}
 	notice := Notice{Kind: NoticeLost, Err: cause, InFlight: s.window.n, Unsent: len(s.acks)}
 	s.leave()
-	s.mu.Unlock()
-	s.notify(notice)
+	s.setNextSize()
+	s.unlock()
+	if !isResizing {
+		s.notify(notice)
+	}
 	return nil
 }
 
@@ -339,7 +357,7 @@ func (s *Subscription) leave() {
 }
 
 // beforeWaiting is called when Recv is about to wait for the server. It returns after which time NoticeWindowFull may
-// be due, or 0 when it is not.
+// be due or Recv must look again, or 0 for never.
 func (s *Subscription) beforeWaiting() time.Duration {
 	s.mu.Lock()
 	defer s.unlock()
@@ -349,6 +367,9 @@ func (s *Subscription) beforeWaiting() time.Duration {
 	s.waiting = true
 	if s.acksBlockRecv() {
 		_ = s.sendAcks() // an error of the connection ends the wait
+	}
+	if len(s.ready) > 0 {
+		return measurementTime // a resize holds them back, and may be given up
 	}
 	if !s.windowFull() {
 		return 0
@@ -364,7 +385,7 @@ func (s *Subscription) buffered() int { return len(s.ready) + s.exchange.Held() 
 
 // windowFull reports whether the server can send nothing, as far as the client knows. The caller holds mu.
 func (s *Subscription) windowFull() bool {
-	return s.exchange != nil && s.window.n+len(s.acks)+s.buffered() >= s.cfg.Window
+	return s.exchange != nil && s.window.n+len(s.acks)+s.buffered() >= s.sizing.size
 }
 
 // stillFullEvery is how often a full window is checked again, so that the log repeats its warning.

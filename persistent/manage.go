@@ -22,10 +22,11 @@ func Create(ctx context.Context, c *eventstore.Client, stream, group string, s S
 }
 
 // Update replaces all settings of a group. The server drops the group's consumers, which rejoin automatically, and
-// resumes from the stored checkpoint, so that later events are redelivered.
+// resumes from the stored checkpoint, so that later events are redelivered. Replayed messages that no worker has finished
+// are lost, for which Update logs a warning over gRPC.
 //
-// If From is End, the group keeps its current starting point. A group on [eventstore.AllStreams] keeps its filter. Over
-// gRPC, Update cannot set [StrategyPinnedByCorrelation].
+// If From is End, the group keeps its current starting point. A group on [eventstore.AllStreams] keeps its filter, and
+// the RawLinks that its filter or that of its workers needs. Over gRPC, Update cannot set [StrategyPinnedByCorrelation].
 func Update(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
 	return managed("update group", stream, group, target{c, stream, group, opts}.update(ctx, s))
 }
@@ -55,9 +56,7 @@ func (t target) create(ctx context.Context, s Settings) error {
 	if err := t.check(&s); err != nil {
 		return err
 	}
-	if !s.Where.IsZero() {
-		s.RawLinks = true // a server would deliver each new event once more for each link to it
-	}
+	s = t.withRawLinks(s, false)
 	send := t.sendCreate
 	if s.From.IsEnd() {
 		send = t.createAtEnd
@@ -69,7 +68,7 @@ func (t target) create(ctx context.Context, s Settings) error {
 	return err
 }
 
-func (t target) update(ctx context.Context, s Settings) (err error) {
+func (t target) update(ctx context.Context, s Settings) error {
 	if err := t.check(&s); err != nil {
 		return err
 	}
@@ -77,14 +76,33 @@ func (t target) update(ctx context.Context, s Settings) (err error) {
 		return argument("Update cannot change the filter: leave Where empty to keep it, or delete and recreate the group")
 	}
 	if t.isAll() && !s.RawLinks {
-		if s.RawLinks, err = t.needsRawLinks(ctx); err != nil {
+		isFiltered, err := t.isFiltered(ctx)
+		if err != nil {
 			return err
 		}
+		s = t.withRawLinks(s, isFiltered)
 	}
+	t.warnIfReplayed(ctx)
 	if s.From.IsEnd() {
 		return t.updateInPlace(ctx, s)
 	}
 	return t.sendUpdate(ctx, s)
+}
+
+// warnIfReplayed logs that an update may lose replayed messages. Only gRPC shows whether any messages are unfinished.
+func (t target) warnIfReplayed(ctx context.Context) {
+	if !t.client.Transport().Protocol().GroupInfo {
+		return
+	}
+	ctx, cancel := lookupContext(ctx)
+	defer cancel()
+	g, _ := groupconfig.Current(ctx, t.client, t.stream, t.group, t.opts...)
+	if g == nil || g.Unfinished == 0 {
+		return
+	}
+	if err := groupconfig.CheckReplayed(ctx, t.client, &g.Settings, t.opts...); errors.Is(err, groupconfig.ErrReplayed) {
+		t.logger().WarnContext(ctx, "an update loses replayed messages; let workers finish a replay before an update", slog.Any("err", err))
+	}
 }
 
 func (t target) sendCreate(ctx context.Context, s Settings) error {

@@ -24,6 +24,7 @@ type Message struct {
 	membership *membership   // that delivered the message
 	id         uuid.UUID     // for acknowledgements: the ID of the event, or of the link if there is one
 	received   time.Duration // since the epoch of the subscription
+	taken      time.Duration // when Recv returned it, since the epoch too
 
 	// Guarded by the subscription's mu:
 	answered bool // acknowledged or given back

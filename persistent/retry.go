@@ -60,6 +60,8 @@ type settingsCache struct {
 	last  atomic.Pointer[groupconfig.Group] // nil if they are not known
 	given *groupconfig.Group                // by CreateAndJoin, for a user who may not read them; otherwise nil
 
+	wanted chan struct{} // gets one value, once there are enough messages for the size of the window to matter
+
 	lock    chan struct{} // holds a value while they are read, and guards what follows
 	expires time.Time
 	rejoins int64 // of the subscription, when they were read

@@ -54,6 +54,8 @@ func (s *Subscription) Run(ctx context.Context, workers int, h func(ctx context.
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	s.addHandlers(workers)
+	defer s.addHandlers(-workers)
 	var failure error
 	var once sync.Once
 	var running, watching sync.WaitGroup
@@ -82,6 +84,17 @@ func (s *Subscription) Run(ctx context.Context, workers int, h func(ctx context.
 	return failure
 }
 
+// addHandlers counts the handlers of Run, and gives each of them room in the window.
+func (s *Subscription) addHandlers(n int) {
+	s.mu.Lock()
+	defer s.unlock()
+	z := &s.sizing
+	z.running += n
+	if size := min(z.running, s.firstSize()); size > z.size && z.resize == nil && s.exchange != nil {
+		z.resize = &resize{size: size}
+	}
+}
+
 // RunEvents is like [Subscription.Run], but h receives only the event, so that you can use the same handler for a
 // listener and for a persistent subscription. A listener treats a [*NackError] like any other error.
 func (s *Subscription) RunEvents(ctx context.Context, workers int, h func(ctx context.Context, e eventstore.ResolvedEvent) error) error {
@@ -91,7 +104,8 @@ func (s *Subscription) RunEvents(ctx context.Context, workers int, h func(ctx co
 	return s.Run(ctx, workers, func(ctx context.Context, m *Message) error { return h(ctx, m.ResolvedEvent) })
 }
 
-// watch reports a full window while all workers are busy, and none of them calls Recv.
+// watch reports a full window while all workers are busy, and none of them calls Recv. It also reads the settings on
+// which the size of the window depends.
 func (s *Subscription) watch(ctx context.Context) {
 	ticker := time.NewTicker(min(max(s.cfg.StallAfter/4, time.Millisecond), stillFullEvery))
 	defer ticker.Stop()
@@ -99,6 +113,11 @@ func (s *Subscription) watch(ctx context.Context) {
 		select {
 		case <-ticker.C:
 			s.reportFullWindow()
+		case <-s.settings.wanted:
+			s.groupSettings(ctx)
+			if s.cfg.Where.IsZero() { // Join has not done it
+				s.recordWhere(ctx, false)
+			}
 		case <-ctx.Done():
 			return
 		}

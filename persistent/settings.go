@@ -58,8 +58,8 @@ type Settings struct {
 	// workers on [eventstore.AllStreams] deliver the links of system projections unresolved.
 	RawLinks bool
 	// MessageTimeout is how long the server waits for an ack before it redelivers a message, which it checks once per
-	// second. The timeout starts when the server sends the message, not when Recv returns it, so it must be long enough
-	// to process a whole window. Default: 30 s.
+	// second. The timeout starts when the server sends the message, not when Recv returns it, so a handler should
+	// need at most two thirds of it. Default: 30 s.
 	//
 	// [Never] is sent as 24 days, the longest timeout that servers support. Other clients may create a group with a
 	// timeout of 0, which only servers 4.1 to 5.x treat as unlimited. All others redeliver each message after a second
@@ -73,8 +73,7 @@ type Settings struct {
 	// the first message that they park for this reason, and redeliver the connection's other messages only after
 	// MessageTimeout. Close never parks a message, but uses up one retry of each message in flight.
 	MaxRetries int
-	// Buffer is the number of events that the server holds for the group, including those in flight. It must exceed the
-	// sum of ReadBatch and the windows of all consumers, or the windows never fill up. Default: 500.
+	// Buffer is the number of events that the server holds for the group, besides those in flight. Default: 500.
 	Buffer int
 	// ReadBatch is the number of events that the server reads at a time. It must be less than Buffer, and servers cap
 	// it at 100. Default: 20.

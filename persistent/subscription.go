@@ -1,6 +1,7 @@
 package persistent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +45,7 @@ import (
 //	                    server dropped the subscription without a reason, as it
 //	                    does when the group is updated or deleted and when the
 //	                    node is no longer the leader
+//	joined  -> joining  the window changes, without a notice; see Config.Window
 //	joined  -> ended    access was denied, the credentials are wrong, the server
 //	                    sent an invalid message, or it stopped the group because
 //	                    the stream is hard-deleted
@@ -66,7 +68,8 @@ type Subscription struct {
 	joinedAt          time.Time
 	streamDeleted     bool // for ever, as the last confirmation says
 	noStream          bool // the stream did not exist yet, as the last confirmation says
-	deadJoins         int  // in a row; see isGroupDead
+	reportedRawLinks  bool
+	deadJoins         int // in a row; see isGroupDead
 	retries           pause.Retries
 	trouble           resubscribe.Trouble
 	names             messages.Names
@@ -94,6 +97,7 @@ type Subscription struct {
 	waiting    bool // Recv waits for the exchange
 
 	window       window
+	sizing       sizing
 	acks         []uuid.UUID // that are not sent yet
 	ack          messages.PersistentAck
 	nak          messages.PersistentNak
@@ -131,18 +135,26 @@ func Join(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription,
 		return nil, wrap("join", cfg.Stream, cfg.Group, err)
 	}
 	s, err := join(ctx, c, &cfg)
-	if err == nil && s.isAll() {
+	if err != nil {
+		return nil, err
+	}
+	if s.isAll() {
 		s.warnIfFiltered(ctx)
 	}
-	return s, err
+	if !cfg.Where.IsZero() {
+		s.recordWhere(ctx, false)
+	}
+	return s, nil
 }
 
 // join is Join for a Config that is checked.
 func join(ctx context.Context, c *eventstore.Client, cfg *Config) (*Subscription, error) {
 	s := &Subscription{
 		target: cfg.target(c), cfg: *cfg, epoch: time.Now(), recvLock: make(chan struct{}, 1), retries: pause.NewRetries(),
-		delayed: map[*delayed]struct{}{}, noticeLock: make(chan struct{}, 1), settings: settingsCache{lock: make(chan struct{}, 1)},
+		delayed: map[*delayed]struct{}{}, noticeLock: make(chan struct{}, 1),
+		settings: settingsCache{lock: make(chan struct{}, 1), wanted: make(chan struct{}, 1)},
 	}
+	s.sizing.size = s.firstSize()
 	for s.currentExchange() == nil {
 		if err := s.tryJoin(ctx); err != nil {
 			_ = s.Close() //nolint:contextcheck // there is nothing to wait for
@@ -200,15 +212,22 @@ func (s *Subscription) Recv(ctx context.Context) (*Message, error) {
 // ready.
 func (s *Subscription) nextReady() *Message {
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	defer s.unlock()
 	if len(s.ready) == 0 || s.exchange == nil || s.exchange.Err() != nil {
 		return nil
 	}
-	m := &s.ready[0]
-	if s.ready = s.ready[1:]; len(s.ready) == 0 {
+	m, now := &s.ready[0], time.Since(s.epoch)
+	s.checkWait(now - m.received)
+	s.continueResize()
+	if s.sizing.resize != nil {
+		return nil
+	}
+	m.taken, s.ready = now, s.ready[1:]
+	if len(s.ready) == 0 {
 		s.ready = nil // an empty slice would keep the messages
 	}
-	s.window.add(m, s.cfg.Window)
+	s.window.add(m, s.sizing.size)
+	s.sizing.mostTaken = max(s.sizing.mostTaken, s.window.n-len(s.delayed))
 	s.stats.Delivered++
 	s.noteProgress()
 	return m
@@ -283,8 +302,8 @@ func (s *Subscription) Close() error {
 	s.stopAckTimer()
 	s.retryAllDelayed()
 	err := s.sendAcks()
-	x, answered := s.exchange, s.answered
-	s.exchange = nil
+	x, answered, isResizing := s.exchange, s.answered, s.sizing.hasLeftToResize()
+	s.exchange, s.sizing.resize = nil, nil
 	s.window.clear()
 	s.stats.Stale += int64(len(s.acks))
 	s.acks = nil
@@ -293,12 +312,20 @@ func (s *Subscription) Close() error {
 	}
 	s.unlock()
 	s.timers.Wait()
-	if x == nil {
+	switch {
+	case isResizing:
+		err = s.waitForServer()
+	case x == nil:
 		return nil
+	case err == nil && answered:
+		err = x.Send(context.Background(), messages.Raw(messages.UnsubscribeFromStream, nil)) // so that the server sends no more messages
+		if err == nil {
+			err = s.waitForServer()
+		}
+		err = cmp.Or(x.Err(), err) // the ping may have used another connection
 	}
-	defer func() { _ = x.Close() }()
-	if err == nil && answered {
-		err = s.waitForServer(x)
+	if x != nil {
+		_ = x.Close()
 	}
 	if err != nil {
 		return s.wrap("leave", fmt.Errorf("the last acks may be lost: %w", err))
@@ -306,18 +333,12 @@ func (s *Subscription) Close() error {
 	return nil
 }
 
-// waitForServer returns when the server has received everything that was sent on x. The server handles requests in
+// waitForServer returns when the server has received everything that was sent. The server handles requests in
 // order, so that the reply to a later one proves it.
-func (s *Subscription) waitForServer(x *transport.Exchange) error {
+func (s *Subscription) waitForServer() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
 	defer cancel()
-	err := x.Send(ctx, messages.Raw(messages.UnsubscribeFromStream, nil)) // so that the server sends no more messages
-	if err == nil {
-		_, err = s.client.Call(ctx, transport.Probe{})
-	}
-	if lost := x.Err(); lost != nil {
-		return lost // the ping may have used another connection
-	}
+	_, err := s.client.Call(ctx, transport.Probe{})
 	if errors.Is(err, eventstore.ErrNotAuthenticated) {
 		return nil // this is a reply, too
 	}

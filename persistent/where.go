@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -15,6 +17,8 @@ import (
 )
 
 // This file has the two filters: Config.Where, which a worker applies, and Settings.Where, which the server applies.
+
+const linkType = "$>"
 
 // checkWhere refuses a Config.Where that a worker cannot apply.
 func checkWhere(where eventstore.Filter) error {
@@ -38,6 +42,13 @@ func (s *Subscription) picks(ctx context.Context, e *eventstore.ResolvedEvent) b
 	switch {
 	case s.cfg.Where.IsZero():
 		return true
+	case !e.All && e.Event != nil && e.Event.Type == linkType && !s.cfg.Where.Match(e.Event):
+		if !s.reportedRawLinks {
+			s.reportedRawLinks = true
+			s.logger().WarnContext(ctx, "a worker cannot apply Config.Where to links, and delivers all of them",
+				slog.String("why", "the filter needs the target of each link; update the group without RawLinks"))
+		}
+		return true
 	case !e.All || e.Link == nil || e.Event == nil || e.Link.Stream != groupconfig.Prefix+s.id+groupconfig.ParkedSuffix:
 		return filters.Matches(&s.cfg.Where, e)
 	case s.cfg.Where.Match(e.Event): // a replayed message is a link to the parked event
@@ -55,7 +66,12 @@ func (s *Subscription) ackLeftOut(ids []uuid.UUID) {
 	}
 	s.stats.Filtered += int64(len(ids))
 	s.noteProgress()
-	if s.acks = append(s.acks, ids...); len(s.acks) >= s.cfg.AckEvery {
+	now := time.Since(s.epoch)
+	for range ids {
+		s.measure(0, now)
+	}
+	s.acks = append(s.acks, ids...)
+	if len(s.acks) >= s.ackEvery() {
 		_ = s.sendAcks() // Recv returns an error of the connection too
 	} else {
 		s.startAckTimer()
@@ -75,13 +91,74 @@ func (t target) warnIfFiltered(ctx context.Context) {
 	}
 }
 
-// needsRawLinks reports whether an update must not switch on the resolving of links, because the group may have a filter.
-func (t target) needsRawLinks(ctx context.Context) (bool, error) {
+// recordWhere stores the filter of this worker, and warns if the worker before it had another one. A worker without a
+// filter stores nothing unless it replaces one. isNew says that the group was just created.
+func (s *Subscription) recordWhere(ctx context.Context, isNew bool) {
+	ctx, cancel := lookupContext(ctx)
+	defer cancel()
+	own := describeWhere(&s.cfg.Where)
+	last, err := s.recordedWhere(ctx)
+	if err == nil && last != own {
+		if last != "" && !isNew {
+			s.logger().WarnContext(ctx, "workers of a group have different filters", slog.String("filter", own), slog.String("previous", last),
+				slog.String("why", "each worker acks the events that its own Config.Where leaves out, so they are lost for the others; "+
+					"stop all workers that have the previous filter before the new events are written"))
+		}
+		event := eventstore.EventData{Type: "$WorkerFilter", Data: []byte(own)}
+		_, err = s.client.AppendOne(ctx, s.whereStream(), eventstore.Any, event, s.opts...)
+	}
+	if err != nil && own != "" {
+		s.logger().InfoContext(ctx, "the filters of a group's workers were not compared", slog.Any("err", err))
+	}
+}
+
+func (t target) whereStream() string {
+	return groupconfig.Prefix + t.stream + "::" + t.group + groupconfig.WhereSuffix
+}
+
+// recordedWhere returns the filter of the last worker that has joined, or "".
+func (t target) recordedWhere(ctx context.Context) (string, error) {
+	e, err := groupconfig.LastEvent(ctx, t.client, t.whereStream(), t.opts...)
+	if e == nil {
+		return "", err
+	}
+	return string(e.Data), nil
+}
+
+// describeWhere returns the same text for filters that differ only in the order of their prefixes, and "" for no filter.
+func describeWhere(where *eventstore.Filter) string {
+	if where.IsZero() {
+		return ""
+	}
+	if categories := filters.CategoriesOf(where); categories != nil {
+		return fmt.Sprintf("Category %q", slices.Sorted(slices.Values(categories)))
+	}
+	m, _ := where.Message()
+	return fmt.Sprintf("%s %s %q", m.GetContext(), m.GetType(), slices.Sorted(slices.Values(m.GetData())))
+}
+
+// withRawLinks returns the settings with RawLinks if a group on $all needs them for a filter, because the server would
+// otherwise send each event again for every link to it.
+func (t target) withRawLinks(s Settings, isFiltered bool) Settings {
+	if t.isAll() {
+		s.RawLinks = s.RawLinks || isFiltered || !s.Where.IsZero()
+	}
+	return s
+}
+
+// isFiltered reports whether a group may have a filter, in the server or in its workers.
+func (t target) isFiltered(ctx context.Context) (bool, error) {
 	g, err := groupconfig.Find(ctx, t.client, t.stream, t.group, t.opts...)
 	filtered := g != nil && g.Filter != nil
+	if g != nil && !filtered && !g.ResolveLinks {
+		var where string
+		where, err = t.recordedWhere(ctx)
+		filtered = where != ""
+	}
 	if transport.IsDeniedByNode(err) {
 		g, err = groupconfig.Current(ctx, t.client, t.stream, t.group, t.opts...)
-		if filtered = g != nil && !g.ResolveLinks; filtered {
+		filtered = g != nil && !g.ResolveLinks
+		if filtered {
 			t.logger().WarnContext(ctx, "a group keeps RawLinks", slog.String("why",
 				"a server-side filter requires it, and the user has no permission to check whether the group has one; update it as an administrator"))
 		}

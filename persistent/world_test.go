@@ -24,6 +24,7 @@ type world struct {
 	t      *testing.T
 	server *eventstoretest.Server
 	client *eventstore.Client
+	target string
 	log    *locked.Text // of the client
 }
 
@@ -51,12 +52,12 @@ func inWorlds(t *testing.T, setups []setup, test func(t *testing.T, w *world)) {
 				s.dialect.TLS = false
 				w := &world{t: t, log: new(locked.Text), server: eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.ForceEmbedded(),
 					eventstoretest.WithServer(server.Config{Dialect: s.dialect}), eventstoretest.Projections())}
-				target := w.server.URL()
+				w.target = w.server.URL()
 				if s.grpc {
-					target = w.server.GRPCURL()
+					w.target = w.server.GRPCURL()
 				}
 				var err error
-				w.client, err = eventstore.Connect(t.Context(), target, eventstore.WithDialer(w.server.Dial),
+				w.client, err = eventstore.Connect(t.Context(), w.target, eventstore.WithDialer(w.server.Dial),
 					eventstore.WithLogger(slog.New(slog.NewTextHandler(w.log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 				require.NoError(t, err)
 				defer func() { require.NoError(t, w.client.Close()) }()

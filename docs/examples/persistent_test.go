@@ -22,7 +22,7 @@ var (
 func _(ctx context.Context, client *eventstore.Client) error {
 	settings := persistent.DefaultSettings()
 	settings.MessageTimeout = time.Minute
-	sub, err := persistent.CreateAndJoin(ctx, client, persistent.Config{Stream: "orders", Group: "billing", Window: 64}, settings)
+	sub, err := persistent.CreateAndJoin(ctx, client, persistent.Config{Stream: "orders", Group: "billing"}, settings)
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func _(ctx context.Context, connectionString string) error {
 func _(ctx context.Context, client *eventstore.Client) error {
 	sub, err := persistent.CreateAndJoin(ctx, client, persistent.Config{
 		Stream: eventstore.AllStreams, Group: "billing",
-		Where: eventstore.Category("order").Or("invoice"), Window: 256,
+		Where: eventstore.Category("order").Or("invoice"),
 	}, persistent.DefaultSettings())
 	if err != nil {
 		return err

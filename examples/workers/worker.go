@@ -42,7 +42,7 @@ func work(ctx context.Context, args []string, in io.Reader, out io.Writer) error
 		return err
 	}
 	defer func() { _ = client.Close() }()
-	sub, err := persistent.Join(ctx, client, persistent.Config{Stream: *stream, Group: group, Window: 64})
+	sub, err := persistent.Join(ctx, client, persistent.Config{Stream: *stream, Group: group})
 	if err != nil {
 		return err
 	}

@@ -53,6 +53,7 @@ type Exchange struct {
 	credentials []byte
 	renewable   bool // the credentials come from Config.Supply
 	window      Window
+	opened      time.Time
 	arrived     chan struct{}         // has room for one value, which the read loop sends when Recv should look again
 	err         atomic.Pointer[error] // why the exchange has ended
 
@@ -82,7 +83,8 @@ func (c *counter) add(frames, bytes int) {
 // frames has the commands and bodies of several frames. The bodies share one slice.
 type frames struct {
 	commands []messages.Command
-	ends     []int // where the bodies end in bytes
+	ends     []int           // where the bodies end in bytes
+	arrivals []time.Duration // since the exchange was opened
 	bytes    []byte
 	next     int                   // index of the next frame to return
 	handle   *weak.Pointer[frames] // points to this buffer
@@ -114,6 +116,7 @@ const (
 func (x *Exchange) releaseOut() {
 	if f := x.out; f != nil && cap(f.bytes) <= maxKeptFrames {
 		f.commands, f.ends, f.bytes, f.next = f.commands[:0], f.ends[:0], f.bytes[:0], 0
+		f.arrivals = f.arrivals[:0]
 		unusedFrames.Put(f.handle)
 	}
 	x.out = nil
@@ -228,7 +231,7 @@ func (t *Transport) openOnce(ctx context.Context, r messages.Request, w Window, 
 	if err != nil {
 		return nil, err
 	}
-	x := &Exchange{t: t, conn: c, ticket: c.NextTicket(), credentials: credentials, window: w, arrived: make(chan struct{}, 1)}
+	x := &Exchange{t: t, conn: c, ticket: c.NextTicket(), credentials: credentials, window: w, opened: time.Now(), arrived: make(chan struct{}, 1)}
 	x.renewable = t.Supply != nil && bytes.Equal(credentials, t.Credentials())
 	if err := c.Open(x.ticket, r, credentials, x); err != nil {
 		switch {
@@ -334,6 +337,7 @@ func (x *Exchange) store(all []messages.Frame, size int) {
 		return // the exchange has ended meanwhile
 	}
 	x.received.add(len(all), size)
+	now := time.Since(x.opened)
 	x.mu.Lock()
 	first := x.in == nil
 	if first {
@@ -344,6 +348,7 @@ func (x *Exchange) store(all []messages.Frame, size int) {
 		x.in.commands = append(x.in.commands, all[i].Command)
 		x.in.bytes = append(x.in.bytes, all[i].Body...)
 		x.in.ends = append(x.in.ends, len(x.in.bytes))
+		x.in.arrivals = append(x.in.arrivals, now)
 	}
 	x.mu.Unlock()
 	if first { // Recv waits only when there was no frame
@@ -438,6 +443,12 @@ func (x *Exchange) wait(ctx context.Context) error {
 			return pause.ContextError(ctx, nil)
 		}
 	}
+}
+
+// Arrival returns when a frame arrived that the last RecvMany has returned. The last of them has fromEnd 1.
+// It is no method, because those of Exchange are public.
+func Arrival(x *Exchange, fromEnd int) time.Time {
+	return x.opened.Add(x.out.arrivals[x.out.next-fromEnd])
 }
 
 // Held returns how many frames are waiting for Recv.
