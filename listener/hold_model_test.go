@@ -2,14 +2,10 @@ package listener_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,110 +27,14 @@ type poisonRun struct {
 	db    *leasedTxStore
 	kind  string
 	cfg   listener.Config
-	alive []*poisonInstance
+	alive []*mortalProcess
 
-	mu       sync.Mutex
-	random   *rand.Rand
-	isCalm   bool
+	luck     *luck
 	mostHeld int
 }
 
-const lastRelease = 4
-
-var errKilled = errors.New("the process was killed")
-
-func (r *poisonRun) oneIn(n int) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return !r.isCalm && r.random.IntN(n) == 0
-}
-
-// poisonInstance is a process, and its view of the store.
-type poisonInstance struct {
-	*listener.Listener
-	run    *poisonRun
-	client *eventstore.Client
-	isDead atomic.Bool
-	ended  chan struct{}
-}
-
-// call calls the store. The process can freeze before that, and die or miss the reply on either side of it.
-func (p *poisonInstance) call(f func() error) error {
-	if p.run.oneIn(60) {
-		time.Sleep(20 * time.Second)
-	}
-	if p.isDead.Load() || p.run.oneIn(150) {
-		return p.kill()
-	}
-	err := f()
-	switch {
-	case p.run.oneIn(150):
-		return p.kill()
-	case err == nil && p.run.oneIn(60):
-		return errors.New("the reply was lost")
-	}
-	return err
-}
-
-func (p *poisonInstance) kill() error {
-	p.isDead.Store(true)
-	_ = p.client.Close()
-	return errKilled
-}
-
-type mortalStore struct {
-	listener.TxStore[*txData]
-	process *poisonInstance
-}
-
-func (s mortalStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
-	return s.process.call(func() error { return s.TxStore.Save(ctx, name, at) })
-}
-
-func (s mortalStore) InTx(ctx context.Context, name string, do func(*txData, eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
-	return s.process.call(func() error { return s.TxStore.InTx(ctx, name, do) })
-}
-
-type mortalLeaser struct{ mortalStore }
-
-func (s mortalLeaser) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
-	lease, err := s.process.run.db.Acquire(ctx, name, owner, ttl)
-	if err != nil {
-		return nil, err
-	}
-	return mortalLease{mortalStore{lease.(listener.TxStore[*txData]), s.process}, lease}, nil
-}
-
-type mortalLease struct {
-	mortalStore
-	lease listener.Lease
-}
-
-func (l mortalLease) Renew(ctx context.Context) error {
-	return l.process.call(func() error { return l.lease.Renew(ctx) })
-}
-
-func (l mortalLease) Release(ctx context.Context) error {
-	return l.process.call(func() error { return l.lease.Release(ctx) })
-}
-
-// listEvent adds an event to its row. Its type is "KEY INDEX RELEASE". Without transactions, it ignores a repetition.
-func listEvent(tx *txData, e *eventstore.ResolvedEvent, release int, isIdempotent bool) error {
-	fields := strings.Fields(e.Event.Type)
-	index, _ := strconv.Atoi(fields[1])
-	needed, _ := strconv.Atoi(fields[2])
-	if isIdempotent && index < strings.Count(tx.values[fields[0]], " ") {
-		return nil
-	}
-	tx.values[fields[0]] += " " + fields[1] // before the failure, which must undo it
-	if needed > release {
-		return errors.New("poison")
-	}
-	return nil
-}
-
 func (r *poisonRun) start(release int) {
-	p := &poisonInstance{run: r, client: r.srv.Client(r.t), ended: make(chan struct{})}
+	p := newMortalProcess(r.srv.Client(r.t), r.luck)
 	var store listener.TxStore[*txData] = mortalLeaser{mortalStore{r.db, p}}
 	inTx := func(_ context.Context, tx *txData, e eventstore.ResolvedEvent) error {
 		return listEvent(tx, &e, release, false)
@@ -217,9 +117,7 @@ func (r *poisonRun) play(seed uint64) (got, want map[string]string) {
 		time.Sleep(time.Duration(random.IntN(20_000)) * time.Millisecond)
 		r.mostHeld = max(r.mostHeld, len(failures(t, client, listener.SkippedStream("l"))))
 	}
-	r.mu.Lock()
-	r.isCalm = true
-	r.mu.Unlock()
+	r.luck.isCalm.Store(true)
 	r.start(lastRelease) // the earlier releases keep running
 	time.Sleep(20 * time.Minute)
 	_, err := r.alive[len(r.alive)-1].ReplayFailed(t.Context())
@@ -242,7 +140,7 @@ func playPoison(t *testing.T, seed uint64, policy listener.Policy) (got, want ma
 	synctest.Test(t, func(t *testing.T) {
 		r := poisonRun{
 			t: t, srv: eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Dev()), db: newLeasedTxStore(),
-			kind: names[seed%uint64(len(names))], cfg: sources[seed%uint64(len(sources))], random: rand.New(rand.NewPCG(seed, 2)),
+			kind: names[seed%uint64(len(names))], cfg: sources[seed%uint64(len(sources))], luck: newLuck(seed, 1),
 		}
 		r.cfg.Name, r.cfg.OnFailure = "l", policy
 		got, want = r.play(seed)
