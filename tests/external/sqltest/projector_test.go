@@ -25,6 +25,7 @@ type projector struct {
 	Batches        bool // use NewTxBatch
 	Attempts       int
 	Bug            bug
+	Partitions     int // if it is set, the process keeps accounts; see partitions_test.go
 }
 
 // The types of bad events. Each fails after it has changed a counter.
@@ -140,6 +141,9 @@ func (p projector) run(ctx context.Context) error {
 	cfg := shortLease()
 	cfg.OnFailure = listener.RetryThenSkip(p.Attempts)
 	cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	if p.Partitions > 0 {
+		return p.keepAccounts(ctx, client, store, cfg)
+	}
 	var l *listener.Listener
 	if p.Batches {
 		l, err = store.newTxBatch(client, cfg, countBatch)
