@@ -54,7 +54,7 @@
 // # Partitions
 //
 // [Config.Partitions] divides the events by their key. The partitions run concurrently, so the handler, Config.Pick, Config.Key
-// and Config.OnNotice must be safe for concurrent use. The limits on held events and on the size of a transaction apply to each.
+// and Config.OnNotice must be safe for concurrent use. The limits on held events apply to each.
 //
 //   - The key of an event must never change, because its partition is the CRC-32 of the key modulo the number of partitions. If
 //     you change Config.Key, rebuild the read model. A panic in it ends Run.

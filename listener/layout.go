@@ -82,7 +82,8 @@ func (c *checkpointIDs) loadWhole(ctx context.Context, store Store) (ownCheckpoi
 	case errors.Is(err, ErrNoCheckpoint):
 		return ownCheckpoint{Point: history.Point{Checkpoint: c.cfg.From}, missing: err}, nil
 	case err == nil && in.partitions != 0 && in.partitions != c.cfg.Partitions:
-		err = fmt.Errorf("%w from %d to %d: set Config.Partitions to %[2]d, or stop all instances and rebuild the read model, for example with Reset",
+		err = fmt.Errorf("%w from %d to %d: set Config.Partitions to %[2]d, or stop all instances and then call Reset; "+
+			"to keep the data, stop the writers, let it catch up, and save the checkpoint of the last event with Store.Save instead",
 			errPartitions, in.partitions, c.cfg.Partitions)
 	}
 	if err != nil {

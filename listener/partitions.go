@@ -103,9 +103,7 @@ func (l *Listener) runOwnFanout(ctx context.Context) {
 // An instance acts only on what its seat said before it read the others. So of two that decide at the same time, one sees the other.
 func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 	wait = min(s.cfg.LeaseTTL/10, resetCheck)
-	if s.delivery == nil {
-		s.delivery, _ = s.pauser.startDelivery(ctx)
-	}
+	s.resumeIfAsked(ctx)
 	asking, cancel := context.WithTimeout(bookkeeping.Mark(ctx), s.cfg.LeaseTTL/2)
 	defer cancel()
 	whole, err := s.sinks.ids.loadWhole(asking, s.cfg.Store)
@@ -134,6 +132,19 @@ func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 }
 
 func (s *sharing) pauses() bool { return s.delivery == nil || s.delivery.Err() != nil }
+
+// resumeIfAsked also ends a pause that was never complete, for example because a handler hangs.
+func (s *sharing) resumeIfAsked(ctx context.Context) {
+	isPausing := s.delivery != nil && s.pauser.isRequested()
+	if !s.pauses() || isPausing {
+		return
+	}
+	delivery, _ := s.pauser.startDelivery(ctx)
+	if delivery != nil {
+		s.workers.EndAll() // they have paused themselves
+		s.delivery = delivery
+	}
+}
 
 func (s *sharing) endDelivery(ctx context.Context) {
 	if s.delivery != nil {

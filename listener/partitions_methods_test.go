@@ -389,3 +389,18 @@ func TestCheckNoticesThatOnePartitionHasMovedBack(t *testing.T) {
 		require.ErrorContains(t, checkBriefly(t, a, 0), "0@order-1")
 	})
 }
+
+func TestTheLastReportDoesNotDependOnTheStore(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		m.cfg.Report, m.cfg.OnFailure = true, listener.RetryThenStop(1)
+		db := m.cfg.Store.(*leasedTxStore)
+		m.refuse(func(string, *eventstore.Event) error {
+			db.load = func() { time.Sleep(2 * time.Second) } // the transaction has locked the store
+			return errors.New("poison")
+		})
+		writeTypes(t, m.client, "order-1", "changed")
+		require.Error(t, runFor(t, m.instance("a"), time.Minute))
+		report, _ := lastReport(t, m.client, "l")
+		require.Equal(t, checkpoints.Failed, report.Listener.State)
+	})
+}

@@ -419,6 +419,14 @@ func TestAHandlerThatHangsStopsOnlyItsPartition(t *testing.T) {
 			require.Equal(t, partitionOf("order-1", 6), partitionOf(stream, 6))
 		}
 		require.Equal(t, "0@order-1", l.Status().Stuck)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, err := l.Pause(ctx)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NoError(t, l.Resume(t.Context()))
+		m.round()
+		require.NoError(t, waitBriefly(t, l, "order-2", 40))
 		release()
 		m.requireCaughtUp(l)
 	})

@@ -28,6 +28,12 @@ type pauser struct {
 
 func (p *pauser) isPaused() bool { return p.pauseRequested || p.activeReplays > 0 }
 
+func (p *pauser) isRequested() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.isPaused()
+}
+
 // insideKey marks the contexts that a listener passes to its handlers. A method that is called with such a context
 // must not wait for the handler, because the handler waits for the method.
 type insideKey struct{ p *pauser }
@@ -47,7 +53,8 @@ func (p *pauser) isInside(ctx context.Context) bool { return ctx.Value(insideKey
 // lease. If it is not running, the next Run starts paused.
 //
 // With [Config.Partitions], all instances pause for as long as this one is running and paused. Pause waits for them, and returns the
-// earliest checkpoint. The context of a handler that has not returned after Config.LeaseTTL is canceled.
+// earliest checkpoint. The context of a handler that has not returned after Config.LeaseTTL is canceled. An instance that wakes up
+// after being suspended for that long can interrupt the pause for a moment.
 //
 // The handler may call Pause with the context that it was given. Pause then immediately returns the checkpoint before
 // the current event, and the listener pauses once the handler returns. With any other context, the call would deadlock.

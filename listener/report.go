@@ -58,6 +58,11 @@ func startReports(ctx context.Context, l *Listener) (end func(error)) {
 		stop()
 		loop.Wait()
 		seen := l.observe()
+		if l.parts != nil { // observe may have used up the time
+			var cancel context.CancelFunc
+			writing, cancel = context.WithTimeout(context.WithoutCancel(running), lastReport)
+			defer cancel()
+		}
 		seen.State = checkpoints.Exited
 		if err != nil {
 			seen.State, seen.Error = checkpoints.Failed, shortError(err)

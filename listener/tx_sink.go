@@ -84,7 +84,7 @@ func (s *txSink[T]) replace(ctx context.Context, change func(eventstore.Checkpoi
 
 // batching asks for enough events for a transaction that has grown, because they are read before that is decided.
 func (s *txSink[T]) batching() batching {
-	return batching{maxEvents: s.txSize.doubled(), maxBytes: maxTxBytes, readsAhead: true}
+	return batching{maxEvents: s.txSize.doubled(), maxBytes: maxTxBytes / max(s.cfg.Partitions, 1), readsAhead: true}
 }
 
 // apply commits as many of the events as fit into a transaction. An experiment decides who is at fault for a failure: it

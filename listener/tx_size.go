@@ -9,7 +9,8 @@ const (
 	// maxTxTime is how long a transaction takes on further events. The cost of its commit is small by then, and other
 	// writers do not wait long for its locks.
 	maxTxTime = 250 * time.Millisecond
-	// maxTxBytes is the memory of the events after which a transaction takes no more.
+	// maxTxBytes is the memory of the events after which a transaction takes no more. Partitions divide it, so that together
+	// they read no further ahead than their shared pages reach.
 	maxTxBytes = 8 << 20
 )
 

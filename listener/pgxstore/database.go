@@ -19,6 +19,8 @@ type database struct {
 
 func (*database) IsSQLite() bool { return false }
 
+func (d *database) MaxConnections() int { return int(d.pool.Stat().MaxConns()) }
+
 func (*database) Exec(_ context.Context, tx *Tx, statement string, args ...any) error {
 	tx.Queue(statement, args...)
 	return nil

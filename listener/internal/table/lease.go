@@ -137,6 +137,12 @@ func (l *lease[T]) InTx(ctx context.Context, name string, do Work[T]) error {
 	if err := l.check(name); err != nil {
 		return err
 	}
+	select {
+	case l.store.slots <- struct{}{}:
+		defer func() { <-l.store.slots }()
+	case <-ctx.Done():
+		return l.store.wrap(ctx, name, ctx.Err())
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	limit := time.AfterFunc(patience(l.ttl), func() { cancel(silentFor(patience(l.ttl))) })

@@ -1,10 +1,12 @@
 package table
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
@@ -51,10 +53,11 @@ func connect[T any](ctx context.Context, db Database[T], name string) (s *Store[
 		return nil, "", err
 	}
 	s = &Store[T]{db: db, table: name, sql: newStatements(quoted, db.IsSQLite())}
-	dialect := "PostgreSQL"
+	dialect, slots := "PostgreSQL", max(cmp.Or(db.MaxConnections(), math.MaxInt32)-1, 1)
 	if db.IsSQLite() {
-		dialect, s.turns = "SQLite", newTurns()
+		dialect, slots, s.turns = "SQLite", 1, newTurns()
 	}
+	s.slots = make(chan struct{}, slots)
 	if err := s.read(ctx, s.sql.clock, nil, new(int64)); err != nil {
 		return nil, "", fmt.Errorf("read the database clock; check that the database matches the dialect %s: %w", dialect, err)
 	}

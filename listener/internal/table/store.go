@@ -26,6 +26,8 @@ type Database[T any] interface {
 	QueryRow(ctx context.Context, tx T, query string, args []any, into ...any) error
 	// IsSQLite reports whether the database is SQLite instead of PostgreSQL.
 	IsSQLite() bool
+	// MaxConnections returns the size of the pool, or 0 if it has no limit.
+	MaxConnections() int
 }
 
 // Store is a listener.TxStore, Leaser and Remover.
@@ -34,6 +36,8 @@ type Store[T any] struct {
 	table string // as the user has named it
 	sql   statements
 	turns *turns // nil for PostgreSQL
+	// slots has a value for each transaction of a lease. They leave one connection free, so that renewals do not queue behind them.
+	slots chan struct{}
 }
 
 // Work is the function that InTx calls.
