@@ -26,6 +26,7 @@ func (s *Subscription) Ack(_ context.Context, m ...*Message) error {
 			s.acks = append(s.acks, m.id)
 			s.stats.Acked++
 			s.sizing.failures = 0
+			delete(s.sizing.retries, m.id)
 		}
 	}
 	if len(s.acks) == 0 || c.disconnected {
@@ -57,6 +58,11 @@ func (s *Subscription) Nack(_ context.Context, a Action, reason string, m ...*Me
 		return err
 	}
 	taken = slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
+	if a == ActionRetry {
+		for _, m := range taken {
+			s.sizing.noteFailure(m)
+		}
+	}
 	if err := s.sendNack(a, reason, taken); err != nil { //nolint:contextcheck // see send
 		c.notSent(taken, err)
 	}
@@ -83,9 +89,7 @@ func (s *Subscription) RetryAfter(ctx context.Context, d time.Duration, reason s
 	taken = slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
 	if len(taken) > 0 {
 		for _, m := range taken {
-			if m.Retries == 0 {
-				s.sizing.failures++
-			}
+			s.sizing.noteFailure(m)
 			d = min(d, m.received+s.cfg.MessageTimeout*9/10-time.Since(s.epoch))
 		}
 		s.delayRetry(d, reason, taken) //nolint:contextcheck // see send

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/google/uuid"
 )
 
 // A server fixes the window when a worker joins, and starts the timeout of a message when it sends it. So a worker changes
@@ -40,6 +42,10 @@ type sizing struct {
 	handling  average       // nanoseconds for a message
 	bytes     average       // of a message
 	failures  int           // of first deliveries, since the last ack
+
+	// retries has the counts of failed messages. Servers before 20.10.2 set them to 1 when a worker leaves, so a slow message
+	// that causes a resize with each attempt would never be parked.
+	retries map[uuid.UUID]int
 
 	// The present measurement:
 	begun, busy time.Duration
@@ -96,6 +102,17 @@ func (s *Subscription) noteArrivals(n, bytes int) {
 		s.settings.wanted <- struct{}{}
 	}
 	z.arrived = min(z.arrived+n, defaultWindow)
+}
+
+// noteFailure records a message that is given back for a retry.
+func (z *sizing) noteFailure(m *Message) {
+	if m.Retries == 0 {
+		z.failures++
+	}
+	if z.retries == nil || len(z.retries) > 2*largestWindow { // most of them are parked, or went to other workers
+		z.retries = map[uuid.UUID]int{}
+	}
+	z.retries[m.id] = m.Retries + 1
 }
 
 // checkWait shrinks the window if the next message has waited so long that a handler may not finish it in time.
@@ -202,6 +219,7 @@ func (s *Subscription) setNextSize() {
 	z := &s.sizing
 	if !z.hasLeftToResize() {
 		z.size, z.resize = min(z.size, s.firstSize()), nil // a large window may have cost the connection
+		z.retries = nil
 		return
 	}
 	if z.resize.isLate { // the earlier times no longer apply, and the window must not grow again at once

@@ -158,6 +158,9 @@ func TestTheDefaultsKeepHandlersBusyAndRepeatNothing(t *testing.T) {
 				for _, roundTrip := range testenv.ByLane([]time.Duration{20 * ms}, []time.Duration{0, 20 * ms}) {
 					l := load{handlers: handlers, roundTrip: roundTrip, takes: always(takes)}
 					l.events = min(handlers*max(int(200*s/takes), 200), testenv.ByLane(2000, 5000)+handlers*testenv.ByLane(200, 500))
+					if takes == ms { // a change of the window takes some round trips
+						l.events = max(l.events, handlers*testenv.ByLane(1000, 1500))
+					}
 					if failing > 0 {
 						l.isBad = onePercent
 					}
@@ -204,6 +207,20 @@ func TestChangingHandlerTimesRepeatNothing(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The server forgets the number of retries at each change of the window.
+func TestASlowBadMessageIsParkedOnAnOldServer(t *testing.T) {
+	inWorlds(t, []setup{tcp41}, func(t *testing.T, w *world) {
+		o := w.work(load{events: 1500, handlers: 1, roundTrip: 20 * time.Millisecond, isBad: onePercent, takes: func(n int64) time.Duration {
+			if n == 337 {
+				return 20 * time.Second
+			}
+			return time.Millisecond
+		}})
+		attempts := slices.DeleteFunc(o.calls, func(c call) bool { return c.number != 337 })
+		require.LessOrEqual(t, len(attempts), 1+persistent.DefaultSettings().MaxRetries)
+	})
 }
 
 func TestARunOfBadMessagesDoesNotStopTheGoodOnes(t *testing.T) {

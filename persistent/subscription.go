@@ -226,6 +226,9 @@ func (s *Subscription) nextReady() *Message {
 	if len(s.ready) == 0 {
 		s.ready = nil // an empty slice would keep the messages
 	}
+	if m.Retries > 0 {
+		m.Retries = max(m.Retries, s.sizing.retries[m.id])
+	}
 	s.window.add(m, s.sizing.size)
 	s.sizing.mostTaken = max(s.sizing.mostTaken, s.window.n-len(s.delayed))
 	s.stats.Delivered++
