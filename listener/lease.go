@@ -206,7 +206,8 @@ func (h *leaseHolder) holdLease(ctx context.Context, store Leaser) error {
 	h.problems.solved(renewFails)
 	held, stopRenewing := h.startRenewing(ctx, lease, requested)
 	err = h.work.followWithRestarts(held, lease)
-	if err == nil && errors.Is(context.Cause(held), errNoLease) {
+	isTemporary := err == nil || isStoreError(err) || errors.Is(err, errCheckpointMoved) // it came just as the lease was lost
+	if isTemporary && errors.Is(context.Cause(held), errNoLease) {
 		err = context.Cause(held)
 	}
 	stopRenewing()
