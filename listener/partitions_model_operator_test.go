@@ -3,8 +3,11 @@ package listener_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -100,6 +103,7 @@ func (r *partitionRun) restore() {
 	r.note("restore")
 	r.db.between(func() {
 		r.noteLoss(r.db.data.values)
+		r.wasRestoredWhole = r.wasRestoredWhole || firstEpoch(r.db.data.checkpoints["l"]) == 0
 		r.db.restores.Add(1)
 		r.db.data = r.backup
 		if r.isBackupOfReset {
@@ -109,4 +113,20 @@ func (r *partitionRun) restore() {
 	for _, p := range r.instances { // their seats are gone too, so they cannot know of a pause
 		p.noteDelay(0)
 	}
+}
+
+// firstEpoch returns the epoch in the checkpoint of a partition, the first one in that of a listener, or 0.
+func firstEpoch(at eventstore.Checkpoint) (epoch int) {
+	_, text, _ := strings.Cut(at.String(), " epoch")
+	_, _ = fmt.Sscanf(strings.TrimPrefix(text, "s"), " %d", &epoch)
+	return epoch
+}
+
+// hasBrokenSplit reports whether a restore has undone the first half of a split. Those partitions stop, and ask for a reset.
+func (r *partitionRun) hasBrokenSplit() (isBroken bool) {
+	r.db.between(func() {
+		stored := r.db.data.checkpoints
+		isBroken = r.wasRestoredWhole && firstEpoch(stored["l/partition-0"]) < firstEpoch(stored["l"])
+	})
+	return isBroken
 }

@@ -117,8 +117,9 @@ type partitionRun struct {
 	conflicts    atomic.Int64
 
 	// The lock of db guards these fields:
-	backup          txData
-	isBackupOfReset bool
+	backup           txData
+	isBackupOfReset  bool
+	wasRestoredWhole bool // and so perhaps during a split
 
 	mu       sync.Mutex
 	events   []modelEvent
@@ -343,7 +344,8 @@ func (r *partitionRun) settle() {
 	p := r.start(lastRelease, true)
 	time.Sleep(2 * modelTTL) // the dead have lost their seats and leases
 	err := p.Check(r.t.Context(), time.Hour)
-	if err != nil && strings.Contains(err.Error(), "call Reset again") && r.mayNeedReset.Load() {
+	hasBrokenReset := err != nil && strings.Contains(err.Error(), "call Reset again") && r.mayNeedReset.Load()
+	if hasBrokenReset || r.hasBrokenSplit() {
 		r.note("Reset of %s has returned %v", p.name, listener.Reset(r.t.Context(), p.Listener, deleteRows))
 	}
 	if !r.finish(p) {
