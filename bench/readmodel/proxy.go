@@ -85,7 +85,7 @@ func (p *proxy) forward(to, from net.Conn, onRead, onWrite func()) {
 		}
 	})
 	for next := range packets {
-		time.Sleep(time.Until(next.due))
+		sleepUntil(next.due)
 		onWrite()
 		_, _ = to.Write(next.data) // after an error, the read in the other direction fails too
 	}
