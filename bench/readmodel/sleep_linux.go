@@ -1,15 +1,27 @@
 package main
 
 import (
-	"syscall"
+	"os"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// sleepUntil avoids the timers of Go, which on Linux round each wait up to a millisecond. That would make the delay of the proxy
-// grow with the number of connections.
+// sleepUntil uses a timer of the kernel, because those of Go round each wait up to a millisecond on Linux. That would make the
+// delay of the proxy grow with the number of connections.
 func sleepUntil(due time.Time) {
-	for left := time.Until(due); left > 0; left = time.Until(due) {
-		wait := syscall.NsecToTimespec(int64(left))
-		_ = syscall.Nanosleep(&wait, nil) // a signal can interrupt it
+	defer func() { time.Sleep(time.Until(due)) }() // after an error
+	left := time.Until(due)
+	if left <= 0 {
+		return
+	}
+	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
+	if err != nil {
+		return
+	}
+	timer := os.NewFile(uintptr(fd), "timer") //nolint:gosec // it is not negative
+	defer func() { _ = timer.Close() }()
+	if unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(left))}, nil) == nil {
+		_, _ = timer.Read(make([]byte, 8))
 	}
 }
