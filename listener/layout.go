@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -154,6 +155,12 @@ func (r *run) split(ctx context.Context) error {
 	for _, part := range r.parts {
 		if err := part.inherit(ctx, r.point, r.holder.set.Load(), epoch); err != nil {
 			return err
+		}
+	}
+	for _, part := range r.parts { // a failover of the store may have lost the first ones
+		at, err := r.cfg.Store.Load(ctx, part.checkpointName())
+		if epochOf(at) != epoch {
+			return cmp.Or(err, errCheckpointMoved)
 		}
 	}
 	if err := expect(history.Point{Checkpoint: withLayout(r.point.Checkpoint, layout{len(r.parts), epoch, epoch}), Mark: r.point.Mark}); err != nil {

@@ -127,6 +127,8 @@ func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 		wait = 0
 	case isWaiting, next.Pauses && s.delivery != nil:
 		wait /= 10
+	case s.layout.partitions == 0: // another instance may be splitting it
+		wait /= 2
 	}
 	return wait, err
 }

@@ -404,3 +404,33 @@ func TestTheLastReportDoesNotDependOnTheStore(t *testing.T) {
 		require.Equal(t, checkpoints.Failed, report.Listener.State)
 	})
 }
+
+func TestAFailedResetDoesNotReviveARemovedCheckpoint(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		a, _ := m.start("a")
+		m.round()
+		m.requireCaughtUp(a)
+		db := m.cfg.Store.(*leasedTxStore)
+		db.locked(t, func() { delete(db.data.checkpoints, "l/partition-0") })
+		require.Error(t, listener.Reset(t.Context(), a, func(context.Context, *txData) error { return errors.New("typo") }))
+		time.Sleep(20 * time.Second)
+		require.EqualValues(t, teamKeys, a.Status().Handled)
+		require.ErrorContains(t, a.Status().LastError, `"l/partition-0" was removed or replaced`)
+		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
+		m.requireCaughtUp(a)
+	})
+}
+
+// The instance has not noticed the reset yet.
+func TestAPartitionCommitsNothingOnceAResetHasBegun(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		m.start("a")
+		time.Sleep(1100 * time.Millisecond)
+		require.NoError(t, listener.Reset(t.Context(), m.instance("tool"), m.clear))
+		m.round()
+		time.Sleep(100 * time.Millisecond)
+		require.Len(t, m.behind(), teamKeys)
+		time.Sleep(5 * time.Second)
+		require.Empty(t, m.behind())
+	})
+}

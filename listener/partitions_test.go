@@ -118,7 +118,8 @@ func (m *team) instance(owner string, change ...func(*listener.Config)) *listene
 func (m *team) start(owner string, change ...func(*listener.Config)) (l *listener.Listener, stop func()) {
 	l = m.instance(owner, change...)
 	end := start(m.t, l)
-	stop = sync.OnceFunc(func() { require.NoError(m.t, end()) })
+	result := sync.OnceValue(end)
+	stop = func() { require.NoError(m.t, result()) }
 	m.t.Cleanup(stop)
 	return l, stop
 }

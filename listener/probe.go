@@ -129,7 +129,8 @@ func (p *prober) measure(ctx context.Context, load func(context.Context) (*readM
 func (p *prober) catchUp(ctx context.Context) error {
 	var goal *finding // the first one
 	var reason error
-	for polls := pause.Doubling(firstPoll, lastPoll); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
+	longest := lastPoll * time.Duration(min(1+len(p.parts)/2, 5)) // it loads a checkpoint for each partition
+	for polls := pause.Doubling(firstPoll, longest); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
 		now := p.tracker.snapshot()
 		m, err := p.measure(ctx, p.load)
 		if err == nil {

@@ -58,16 +58,16 @@ func startReports(ctx context.Context, l *Listener) (end func(error)) {
 		stop()
 		loop.Wait()
 		seen := l.observe()
-		if l.parts != nil { // observe may have used up the time
-			var cancel context.CancelFunc
-			writing, cancel = context.WithTimeout(context.WithoutCancel(running), lastReport)
-			defer cancel()
+		last, cancelLast := context.WithTimeout(context.WithoutCancel(running), lastReport)
+		defer cancelLast()
+		if l.parts == nil { // otherwise observe may have used up the time
+			last = writing
 		}
 		seen.State = checkpoints.Exited
 		if err != nil {
 			seen.State, seen.Error = checkpoints.Failed, shortError(err)
 		}
-		r.write(writing, &seen, true)
+		r.write(last, &seen, true)
 	}
 }
 

@@ -73,6 +73,9 @@ func resetTo[T any](ctx context.Context, store TxStore[T], name string, from eve
 		stopped = found
 		for number := 0; number < stopped.partitions && err == nil; number++ {
 			err = store.InTx(ctx, inPartition(name, partitionName(number)), func(_ T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+				if epochOf(at) < stopped.first { // it is not valid, and must not become so if the reset fails
+					return at, nil
+				}
 				return withEpoch(at, max(epochOf(at), stopped.last+1)), nil
 			})
 		}

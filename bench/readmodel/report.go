@@ -68,7 +68,11 @@ func reportRates(w io.Writer, cases []benchCase, results map[benchCase][]contend
 			for round := range ratios {
 				ratios[round] /= bases[round]
 			}
-			_, _ = fmt.Fprintf(w, "%v\t%s\t%s\t%.2f %s\n", ours, c.base, medianAndRange(ratios, 2), c.target, verdict(median(ratios) >= c.target))
+			target := fmt.Sprintf("%.2f %s", c.target, verdict(median(ratios) >= c.target))
+			if c.base == reading && network == loopback { // there is no wait that partitions could share
+				target = "none"
+			}
+			_, _ = fmt.Fprintf(w, "%v\t%s\t%s\t%s\n", ours, c.base, medianAndRange(ratios, 2), target)
 		}
 	}
 }
