@@ -3,7 +3,7 @@ module github.com/goeventstore/eventstore/listener/pgxstore
 go 1.25.0
 
 require (
-	github.com/goeventstore/eventstore v0.0.0-20261229193151-3a188c86e0bb
+	github.com/goeventstore/eventstore v0.0.0-20261230002831-32a8caa2ac87
 	github.com/jackc/pgx/v5 v5.8.0
 )
 
