@@ -47,11 +47,13 @@ func (l *Listener) runPartitions(ctx context.Context) (err error) {
 	s.runErr, s.pages.Route = ctx.Err, l.route
 	s.hasStarted.Store(l.cfg.OnInit == nil)
 	l.crew.Store(new(crew))
+	reading, stopReading := context.WithCancel(context.WithoutCancel(ctx)) // the partitions must not notice its end
 	var reader sync.WaitGroup
-	reader.Go(func() { s.relay(func() { l.runOwnFanout(ctx) }) })
+	reader.Go(func() { s.relay(func() { l.runOwnFanout(reading) }) })
 	defer func() { // also after a panic
 		s.stop()
 		s.workers.Stop(0)
+		stopReading()
 		reader.Wait()
 		s.endDelivery(ctx)
 		s.pages.Close()
@@ -106,6 +108,7 @@ func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 	s.resumeIfAsked(ctx)
 	asking, cancel := context.WithTimeout(bookkeeping.Mark(ctx), s.cfg.LeaseTTL/2)
 	defer cancel()
+	wasSplitting := s.workers.IsRunning(s.Listener)
 	whole, err := s.sinks.ids.loadWhole(asking, s.cfg.Store)
 	if err == nil {
 		err = s.seats.read(asking)
@@ -114,6 +117,12 @@ func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 		return wait, err
 	}
 	s.layout, s.share = whole.layout, s.seats.share()
+	switch {
+	case s.layout.partitions != 0 && s.hasStarted.Load():
+		s.workers.Assign(ctx, s.Listener, layout{}, nil)
+	case !wasSplitting: // otherwise it may have succeeded since the read
+		s.workers.Assign(ctx, s.Listener, layout{partitions: len(s.parts)}, func() shares.Work { return s.newWork(s.Listener) })
+	}
 	isPaused := s.pauses() || s.seats.others(func(other *seat) bool { return other.Pauses })
 	next, isWaiting := s.assign(ctx, isPaused)
 	hasOthersWorking := s.seats.others(func(other *seat) bool { return !other.IsPaused })
@@ -160,11 +169,11 @@ func (s *sharing) assign(ctx context.Context, isPaused bool) (next seat, isWaiti
 	own := &s.seats.own
 	next = seat{ID: own.ID, TTL: s.cfg.LeaseTTL.Milliseconds(), Pauses: s.pauses(), IsPaused: isPaused}
 	next.IsStarting = !s.hasStarted.Load()
-	var split layout
-	if s.layout.partitions == 0 || next.IsStarting {
-		split.partitions = len(s.parts)
+	for number, part := range s.parts { // before the first one starts, and catches up
+		if !s.workers.IsRunning(part) {
+			s.caughtUp.set(number, !slices.Contains(s.share, number))
+		}
 	}
-	s.workers.Assign(ctx, s.Listener, split, func() shares.Work { return s.newWork(s.Listener) })
 	rank := make([]int, len(s.parts)) // in the claims. Those with a problem are given up first, since a new instance may have the fix
 	for number, part := range s.parts {
 		isOwn, wasRunning := slices.Contains(s.share, number), s.workers.IsRunning(part)
@@ -250,7 +259,6 @@ func (s *sharing) work(ctx context.Context, l *Listener) {
 	err := l.follow(ctx)
 	if l.part != nil {
 		l.tracker.noteWaiting()
-		s.caughtUp.set(l.part.number, true)
 	} else {
 		l.problems.forgetAll() // another instance may have split it
 		l.tracker.setError(nil)

@@ -56,7 +56,7 @@ func (l *Listener) addPartitions() error {
 	return nil
 }
 
-// caughtUp says which of the running partitions have caught up.
+// caughtUp says which partitions have caught up, or belong to another instance.
 type caughtUp struct {
 	mu         sync.Mutex
 	partitions map[int]bool
