@@ -97,7 +97,13 @@ func newSite(t *testing.T, grpc bool) site {
 	if grpc {
 		settings := persistent.DefaultSettings()
 		settings.Where = eventstore.StreamPrefix("order-")
-		require.NoError(t, persistent.Create(t.Context(), connect(strings.Replace(target, "://", "://admin:changeit@", 1)), "$all", "filtered", settings))
+		overGRPC := connect(strings.Replace(target, "://", "://admin:changeit@", 1))
+		sub, err := persistent.CreateAndJoin(t.Context(), overGRPC, persistent.Config{Stream: "$all", Group: "filtered"}, settings)
+		require.NoError(t, err)
+		m, err := sub.Recv(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, m.Nack(t.Context(), persistent.ActionPark, "unknown order"))
+		require.NoError(t, sub.Close())
 	}
 	anonymous := connect(target)
 	web := httptest.NewServer(page.New(page.Config{

@@ -266,6 +266,7 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   assert.deepEqual(await texts('.heading .danger'), ['Discard all…']);
   await press('Replay all…');
   await see('Replay 5 messages?');
+  assert.doesNotMatch(await text(), /Warning: no consumer/);
   await page.keyboard.press('Escape');
   await until(() => !document.querySelector('dialog'));
   await look('group');
@@ -298,6 +299,9 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
     await open('group?stream=%24all&name=filtered', 'This group can lose events.');
     await see('No consumer is connected.');
     await look('filtered');
+    await press('Replay all…');
+    await see('Warning: no consumer is connected.');
+    await page.keyboard.press('Escape');
   }
 }
 

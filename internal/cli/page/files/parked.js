@@ -41,13 +41,16 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
   async function act(route, last) {
     const {verb, style, effect, done} = actions[route];
     try {
+      const {parked, consumers} = await get('group', {stream, name}, signal);
       // A user who may not read the messages can still replay all of them.
-      const chosen = discardAll.hidden ? {count: (await get('group', {stream, name}, signal)).parked, all: true} : await get('parked', {stream, name, last}, signal);
+      const chosen = discardAll.hidden ? {count: parked, all: true} : await get('parked', {stream, name, last}, signal);
       const messages = count(chosen.count, 'message');
       if (chosen.count === '0') {
         fill(outcome, 'These messages are no longer parked.');
       } else {
-        const text = `${scope(chosen)} ${effect(name, chosen.count === '1' ? 'it' : 'them')} You cannot undo this.`;
+        const risk = route === 'replay' && consumers === 0 ? 'Warning: no consumer is connected. The server keeps replayed messages only in memory, ' +
+          'so a restart, an election or an update of the group loses them. Start a consumer first. ' : '';
+        const text = `${risk}${scope(chosen)} ${effect(name, chosen.count === '1' ? 'it' : 'them')} You cannot undo this.`;
         if (!await ask(`${verb} ${messages}?`, text, `${verb} ${messages}`, style)) return;
         await post(route, {stream, name, count: chosen.count, last: chosen.last});
         fill(outcome, `${done} ${messages}.`);
