@@ -109,7 +109,13 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 		b.goroutines.Go(func() {
 			ctx, cancel := context.WithTimeout(b.ctx, b.cfg.Timeout)
 			defer cancel()
-			_ = waitForAcks(ctx, s.consumer.requests()) // if they are lost, the node delivers the events again
+			written, _ := s.consumer.requests().flush(ctx) // if acks are lost, the node delivers the events again
+			if !written.IsZero() {                         // a stall may hold them up, so ackTime begins with the reply to a later call
+				short, stop := context.WithTimeout(ctx, 10*ackTime) // a client that leaves does not wait long
+				defer stop()
+				_ = b.unary(short, sender{isProbe: true}, methodFeatures, &rpcpb.Empty{}, &rpcpb.Empty{})
+				_ = pause.For(ctx, ackTime)
+			}
 			s.cancel()
 		})
 	}
