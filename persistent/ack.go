@@ -26,7 +26,7 @@ func (s *Subscription) Ack(_ context.Context, m ...*Message) error {
 			s.acks = append(s.acks, m.id)
 			s.stats.Acked++
 			s.sizing.failures = 0
-			delete(s.sizing.retries, m.id)
+			s.earlier.noteAck(m, s.sizing.size)
 		}
 	}
 	if len(s.acks) == 0 || c.disconnected {
@@ -59,9 +59,7 @@ func (s *Subscription) Nack(_ context.Context, a Action, reason string, m ...*Me
 	}
 	taken = slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
 	if a == ActionRetry {
-		for _, m := range taken {
-			s.sizing.noteFailure(m)
-		}
+		s.noteFailures(taken, 0)
 	}
 	if err := s.sendNack(a, reason, taken); err != nil { //nolint:contextcheck // see send
 		c.notSent(taken, err)
@@ -87,15 +85,13 @@ func (s *Subscription) RetryAfter(ctx context.Context, d time.Duration, reason s
 		return err
 	}
 	taken = slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
-	if len(taken) > 0 {
-		for _, m := range taken {
-			s.sizing.noteFailure(m)
-			d = min(d, m.received+s.cfg.MessageTimeout*9/10-time.Since(s.epoch))
-		}
-		s.delayRetry(d, reason, taken) //nolint:contextcheck // see send
+	due := time.Since(s.epoch) + d
+	for _, m := range taken {
+		due = min(due, m.received+min(s.cfg.MessageTimeout, s.timeout())*9/10)
 	}
-	if len(s.delayed) >= s.sizing.size { // no other message may end the measurement for a long time
-		s.decideSize(s.timeout())
+	if len(taken) > 0 {
+		s.noteFailures(taken, due)
+		s.delayRetry(due, reason, taken...) //nolint:contextcheck // see send
 	}
 	return c.err()
 }
@@ -259,11 +255,14 @@ type delayed struct {
 	timer    *time.Timer
 }
 
-func (s *Subscription) delayRetry(wait time.Duration, reason string, all []*Message) {
+func (s *Subscription) delayRetry(due time.Duration, reason string, all ...*Message) {
 	d := &delayed{messages: all, reason: reason}
 	s.delayed[d] = struct{}{}
 	s.timers.Add(1)
-	d.timer = time.AfterFunc(wait, func() { s.retryDelayed(d) })
+	d.timer = time.AfterFunc(due-time.Since(s.epoch), func() { s.retryDelayed(d) })
+	if len(s.delayed) >= s.sizing.size { // no other message may end the measurement for a long time
+		s.decideSize(s.timeout())
+	}
 }
 
 // retryDelayed is called by the timer of d, without mu.

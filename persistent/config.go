@@ -23,13 +23,13 @@ type Config struct {
 	// in memory. The worker uses a smaller window while its handlers cannot finish that many in time.
 	//
 	// By default the window starts at 10, and Run grows it up to 8,192 messages or about 4 MiB while handlers are idle.
-	// It does not grow beyond the number of handlers if the group is pinned or has fewer than 3 retries.
+	// It does not grow beyond the number of handlers if the group is pinned, and not at all with fewer than 3 retries.
 	//
-	// To change its window, a worker lets its handlers finish, leaves the group and joins again. That uses up one retry
-	// of each message that waits in the window, and ends the delay of those that have failed.
+	// To change its window, a worker lets its handlers finish, leaves the group and joins again. That costs each message in the
+	// window a retry, so it grows at most MaxRetries-2 times in a row. Only this worker still keeps the delay of a failed one.
 	Window int
 	// AckEvery is the number of acks that are sent in one batch, capped at Window and at 2,000. A smaller batch is sent
-	// after AckAfter, when Recv is blocked by a full window, on Close, and when Run returns. Default: half of Window.
+	// after AckAfter, when the window changes or blocks Recv, on Close, and when Run returns. Default: half of Window.
 	AckEvery int
 	// AckAfter is the longest that an ack is held back for batching. Default: 10 ms.
 	AckAfter time.Duration

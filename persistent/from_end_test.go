@@ -61,7 +61,7 @@ func TestAWorkerWaitsForTheCreatorOfAGroupAtTheEndOfAll(t *testing.T) {
 			}
 			w.add("other-1")
 			w.add("order-1")
-			creator, created := w.far(100*time.Millisecond), make(chan error)
+			creator, created := w.far(100*time.Millisecond, nil), make(chan error)
 			go func() { created <- persistent.Create(t.Context(), creator, all, group, fromEnd) }()
 			time.Sleep(time.Duration(later) * time.Millisecond)
 			sub, err := persistent.CreateAndJoin(t.Context(), w.client, persistent.Config{Stream: all, Group: group}, fromEnd)

@@ -369,7 +369,7 @@ func (s *Subscription) beforeWaiting() time.Duration {
 		_ = s.sendAcks() // an error of the connection ends the wait
 	}
 	if len(s.ready) > 0 {
-		return measurementTime // a resize holds them back, and may be given up
+		return measurementTime // a resize or a delay holds them back
 	}
 	if !s.windowFull() {
 		return 0

@@ -17,8 +17,8 @@ import (
 type Message struct {
 	eventstore.ResolvedEvent // Event is nil for a link whose target cannot be read
 
-	// Retries is the number of earlier deliveries of the message. Servers older than 4.1 do not report it. Servers 4.1
-	// to 20.10.1 report 1 for a message that they redeliver after a lost connection.
+	// Retries is the number of earlier deliveries, including those that no handler saw because a worker left or changed its
+	// window. Servers older than 4.1 do not report it. Servers 4.1 to 20.10.1 report 1 after a lost connection.
 	Retries int
 
 	membership *membership   // that delivered the message
@@ -27,7 +27,8 @@ type Message struct {
 	taken      time.Duration // when Recv returned it, since the epoch too
 
 	// Guarded by the subscription's mu:
-	answered bool // acknowledged or given back
+	answered bool   // acknowledged or given back
+	place    uint32 // a hash of the stream and the number, never 0; different events can have the same ID
 	inWindow linked.Link[Message]
 }
 

@@ -115,7 +115,7 @@ func (s *Subscription) logProblem(n Notice) {
 func (s *Subscription) logGivenBack(a Action, reason string, all []*Message) {
 	for _, m := range all {
 		switch {
-		case a == ActionPark, a == ActionRetry && s.isLastRetry(m, s.settings.last.Load()):
+		case a == ActionPark, a == ActionRetry && s.isLastRetry(m.Retries, s.settings.last.Load()):
 			s.loggerOf(m).Warn("message parked", slog.Int("retries", m.Retries), slog.String("err", reason))
 		case a == ActionRetry:
 			s.logProblem(Notice{Kind: NoticeFailed, Err: errors.New(reason), Message: m})

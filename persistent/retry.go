@@ -3,9 +3,13 @@ package persistent
 import (
 	"context"
 	"errors"
+	"hash/maphash"
+	"maps"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
@@ -27,15 +31,12 @@ func (s *Subscription) retryOrPark(ctx context.Context, m *Message, delay time.D
 	if s.cfg.MaxRetries == 0 || delay == 0 {
 		g = s.groupSettings(ctx)
 	}
-	if s.isLastRetry(m, g) {
+	if s.isLastRetry(m.Retries, g) {
 		_ = s.Nack(ctx, ActionPark, reason, m) // the server would park it without the reason
 		return
 	}
 	if delay == 0 {
 		delay = backoffOf(m.Retries)
-		if g != nil && durationOf(g.MessageTimeout) != Never { // it may be shorter than Config.MessageTimeout
-			delay = min(delay, m.received+durationOf(g.MessageTimeout)*9/10-time.Since(s.epoch))
-		}
 	}
 	_ = s.RetryAfter(ctx, min(max(delay, 0), s.cfg.MessageTimeout-1), reason, m)
 }
@@ -47,12 +48,12 @@ func backoffOf(retries int) time.Duration {
 	return d/2 + rand.N(d)
 }
 
-// isLastRetry reports whether the server parks a message when it is given back. g is nil if the settings are not known.
-func (s *Subscription) isLastRetry(m *Message, g *groupconfig.Group) bool {
+// isLastRetry reports whether the server parks a message that is given back after so many retries. g is nil if the settings are not known.
+func (s *Subscription) isLastRetry(retries int, g *groupconfig.Group) bool {
 	if s.cfg.MaxRetries > 0 {
-		return m.Retries >= s.cfg.MaxRetries
+		return retries >= s.cfg.MaxRetries
 	}
-	return g != nil && m.Retries >= g.MaxRetries
+	return g != nil && retries >= g.MaxRetries
 }
 
 // settingsCache has the settings of the group, as they were last read.
@@ -92,4 +93,69 @@ func (s *Subscription) groupSettings(ctx context.Context) *groupconfig.Group {
 // lookupContext returns the context of a request that the program has not asked for, and that a worker can do without.
 func lookupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(bookkeeping.Mark(ctx), lookupTime)
+}
+
+// earlier has what a worker knows about messages that the server may send again, until the connection is lost. mu guards it.
+type earlier struct {
+	acked, ackedBefore map[uuid.UUID]uint32  // to Message.place. A server may drop a window of acks when a worker leaves
+	failed, carried    map[uuid.UUID]failure // now, and at the last resize
+}
+
+func newEarlier() earlier {
+	return earlier{acked: map[uuid.UUID]uint32{}, ackedBefore: map[uuid.UUID]uint32{}, failed: map[uuid.UUID]failure{}}
+}
+
+var placeSeed = maphash.MakeSeed()
+
+type failure struct {
+	retries int           // servers before 20.10.2 set their count to 1 when a worker leaves
+	due     time.Duration // the end of the delay, since the epoch
+}
+
+func (e *earlier) noteAck(m *Message, window int) {
+	if len(e.acked) >= max(len(e.ackedBefore), min(window, largestWindow)) { // an earlier window may have been larger
+		e.acked, e.ackedBefore = e.ackedBefore, e.acked
+		clear(e.acked)
+	}
+	e.acked[m.id] = m.place
+	delete(e.failed, m.id)
+}
+
+// noteFailures records messages that are given back for a retry at a time.
+func (s *Subscription) noteFailures(all []*Message, due time.Duration) {
+	if len(s.earlier.failed) > 2*max(largestWindow, s.sizing.size) { // most of them are parked, or went to other workers
+		maps.DeleteFunc(s.earlier.failed, func(_ uuid.UUID, f failure) bool { return f.due < time.Since(s.epoch) })
+	}
+	for _, m := range all {
+		if m.Retries == 0 {
+			s.sizing.failures++
+		}
+		s.earlier.failed[m.id] = failure{m.Retries + 1, due}
+	}
+}
+
+// isHeld reports whether a message that a resize has brought back waits in ready for the end of its delay. After a long wait
+// its handler could miss the timeout, so it is then delayed with another nack, unless that would park it.
+func (s *Subscription) isHeld(m *Message, now time.Duration) bool {
+	due := s.earlier.carried[m.id].due
+	return now < due && (due-m.received <= s.timeout()/8 || s.isLastRetry(m.Retries, s.settings.last.Load()))
+}
+
+// admit reports whether Recv returns a message. One that is acked already is acked again, and one that is early is delayed.
+func (s *Subscription) admit(m *Message, f failure) bool {
+	m.place = (uint32(maphash.String(placeSeed, m.Original().Stream))+uint32(m.Original().Number))<<1 | 1
+	if m.Retries > 0 {
+		if s.earlier.acked[m.id] == m.place || s.earlier.ackedBefore[m.id] == m.place {
+			s.acks = append(s.acks, m.id)
+			s.startAckTimer()
+			return false
+		}
+		m.Retries = max(m.Retries, f.retries)
+	}
+	s.window.add(m, s.sizing.size)
+	m.answered = m.taken < f.due
+	if m.answered {
+		s.delayRetry(f.due, "", m)
+	}
+	return !m.answered
 }

@@ -90,7 +90,8 @@ func (s *Subscription) addHandlers(n int) {
 	defer s.unlock()
 	z := &s.sizing
 	z.running += n
-	if size := min(z.running, s.firstSize()); size > z.size && z.resize == nil && s.exchange != nil {
+	size := min(z.running, s.firstSize())
+	if size > z.size && z.resize == nil && s.exchange != nil && s.hasSpareRetry() {
 		z.resize = &resize{size: size}
 	}
 }

@@ -4,15 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
-
-	"github.com/google/uuid"
 )
 
 // A server fixes the window when a worker joins, and starts the timeout of a message when it sends it. So a worker changes
-// its window by leaving and joining again, at a moment when no handler has a message. That repeats no work and parks
-// nothing, but uses up one retry of each message in the window, so it happens only for these reasons:
+// its window by leaving and joining again, while no handler has a message. That costs each message in the window a retry, and
+// happens only for these reasons:
 //
 //   - The next message has waited for a quarter of its timeout. It is not handled, and the window shrinks to the handlers.
 //   - Handlers are idle although the window is in use. It grows to cover the round trip and the messages that wait for a
@@ -25,7 +24,7 @@ const (
 	largestWindow   = 8192    // a server sorts the messages of a worker that leaves in quadratic time
 	windowBytes     = 4 << 20 // a server closes a TCP connection when 10 MiB wait to be sent
 	outageWindow    = 128     // while all messages fail, a larger window only parks more of them
-	retriesToGrow   = 3       // a group with fewer cannot spare one
+	keptRetries     = 2       // of a message, which a window does not use to grow
 	measurementTime = 100 * time.Millisecond
 )
 
@@ -42,10 +41,8 @@ type sizing struct {
 	handling  average       // nanoseconds for a message
 	bytes     average       // of a message
 	failures  int           // of first deliveries, since the last ack
-
-	// retries has the counts of failed messages. Servers before 20.10.2 set them to 1 when a worker leaves, so a slow message
-	// that causes a resize with each attempt would never be parked.
-	retries map[uuid.UUID]int
+	resizes   int           // in a row, each of which may have used a retry of the same message
+	calmAt    time.Duration // when that row ends
 
 	// The present measurement:
 	begun, busy time.Duration
@@ -104,15 +101,12 @@ func (s *Subscription) noteArrivals(n, bytes int) {
 	z.arrived = min(z.arrived+n, defaultWindow)
 }
 
-// noteFailure records a message that is given back for a retry.
-func (z *sizing) noteFailure(m *Message) {
-	if m.Retries == 0 {
-		z.failures++
+// hasSpareRetry reports whether a message can still fail keptRetries times after one more resize.
+func (s *Subscription) hasSpareRetry() bool {
+	if time.Since(s.epoch) >= s.sizing.calmAt {
+		s.sizing.resizes = 0
 	}
-	if z.retries == nil || len(z.retries) > 2*largestWindow { // most of them are parked, or went to other workers
-		z.retries = map[uuid.UUID]int{}
-	}
-	z.retries[m.id] = m.Retries + 1
+	return !s.isLastRetry(s.sizing.resizes+keptRetries, s.settings.last.Load())
 }
 
 // checkWait shrinks the window if the next message has waited so long that a handler may not finish it in time.
@@ -181,13 +175,16 @@ func (s *Subscription) sizeLimit() (limit int, advice string) {
 	case z.running == 0: // the caller of Recv may rely on the window to limit its goroutines
 		return first, "set Config.Window, or use Run"
 	case g != nil && strings.HasPrefix(g.Strategy, string(StrategyPinned)):
-		return first, "set Config.Window, because a worker that changes its window would move streams between pinned workers"
-	case g != nil && g.MaxRetries < retriesToGrow:
-		return first, "set Config.Window, because the group has too few retries for a worker to change its window"
+		limit, advice = first, "set Config.Window, because a worker that changes its window would move streams between pinned workers"
 	case z.failures >= min(z.size/2, outageWindow):
-		return max(first, outageWindow), ""
+		limit = max(first, outageWindow)
+	default:
+		limit, advice = max(first, min(largestWindow, windowBytes/max(int(z.bytes.mean), 1))), "set Config.Window, or run more workers"
 	}
-	return max(first, min(largestWindow, windowBytes/max(int(z.bytes.mean), 1))), "set Config.Window, or run more workers"
+	if limit > z.size && !s.hasSpareRetry() {
+		return max(z.size, defaultWindow), "set Config.Window, because the group has too few retries for a worker to change its window"
+	}
+	return limit, advice
 }
 
 // continueResize leaves the group if a resize waits and no handler has a message. Recv then joins again.
@@ -219,9 +216,11 @@ func (s *Subscription) setNextSize() {
 	z := &s.sizing
 	if !z.hasLeftToResize() {
 		z.size, z.resize = min(z.size, s.firstSize()), nil // a large window may have cost the connection
-		z.retries = nil
+		s.earlier = newEarlier()
 		return
 	}
+	s.earlier.carried = maps.Clone(s.earlier.failed)
+	z.resizes, z.calmAt = z.resizes+1, time.Since(s.epoch)+min(s.timeout(), time.Minute)
 	if z.resize.isLate { // the earlier times no longer apply, and the window must not grow again at once
 		z.handling = average{mean: max(z.handling.mean, float64(s.timeout()/32)), count: z.handlers()}
 	}

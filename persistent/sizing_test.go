@@ -27,7 +27,9 @@ type load struct {
 	workers          int // default: 1
 	size             int // of the data of an event
 	roundTrip        time.Duration
+	link             func(faultnet.Dialer) faultnet.Dialer // between the delay and the server; may be nil
 	takes            func(n int64) time.Duration
+	failsFirst       func(n int64) int  // how often a good message fails; may be nil
 	isBad            func(n int64) bool // it always fails; may be nil
 	cfg              persistent.Config
 	settings         func(*persistent.Settings) // may be nil
@@ -61,9 +63,12 @@ func (w *world) fill(events, size int) {
 }
 
 // far returns another client, which has the same protocol and log.
-func (w *world) far(roundTrip time.Duration) *eventstore.Client {
+func (w *world) far(roundTrip time.Duration, link func(faultnet.Dialer) faultnet.Dialer) *eventstore.Client {
 	w.t.Helper()
 	distance := faultnet.Distance{Inner: w.server, RoundTrip: roundTrip}
+	if link != nil {
+		distance.Inner = link(w.server)
+	}
 	c, err := eventstore.Connect(w.t.Context(), w.target, eventstore.WithDialer(distance.Dial),
 		eventstore.WithLogger(slog.New(slog.NewTextHandler(w.log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 	require.NoError(w.t, err)
@@ -79,7 +84,7 @@ func (w *world) work(l load) *outcome {
 	if l.settings != nil {
 		l.settings(&settings)
 	}
-	missing := map[int64]bool{}
+	missing, attempts := map[int64]bool{}, map[int64]int{}
 	for n := range int64(l.events) {
 		if l.isBad == nil || !l.isBad(n) {
 			missing[n] = true
@@ -96,7 +101,7 @@ func (w *world) work(l load) *outcome {
 	}
 	var running sync.WaitGroup
 	for range max(l.workers, 1) {
-		sub, err := persistent.CreateAndJoin(ctx, w.far(l.roundTrip), l.cfg, settings)
+		sub, err := persistent.CreateAndJoin(ctx, w.far(l.roundTrip, l.link), l.cfg, settings)
 		require.NoError(w.t, err)
 		handle := func(_ context.Context, m *persistent.Message) error {
 			n, called, stats := m.Event.Number, time.Now(), sub.Stats()
@@ -107,6 +112,10 @@ func (w *world) work(l load) *outcome {
 			o.mostHeld = max(o.mostHeld, stats.InFlight+stats.Buffered)
 			if l.isBad != nil && l.isBad(n) {
 				return errors.New("broken")
+			}
+			attempts[n]++
+			if l.failsFirst != nil && attempts[n] <= l.failsFirst(n) {
+				return errors.New("not yet")
 			}
 			if !missing[n] {
 				w.t.Errorf("event %d was handled twice", n)
@@ -256,18 +265,21 @@ func TestAnExplicitWindowIsAnUpperLimit(t *testing.T) {
 	})
 }
 
-func TestAWorkerThatJoinsLearnsTheTimeoutOfItsGroup(t *testing.T) {
-	inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
-		w.fill(30, 0)
-		require.NoError(t, persistent.Create(t.Context(), w.client, stream, group, settingsWith(func(s *persistent.Settings) { s.MessageTimeout = 3 * time.Second })))
-		sub, calls := w.join(persistent.Config{Stream: stream, Group: group}), 0
-		w.runFor(sub, 5*time.Minute, 1, func(*persistent.Message) error {
-			calls++
-			time.Sleep(2 * time.Second)
-			return nil
+// It learns the timeout once 10 messages have arrived. Before that, it drops the copies of those that it has acked.
+func TestAWorkerThatIsNotToldTheTimeoutRepeatsNothing(t *testing.T) {
+	for _, events := range []int{3, 30} {
+		inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
+			w.fill(events, 0)
+			require.NoError(t, persistent.Create(t.Context(), w.client, stream, group, settingsWith(func(s *persistent.Settings) { s.MessageTimeout = 3 * time.Second })))
+			sub, calls := w.join(persistent.Config{Stream: stream, Group: group}), 0
+			w.runFor(sub, 5*time.Minute, 1, func(*persistent.Message) error {
+				calls++
+				time.Sleep(2 * time.Second)
+				return nil
+			})
+			require.Equal(t, events, calls)
 		})
-		require.Equal(t, 30, calls)
-	})
+	}
 }
 
 // runFor runs a handler for some time, and closes the subscription.
@@ -303,7 +315,7 @@ func TestASlowCallerOfRecvGetsEachMessageOnce(t *testing.T) {
 func TestAnOutageDoesNotParkTheBacklog(t *testing.T) {
 	inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
 		w.fill(4000, 0)
-		sub, err := persistent.CreateAndJoin(t.Context(), w.far(20*time.Millisecond), persistent.Config{Stream: stream, Group: group}, persistent.DefaultSettings())
+		sub, err := persistent.CreateAndJoin(t.Context(), w.far(20*time.Millisecond, nil), persistent.Config{Stream: stream, Group: group}, persistent.DefaultSettings())
 		require.NoError(t, err)
 		w.runFor(sub, 2*time.Minute, 8, func(m *persistent.Message) error {
 			time.Sleep(time.Millisecond)
@@ -335,7 +347,7 @@ func TestCloseDuringAResizeLosesNoAck(t *testing.T) {
 	for after := 90 * time.Millisecond; after < 300*time.Millisecond; after += testenv.ByLane(30*time.Millisecond, 3*time.Millisecond) {
 		inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
 			w.fill(200, 0)
-			c, calls := w.far(20*time.Millisecond), 0
+			c, calls := w.far(20*time.Millisecond, nil), 0
 			sub, err := persistent.CreateAndJoin(t.Context(), c, persistent.Config{Stream: stream, Group: group}, persistent.DefaultSettings())
 			require.NoError(t, err)
 			w.runFor(sub, after, 1, func(*persistent.Message) error {

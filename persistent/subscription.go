@@ -98,6 +98,7 @@ type Subscription struct {
 
 	window       window
 	sizing       sizing
+	earlier      earlier
 	acks         []uuid.UUID // that are not sent yet
 	ack          messages.PersistentAck
 	nak          messages.PersistentNak
@@ -151,7 +152,7 @@ func Join(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription,
 func join(ctx context.Context, c *eventstore.Client, cfg *Config) (*Subscription, error) {
 	s := &Subscription{
 		target: cfg.target(c), cfg: *cfg, epoch: time.Now(), recvLock: make(chan struct{}, 1), retries: pause.NewRetries(),
-		delayed: map[*delayed]struct{}{}, noticeLock: make(chan struct{}, 1),
+		delayed: map[*delayed]struct{}{}, noticeLock: make(chan struct{}, 1), earlier: newEarlier(),
 		settings: settingsCache{lock: make(chan struct{}, 1), wanted: make(chan struct{}, 1)},
 	}
 	s.sizing.size = s.firstSize()
@@ -176,7 +177,7 @@ func (s *Subscription) wrap(op string, err error) error {
 // Otherwise it keeps waiting, although no more events can arrive.
 func (s *Subscription) Recv(ctx context.Context) (*Message, error) {
 	if ctx.Err() == nil {
-		if m := s.nextReady(); m != nil { // the usual case
+		if m := s.nextReady(); m != nil { //nolint:contextcheck // see send. This is the usual case.
 			return m, nil
 		}
 	}
@@ -193,7 +194,7 @@ func (s *Subscription) Recv(ctx context.Context) (*Message, error) {
 		if ctx.Err() != nil {
 			return nil, s.wrap("receive", pause.ContextError(ctx, nil))
 		}
-		if m := s.nextReady(); m != nil {
+		if m := s.nextReady(); m != nil { //nolint:contextcheck // see send
 			return m, nil
 		}
 		var err error
@@ -213,27 +214,31 @@ func (s *Subscription) Recv(ctx context.Context) (*Message, error) {
 func (s *Subscription) nextReady() *Message {
 	s.mu.Lock()
 	defer s.unlock()
-	if len(s.ready) == 0 || s.exchange == nil || s.exchange.Err() != nil {
-		return nil
+	for s.exchange != nil && s.exchange.Err() == nil {
+		now := time.Since(s.epoch)
+		next := slices.IndexFunc(s.ready, func(m Message) bool { return !s.isHeld(&m, now) })
+		if next < 0 {
+			return nil
+		}
+		s.ready[0], s.ready[next] = s.ready[next], s.ready[0]
+		m, failed := &s.ready[0], s.earlier.carried[s.ready[0].id]
+		s.checkWait(now - max(m.received, failed.due))
+		s.continueResize()
+		if s.sizing.resize != nil {
+			return nil
+		}
+		m.taken, s.ready = now, s.ready[1:]
+		if len(s.ready) == 0 {
+			s.ready = nil // an empty slice would keep the messages
+		}
+		if s.admit(m, failed) {
+			s.sizing.mostTaken = max(s.sizing.mostTaken, s.window.n-len(s.delayed))
+			s.stats.Delivered++
+			s.noteProgress()
+			return m
+		}
 	}
-	m, now := &s.ready[0], time.Since(s.epoch)
-	s.checkWait(now - m.received)
-	s.continueResize()
-	if s.sizing.resize != nil {
-		return nil
-	}
-	m.taken, s.ready = now, s.ready[1:]
-	if len(s.ready) == 0 {
-		s.ready = nil // an empty slice would keep the messages
-	}
-	if m.Retries > 0 {
-		m.Retries = max(m.Retries, s.sizing.retries[m.id])
-	}
-	s.window.add(m, s.sizing.size)
-	s.sizing.mostTaken = max(s.sizing.mostTaken, s.window.n-len(s.delayed))
-	s.stats.Delivered++
-	s.noteProgress()
-	return m
+	return nil
 }
 
 // returnToRecv lets the next Recv return a message again that was not answered.

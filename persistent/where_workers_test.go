@@ -32,9 +32,6 @@ func TestWorkersWithDifferentFiltersAreReported(t *testing.T) {
 		}
 		require.NoError(t, w.join(persistent.Config{Stream: stream, Group: group, Where: eventstore.Category("a").Or("b")}).Close())
 		require.Equal(t, 4, strings.Count(w.log.String(), warning))
-		stored, err := w.client.LastEvent(t.Context(), "$persistentsubscription-"+both+"-where")
-		require.NoError(t, err)
-		require.Equal(t, `Category ["a" "b"]`, string(stored.Event.Data), "workers of other releases compare this text")
 		w.fill(10, 0)
 		w.runFor(w.join(persistent.Config{Stream: stream, Group: group}), time.Second, 1, func(*persistent.Message) error { return nil })
 		require.Equal(t, 5, strings.Count(w.log.String(), warning))
@@ -43,6 +40,27 @@ func TestWorkersWithDifferentFiltersAreReported(t *testing.T) {
 		require.NoError(t, persistent.Delete(t.Context(), w.client, stream, group))
 		require.NoError(t, w.createAndJoin(persistent.Config{Stream: stream, Where: eventstore.Category("b")}).Close())
 		require.Equal(t, 5, strings.Count(w.log.String(), warning), "a new group has no earlier workers")
+	})
+}
+
+// Workers of other releases compare these texts.
+func TestTheStoredFormOfAFilter(t *testing.T) {
+	inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
+		for _, c := range []struct {
+			where eventstore.Filter
+			text  string
+		}{
+			{eventstore.Category("b").Or("a"), `Category ["a" "b"]`},
+			{eventstore.EventTypePrefix("refunded", "paid"), `EventType Prefix ["paid" "refunded"]`},
+			{eventstore.StreamPrefix("größe"), `StreamId Prefix ["größe"]`},
+			{eventstore.Filter{}, ""},
+		} {
+			require.NoError(t, w.createAndJoin(persistent.Config{Stream: stream, Where: c.where}).Close())
+			stored, err := w.client.LastEvent(t.Context(), "$persistentsubscription-"+both+"-where")
+			require.NoError(t, err)
+			require.Equal(t, "$WorkerFilter", stored.Event.Type)
+			require.Equal(t, c.text, string(stored.Event.Data))
+		}
 	})
 }
 

@@ -94,6 +94,9 @@ func (r *groupRun) checkGroup(group string) string {
 				done[p.number] = true
 			}
 		}
+		for _, e := range l.parkedHere() {
+			done[e.number] = done[e.number] || r.mayLoseReplayed(e, periods[len(periods)-1].from)
+		}
 	}
 	for n := range int64(len(r.ids)) {
 		if !done[n] {
@@ -105,6 +108,11 @@ func (r *groupRun) checkGroup(group string) string {
 		}
 	}
 	return ""
+}
+
+// mayLoseReplayed reports whether a parked message was replayed before the last start of its group, which forgets it.
+func (r *groupRun) mayLoseReplayed(e parkedEntry, lastStart time.Duration) bool {
+	return slices.ContainsFunc(r.replays, func(p replay) bool { return p.group == e.group && e.at <= p.at && p.at < lastStart })
 }
 
 // periodOf returns the index of the period of its group in which a consumer has joined.
@@ -432,7 +440,7 @@ const maxLineDelay = 6 * time.Second
 
 // checkClients compares what the consumers have received with what their workers got and did. Each message must be
 // returned once and in order. Each response must be sent once, and only if a worker has given it. If the connection
-// was not lost, it must be sent.
+// was not lost, it must be sent. A client may itself ack another copy of a message that its worker has acked.
 func (r *groupRun) checkClients() string {
 	sentTo := make(map[*consumer][]logEntry)
 	type responseKey struct {
@@ -448,16 +456,22 @@ func (r *groupRun) checkClients() string {
 		k := responseKey{a.m, a.id, a.response}
 		given[k] = append(given[k], a)
 	}
+	isAcked := func(s logEntry, until time.Duration) bool {
+		return slices.ContainsFunc(r.responses, func(a sentResponse) bool {
+			return a.response == acked && a.id == s.id && a.m.client == s.m.client && a.at <= until
+		})
+	}
 	for _, s := range r.wire.log {
 		switch s.kind {
 		case entryDelivery:
 			sentTo[s.m] = append(sentTo[s.m], s)
 		case entryResponse:
 			k := responseKey{s.m, s.id, s.response}
-			if len(given[k]) == 0 || given[k][0].at > s.at {
+			if len(given[k]) > 0 && given[k][0].at <= s.at {
+				given[k] = given[k][1:]
+			} else if s.response != acked || !isAcked(s, s.at) {
 				return fmt.Sprintf("the worker has not given this response: %v", s)
 			}
-			given[k] = given[k][1:]
 		default:
 		}
 	}
@@ -474,6 +488,12 @@ func (r *groupRun) checkClients() string {
 	}
 	for _, g := range r.got {
 		all := sentTo[g.m]
+		for len(all) > 0 && all[0].retries > 0 && isAcked(all[0], never) {
+			if all[0].id == g.id && all[0].retries == g.retries {
+				break
+			}
+			all = all[1:]
+		}
 		if len(all) == 0 {
 			return fmt.Sprintf("%v returned the message %.8s, which the server has not sent", g.m, g.id)
 		}

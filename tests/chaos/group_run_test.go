@@ -66,6 +66,7 @@ type groupRun struct {
 	responses    []sentResponse
 	got          []receivedMessage
 	parked       []parkedEntry
+	replays      []replay
 	checkpoints  []checkpointWrite
 	periodStarts []periodStart
 	lost         map[*consumer]bool // consumers that have reported a lost connection
@@ -79,6 +80,11 @@ type sentResponse struct {
 	id       uuid.UUID
 	response response
 	delay    time.Duration // the longest time until the client sends it
+}
+
+type replay struct {
+	group string
+	at    time.Duration
 }
 
 // receivedMessage is a message that a worker has received.
@@ -275,8 +281,10 @@ func (r *groupRun) runStep(ctx context.Context, d managerStep) {
 		r.create(ctx, d.group, d.settings)
 	case replayParked:
 		if r.admin != nil && !r.real {
-			// A real server loses replayed messages that are not acknowledged when the group is updated.
 			require.NoError(r.t, r.admin.ReplayParked(ctx, r.main, group))
+			r.mu.Lock()
+			r.replays = append(r.replays, replay{group, r.wire.now()})
+			r.mu.Unlock()
 		}
 	case cutLines:
 		r.srv.Cut()

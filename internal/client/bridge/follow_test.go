@@ -231,8 +231,7 @@ func TestASilentConsumerIsReplaced(t *testing.T) {
 			openCalls(p, callGroup)[0].Silence() // now while it has a message
 			write(t, w.tcp, "a", 1)
 			time.Sleep(time.Minute)
-			require.NoError(t, m.Ack(t.Context()))
-			require.NoError(t, receive(t, worker).Ack(t.Context())) // its ack was lost
+			require.NoError(t, m.Ack(t.Context())) // it is lost, and the worker repeats it
 			require.EqualValues(t, 1, receive(t, worker).Event.Number)
 		})
 	}
