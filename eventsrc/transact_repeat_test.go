@@ -318,3 +318,16 @@ func TestATransactionWritesWithTheCredentialsOfItsViews(t *testing.T) {
 		require.NoError(t, deposit(eventstore.As("ops", "changeit")))
 	})
 }
+
+func TestTheReceiptOfACreation(t *testing.T) {
+	storage := eventsrc.Memory()
+	accounts := funded(t, storage, 100)
+	_, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+		accounts.Emit(tx, "new", Opened{})
+		return nil
+	}, eventsrc.RequestID("open"))
+	require.NoError(t, err)
+	page, err := storage.ReadPage(t.Context(), "eventsrc_transaction-open", 0, 10)
+	require.NoError(t, err)
+	require.JSONEq(t, `{"stored":[{"stream":"account-new","last":0}],"created":["account"]}`, string(page.Events[0].Event.Data))
+}
