@@ -227,7 +227,8 @@ func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error)
 
 // dateReplay sets OldestWaiting for a group in which only replayed messages wait.
 func (m *measurement) dateReplay(ctx context.Context) {
-	if replay, _ := m.lastReplay(ctx); replay != nil {
+	replay, _ := m.lastReplay(ctx)
+	if replay != nil {
 		m.OldestWaiting = replay.Created
 	}
 }

@@ -100,7 +100,8 @@ func (t target) warnIfReplayed(ctx context.Context) {
 	if g == nil || g.Unfinished == 0 {
 		return
 	}
-	if err := groupconfig.CheckReplayed(ctx, t.client, &g.Settings, t.opts...); errors.Is(err, groupconfig.ErrReplayed) {
+	err := groupconfig.CheckReplayed(ctx, t.client, &g.Settings, t.opts...)
+	if errors.Is(err, groupconfig.ErrReplayed) {
 		t.logger().WarnContext(ctx, "an update loses replayed messages; let workers finish a replay before an update", slog.Any("err", err))
 	}
 }

@@ -138,7 +138,8 @@ func (s *Subscription) noteFailures(all []*Message, due time.Duration) {
 // its handler could miss the timeout, so it is then delayed with another nack, unless that would park it.
 func (s *Subscription) isHeld(m *Message, now time.Duration) bool {
 	due := s.earlier.carried[m.id].due
-	return now < due && (due-m.received <= s.timeout()/8 || s.isLastRetry(m.Retries, s.settings.last.Load()))
+	mayWait := due-m.received <= s.timeout()/8 || s.isLastRetry(m.Retries, s.settings.last.Load())
+	return now < due && mayWait
 }
 
 // admit reports whether Recv returns a message. One that is acked already is acked again, and one that is early is delayed.

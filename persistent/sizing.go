@@ -85,7 +85,8 @@ func (s *Subscription) ackEvery() int {
 
 // timeout returns the MessageTimeout of the group, as far as it is known.
 func (s *Subscription) timeout() time.Duration {
-	if g := s.settings.last.Load(); g != nil && g.MessageTimeout > 0 {
+	g := s.settings.last.Load()
+	if g != nil && g.MessageTimeout > 0 {
 		return time.Duration(g.MessageTimeout) * time.Millisecond
 	}
 	return s.cfg.MessageTimeout

@@ -177,7 +177,8 @@ func (s *Subscription) wrap(op string, err error) error {
 // Otherwise it keeps waiting, although no more events can arrive.
 func (s *Subscription) Recv(ctx context.Context) (*Message, error) {
 	if ctx.Err() == nil {
-		if m := s.nextReady(); m != nil { //nolint:contextcheck // see send. This is the usual case.
+		m := s.nextReady() //nolint:contextcheck // see send. This is the usual case.
+		if m != nil {
 			return m, nil
 		}
 	}
@@ -194,7 +195,8 @@ func (s *Subscription) Recv(ctx context.Context) (*Message, error) {
 		if ctx.Err() != nil {
 			return nil, s.wrap("receive", pause.ContextError(ctx, nil))
 		}
-		if m := s.nextReady(); m != nil { //nolint:contextcheck // see send
+		m := s.nextReady() //nolint:contextcheck // see send
+		if m != nil {
 			return m, nil
 		}
 		var err error

@@ -130,7 +130,8 @@ func describeWhere(where *eventstore.Filter) string {
 	if where.IsZero() {
 		return ""
 	}
-	if categories := filters.CategoriesOf(where); categories != nil {
+	categories := filters.CategoriesOf(where)
+	if categories != nil {
 		return fmt.Sprintf("Category %q", slices.Sorted(slices.Values(categories)))
 	}
 	m, _ := where.Message()

@@ -162,7 +162,8 @@ func (u *updateGroup) checkReplayed(ctx context.Context, std streams, c *eventst
 
 // confirmRestart asks before a group is updated that is in use.
 func (u *updateGroup) confirmRestart(ctx context.Context, std streams, g *admin.Group) error {
-	if before := g.Settings.ForCreate(); u.apply(before) != before {
+	before := g.Settings.ForCreate()
+	if u.apply(before) != before {
 		_, _ = fmt.Fprintln(std.err, "Warning: a worker that calls CreateAndJoin with the old settings will fail at its next start. Change them in its code too.")
 	}
 	if g.Processed == 0 && g.InFlight == 0 && g.Connections == 0 {

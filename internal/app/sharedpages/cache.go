@@ -163,7 +163,8 @@ func (p *Cache) Trim() {
 	p.closeUnusedFor(keptTime)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for len(p.kept) > 0 && (p.bytes > keptBytes || time.Since(p.kept[0].used) > keptTime) {
+	mustDrop := func() bool { return p.bytes > keptBytes || time.Since(p.kept[0].used) > keptTime }
+	for len(p.kept) > 0 && mustDrop() {
 		p.bytes -= p.kept[0].bytes
 		p.kept = slices.Delete(p.kept, 0, 1)
 	}

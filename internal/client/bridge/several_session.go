@@ -75,7 +75,8 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	if f.method == methodSession {
 		return encodeSession(&m)
 	}
-	if size := rpc.HeadSize + len(request); size > maxRecordsBody {
+	size := rpc.HeadSize + len(request)
+	if size > maxRecordsBody {
 		return nil, tcpext.TooLarge.Errorf("the append takes %d bytes, but servers accept at most %d for several streams", size, maxRecordsBody)
 	}
 	return rpc.EndMessage(append(rpc.BeginMessage(nil), request...), 0), nil
