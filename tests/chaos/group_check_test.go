@@ -317,11 +317,11 @@ func (l *period) unseenDeliveries(p *messageState, at time.Duration) int {
 	if !p.replayed {
 		written = l.r.written[p.number]
 	}
-	ended := l.consumersEnded(written, at)
 	if l.r.bridged() {
-		return ended
+		const lingers = 550 * time.Millisecond // the call of a consumer that has left, so that the node reads its last acks
+		return l.consumersEnded(written-lingers, at)
 	}
-	return min(ended, 1)
+	return min(l.consumersEnded(written, at), 1)
 }
 
 // consumersEnded returns how many consumers ended between from and to. The log does not have what the server sent to
