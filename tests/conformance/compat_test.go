@@ -250,10 +250,33 @@ func (c *compat) write(folder string) error {
 	return os.WriteFile(filepath.Join(folder, c.fileName()), append(text, '\n'), 0o600)
 }
 
-// row returns the row of the table in compatPage.
-func (c *compat) row() string {
-	return fmt.Sprintf("| [%s](../../testdata/compat/%s) | %s | %d | %d | %d |",
-		c.Server, c.fileName(), c.Protocol, c.Passed, c.Failed, c.Skipped)
+// cell returns the results for the table in compatPage, with a link to their file.
+func (c *compat) cell() string {
+	text := fmt.Sprintf("%d passed", c.Passed)
+	if c.Failed > 0 {
+		text += fmt.Sprintf(", %d failed", c.Failed)
+	}
+	return fmt.Sprintf("[%s](../../testdata/compat/%s)", text, c.fileName())
+}
+
+// compatTable returns the table in compatPage, with one row for each version. all is sorted by version.
+func compatTable(all []compat) string {
+	var table strings.Builder
+	table.WriteString("| Server | TCP | gRPC | Library at |\n|---|---|---|---|\n")
+	for len(all) > 0 {
+		version, cells := all[0].Server, map[string]string{}
+		var commits []string
+		for len(all) > 0 && all[0].Server == version {
+			cells[all[0].Protocol] = all[0].cell()
+			for _, run := range all[0].Runs {
+				commits = append(commits, run.Commit)
+			}
+			all = all[1:]
+		}
+		slices.Sort(commits)
+		_, _ = fmt.Fprintf(&table, "| %s | %s | %s | %s |\n", version, cells[overTCP], cells[overGRPC], strings.Join(slices.Compact(commits), ", "))
+	}
+	return table.String()
 }
 
 // versionNumbers returns the numbers of a version or of the name of a file, so that 4.1.4 is sorted before 20.10.5.
@@ -275,7 +298,7 @@ func TestTheManualListsTheTestedServers(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(compatFolder, "*.json"))
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
-	rows := []string{"| Server | Protocol | Passed | Failed | Skipped |", "|---|---|---|---|---|"}
+	var all []compat
 	slices.SortStableFunc(files, func(a, b string) int { return slices.Compare(versionNumbers(a), versionNumbers(b)) })
 	for _, file := range files {
 		c, err := readCompat(file)
@@ -294,7 +317,7 @@ func TestTheManualListsTheTestedServers(t *testing.T) {
 		for _, run := range c.Runs {
 			require.Regexp(t, `^[0-9a-f]{7,}(-dirty)?$`, run.Commit, "%s: each run must name its commit", file)
 		}
-		rows = append(rows, c.row())
+		all = append(all, c)
 	}
 	const file = "../../" + compatPage
 	page, err := os.ReadFile(file)
@@ -304,7 +327,7 @@ func TestTheManualListsTheTestedServers(t *testing.T) {
 	require.True(t, ok)
 	is, tail, ok := strings.Cut(rest, end)
 	require.True(t, ok)
-	want := strings.Join(rows, "\n") + "\n"
+	want := compatTable(all)
 	if os.Getenv("UPDATE_DOCS") != "" {
 		require.NoError(t, os.WriteFile(file, []byte(head+begin+want+end+tail), 0o600))
 		return

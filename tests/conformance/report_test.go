@@ -164,7 +164,7 @@ func TestResultsOfEachProtocolHaveTheirOwnFile(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []any{overGRPC, 0, 1}, []any{c.Protocol, c.Passed, c.Failed})
 	require.Equal(t, "gRPC has no transactions.", c.LeftOut["TestTransaction"])
-	require.Contains(t, c.row(), "(../../testdata/compat/23.10.6-grpc.json) | gRPC |")
+	require.Equal(t, "[0 passed, 1 failed](../../testdata/compat/23.10.6-grpc.json)", c.cell())
 }
 
 func TestResultsAreWrittenOnlyForARealServer(t *testing.T) {
