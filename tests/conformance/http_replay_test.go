@@ -111,13 +111,19 @@ var comparedHeaders = []string{
 	"Content-Type", "Location", "Www-Authenticate", "Es-Currentversion", "Es-Position", "Cache-Control", "Vary", "Etag",
 }
 
-// replayHTTP plays a recording of HTTP to a new server.
-func replayHTTP(t *testing.T, rec *recording) {
+func readHTTP(t *testing.T, rec *recording) []httpPair {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(capturesDir, filepath.FromSlash(rec.path)))
 	require.NoError(t, err)
 	pairs, err := parseHTTP(string(b))
 	require.NoError(t, err)
+	return pairs
+}
+
+// replayHTTP plays a recording of HTTP to a new server.
+func replayHTTP(t *testing.T, rec *recording) {
+	t.Helper()
+	pairs := readHTTP(t, rec)
 	// Without a log on disk, the headers for caches differ from those of a real server.
 	srv := newServed(t, server.Config{DB: t.TempDir(), Dialect: rec.dialect(), Projections: !rec.withoutProjections(), EnableAtomPubOverHTTP: true})
 	admin := dialPeer(t, srv)

@@ -48,6 +48,8 @@ const (
 	modeGossip mode = "gossip"
 	// modeHTTP sends requests over HTTP to a server with projections.
 	modeHTTP mode = "http"
+	// modeManaging makes package admin repeat the requests that manage a projection.
+	modeManaging mode = "managing"
 	// modeMembers compares the keys and types of the members in one gossip document with those of the embedded server.
 	modeMembers mode = "members"
 )
@@ -266,7 +268,7 @@ func (m *manifest) entry(columns []string) error {
 	case kind == "file":
 		r := &recording{path: path, mode: mode(columns[2])}
 		m.files = append(m.files, r)
-		if !slices.Contains([]mode{modeReplay, modeProjections, modeTimed, modeParse, modeCluster, modeTimeline, modeGossip, modeFailovers, modeBursts, modeHTTP, modeMembers}, r.mode) {
+		if !slices.Contains([]mode{modeReplay, modeProjections, modeTimed, modeParse, modeCluster, modeTimeline, modeGossip, modeFailovers, modeBursts, modeHTTP, modeManaging, modeMembers}, r.mode) {
 			return fmt.Errorf("unknown mode %q", r.mode)
 		}
 		return nil
@@ -400,7 +402,7 @@ func (m *manifest) complete(dir string) error {
 		if err == nil && d.IsDir() && path != dir && (d.Name() == newerName || d.Name() == "grpc") {
 			return fs.SkipDir // the first has a manifest of its own, and tests/official reads the second
 		}
-		if err != nil || d.IsDir() || slices.Contains([]string{manifestName, readmeName, listName, "go.mod"}, d.Name()) {
+		if err != nil || d.IsDir() || slices.Contains([]string{manifestName, readmeName, listName}, d.Name()) {
 			return err
 		}
 		rel, err := filepath.Rel(dir, path)

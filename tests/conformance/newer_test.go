@@ -2,9 +2,7 @@ package conformance_test
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net/http"
 	"os"
@@ -37,7 +35,7 @@ const (
 )
 
 // newerDialects has the dialect of each recorded version.
-var newerDialects = map[string]string{"20.10.5": "20.10", "21.10.11": "21.10", "22.10.5": "22.6", "23.10.6": "23.10"}
+var newerDialects = map[string]string{"20.10.5": "20.10", "21.10.11": "21.10", "22.10.5": "22.6", "23.10.6": "23.10", "26.1.0": "26.1"}
 
 // newerDialect returns a dialect with the options of the recorded server: plain TCP, and on 23.10.6 anonymous access in
 // most recordings over TCP.
@@ -56,9 +54,6 @@ func (r *recording) newerDialect(name string) server.Dialect {
 func TestReplayNewer(t *testing.T) {
 	t.Parallel()
 	folder := filepath.Join(capturesDir, newerName)
-	if _, err := os.Stat(folder); errors.Is(err, fs.ErrNotExist) {
-		t.Skip("only a checkout of the repository has these recordings")
-	}
 	m, err := readManifest(folder)
 	require.NoError(t, err)
 	list, err := readDifferences(filepath.Join(folder, listName))

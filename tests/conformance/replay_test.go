@@ -40,6 +40,9 @@ func replay(t *testing.T, rec *recording) {
 	case modeHTTP:
 		replayHTTP(t, rec)
 		return
+	case modeManaging:
+		replayManaging(t, rec)
+		return
 	case modeGossip:
 		replayGossip(t, rec, readGossip(t, rec)).report(t, "")
 		return

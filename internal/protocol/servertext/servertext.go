@@ -99,7 +99,7 @@ func IsProjectionReply(text, reply string) bool {
 // Texts of the HTTP API.
 
 // RefusesProjectionDelete reports whether a projection was not deleted because it is still running, or belongs to the
-// system. The first text is the reason of an HTTP reply, which is not recorded. The second is a gRPC status, recorded
+// system. The first text is the reason of an HTTP reply, recorded from 26.1.0. The second is a gRPC status, recorded
 // from 23.10.6 and 26.1.0.
 func RefusesProjectionDelete(text string) bool {
 	return strings.Contains(text, "hasn't been stopped") || strings.Contains(text, "received OperationFailed")
