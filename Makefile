@@ -16,6 +16,5 @@ lint:
 fmt:
 	"$$(go tool -C internal/tools -n golangci-lint)" fmt
 
-generate: # the code for .proto files, and api/
+generate: # the code for .proto files
 	go generate work
-	go run ./tests/repo/apidump

@@ -16,11 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/atomicstore"
 	"github.com/goeventstore/eventstore/atomicstore/atomicgrpc"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/testkit/apicheck"
 	"github.com/goeventstore/eventstore/typed"
 )
-
-func TestExportedNames(t *testing.T) { apicheck.Module(t, "../..", "atomicstore/atomicgrpc") }
 
 // A line of a file has a gRPC method of a released commit, an encoded request, and a part of the first encoded response.
 // The bytes are Go strings, so the test does not depend on the generated code.

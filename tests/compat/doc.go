@@ -1,6 +1,7 @@
-// Package compat checks what a later release must not break: the exported names, command lines, environment variables,
+// Package compat checks what a later release must not break: the command lines, environment variables,
 // settings of the container image, keys of targets, HTTP routes and gRPC methods of each released commit. It has only tests.
 // Their data is in files that are named after the commit, and these files never change.
 //
-// The package formats opens the data that these commits stored. docs/maintainers/compatibility.md says what is promised.
+// The package formats opens the data that these commits stored, and internal/tools/apicheck compares the exported names.
+// docs/maintainers/compatibility.md says what is promised.
 package compat

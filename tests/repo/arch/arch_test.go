@@ -267,7 +267,6 @@ var table = []row{
 	{pkg: "internal/testkit/locked"},
 	{pkg: "internal/testkit/mistyped"},
 	{pkg: "internal/testkit/shapes"},
-	{pkg: "internal/testkit/apicheck"},
 	{pkg: "internal/testkit/testenv"},
 	{pkg: "internal/testkit/npm", imports: []string{"internal/testkit/testenv"}},
 	{pkg: "internal/testkit/realcluster", imports: []string{"cluster", "internal/testkit/testenv"}},

@@ -1,9 +1,0 @@
-package redissnapshots_test
-
-import (
-	"testing"
-
-	"github.com/goeventstore/eventstore/internal/testkit/apicheck"
-)
-
-func TestExportedNames(t *testing.T) { apicheck.Module(t, "../..", "eventsrc/redissnapshots") }

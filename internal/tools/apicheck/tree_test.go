@@ -1,0 +1,112 @@
+package apicheck
+
+import (
+	"errors"
+	"fmt"
+	"go/ast"
+	"go/build"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const module = "github.com/goeventstore/eventstore"
+
+// private matches the folders whose packages are not for users.
+var private = regexp.MustCompile(`(^|/)(internal|tests|examples|cmd|bench|deploy|testdata|node_modules|[._][^/]+)$`)
+
+// publicPackages returns the import paths of the packages that users can import.
+func publicPackages(repository fs.FS) (paths []string, err error) {
+	err = fs.WalkDir(repository, ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && private.MatchString(name):
+			return fs.SkipDir
+		case isSource(name):
+			paths = append(paths, path.Join(module, path.Dir(name)))
+		}
+		return nil
+	})
+	slices.Sort(paths)
+	return slices.Compact(paths), err
+}
+
+func isSource(name string) bool {
+	return strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go")
+}
+
+// tree imports packages from their source files, without the bodies of functions.
+type tree struct {
+	folder  func(importPath string) (fs.FS, error)
+	outside *tree // has the packages of other projects; nil in that tree itself
+	known   map[string]*types.Package
+	errs    []error
+}
+
+// newTree returns the tree of the repository at one commit.
+func newTree(repository fs.FS, outside *tree) *tree {
+	folder := func(importPath string) (fs.FS, error) {
+		return fs.Sub(repository, path.Clean("."+strings.TrimPrefix(importPath, module)))
+	}
+	return &tree{folder: folder, outside: outside, known: map[string]*types.Package{}}
+}
+
+var positions = token.NewFileSet()
+
+// Import implements types.Importer. It collects the errors of the type checker in t.errs.
+func (t *tree) Import(importPath string) (*types.Package, error) {
+	isOwn := strings.HasPrefix(importPath+"/", module+"/")
+	if t.outside != nil && !isOwn {
+		return t.outside.Import(importPath)
+	}
+	if pkg := t.known[importPath]; pkg != nil {
+		return pkg, nil
+	}
+	files, err := t.parse(importPath)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", importPath, err)
+	}
+	name := importPath
+	if isOwn && strings.Contains(importPath, "/internal/") {
+		name = "internal/" + path.Base(importPath) // users cannot import it, so it may move
+	}
+	config := types.Config{Importer: t, IgnoreFuncBodies: true, Error: func(err error) { t.errs = append(t.errs, err) }}
+	t.known[importPath], _ = config.Check(name, positions, files, nil)
+	return t.known[importPath], nil
+}
+
+// parse returns the files that a build for this system would use.
+func (t *tree) parse(importPath string) (files []*ast.File, err error) {
+	folder, err := t.folder(importPath)
+	if err != nil {
+		return nil, err
+	}
+	entries, err := fs.ReadDir(folder, ".")
+	if err != nil {
+		return nil, err
+	}
+	system := build.Default
+	system.CgoEnabled = false
+	system.OpenFile = func(name string) (io.ReadCloser, error) { return folder.Open(name) }
+	for _, entry := range entries {
+		if !isSource(entry.Name()) {
+			continue
+		}
+		isUsed, matchErr := system.MatchFile("", entry.Name())
+		if matchErr == nil && !isUsed {
+			continue
+		}
+		source, readErr := fs.ReadFile(folder, entry.Name())
+		file, parseErr := parser.ParseFile(positions, path.Join(importPath, entry.Name()), source, parser.SkipObjectResolution)
+		files = append(files, file)
+		err = errors.Join(err, matchErr, readErr, parseErr)
+	}
+	return files, err
+}
