@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"regexp"
 	"testing"
 
@@ -34,13 +35,16 @@ func _(ctx context.Context, client *eventstore.Client, event eventstore.EventDat
 // The page has every error that the packages export.
 func TestThePageOfErrorsIsComplete(t *testing.T) {
 	text := page(t, "reference/errors.md")
-	for _, file := range []string{"eventstore", "listener", "persistent"} {
-		api := page(t, "../api/"+file+".txt")
-		for _, name := range regexp.MustCompile(`(?m)^var (Err\w+) error$`).FindAllStringSubmatch(api, -1) {
+	for _, folder := range []string{"../..", "../../listener", "../../persistent"} {
+		source, err := exec.CommandContext(t.Context(), "go", "doc", "-all", folder).Output()
+		require.NoError(t, err)
+		names := regexp.MustCompile(`(?m)^(?:var |\t)(Err[A-Z]\w*)(?: error)? += `).FindAllStringSubmatch(string(source), -1)
+		require.NotEmpty(t, names, folder)
+		for _, name := range names {
 			if name[1] == "ErrWrongVersion" { // an older name
 				continue
 			}
-			require.Contains(t, text, name[1]+"`", file)
+			require.Contains(t, text, name[1]+"`", folder)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package eventstoreotel_test
 import (
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -51,11 +52,11 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 
 // Each error of package eventstore has a value of error.type that is named after it.
 func TestErrorTypesNameEachError(t *testing.T) {
-	api, err := os.ReadFile(filepath.Join("..", "..", "api", "eventstore.txt"))
+	api, err := exec.CommandContext(t.Context(), "go", "doc", "-all", "../..").Output()
 	require.NoError(t, err)
 	names, err := os.ReadFile("attributes.go")
 	require.NoError(t, err)
-	all := regexp.MustCompile(`(?m)^var Err(\w+) error$`).FindAllStringSubmatch(string(api), -1)
+	all := regexp.MustCompile(`(?m)^(?:var |\t)Err([A-Z]\w*)(?: error)? += `).FindAllStringSubmatch(string(api), -1)
 	require.NotEmpty(t, all)
 	for _, match := range all {
 		if match[1] == "WrongVersion" { // an older name
