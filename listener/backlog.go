@@ -33,7 +33,7 @@ func (t *tracker) describeBacklog(s *Status) {
 	if t.sub != nil {
 		stats := t.sub.Stats()
 		s.Heard, s.Lag = stats.Heard, stats.Lag
-		end, isCaughtUp = later(end, stats.End), stats.Live && !b.isBusy
+		end, isCaughtUp = ordering.Later(end, stats.End), stats.Live && !b.isBusy
 		next := ordering.NextNumber(b.end)
 		if next > 0 {
 			s.Lag = max(s.Lag, next-ordering.NextNumber(t.sub.Checkpoint()))
@@ -75,7 +75,7 @@ func (t *tracker) noteMeasured(state chan struct{}, began time.Time, m *measurem
 		t.backlog.oldest, t.backlog.isEmpty = cmp.Or(t.backlog.oldest, began), false
 		return
 	}
-	t.backlog = backlog{oldest: began, first: later(m.at.Checkpoint, m.end), end: m.end, isEmpty: m.next == nil}
+	t.backlog = backlog{oldest: began, first: ordering.Later(m.at.Checkpoint, m.end), end: m.end, isEmpty: m.next == nil}
 	if m.next != nil {
 		t.backlog.oldest = t.storedAt(m.next)
 		if !m.isUnderived {
@@ -123,7 +123,7 @@ func (t *tracker) passed() eventstore.Checkpoint {
 			at = eventstore.At(n)
 		}
 	}
-	return later(t.now.status.Checkpoint, at)
+	return ordering.Later(t.now.status.Checkpoint, at)
 }
 
 // passedNow is passed for a caller that has not locked t.mu.
@@ -131,14 +131,6 @@ func (t *tracker) passedNow() eventstore.Checkpoint {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.passed()
-}
-
-// later returns b if it is after a, and otherwise a.
-func later(a, b eventstore.Checkpoint) eventstore.Checkpoint {
-	if ordering.After(b, a) {
-		return b
-	}
-	return a
 }
 
 // noteNoBacklog notes that all events up to now are handled, unless the listener still has some.

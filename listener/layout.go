@@ -53,8 +53,13 @@ func withEpoch(at eventstore.Checkpoint, epoch int) eventstore.Checkpoint {
 
 // check returns errCheckpointMoved unless a run that began in this layout may replace a stored checkpoint.
 func (in layout) check(stored eventstore.Checkpoint) error {
-	epoch := epochOf(stored)
-	if epoch < in.first || epoch > in.last || layoutOf(stored).partitions != 0 {
+	_, tag := checkpoints.SplitTag(stored)
+	isInLayout := tag == ""
+	if in.partitions != 0 {
+		epoch := epochOf(stored)
+		isInLayout = in.first <= epoch && epoch <= in.last
+	}
+	if !isInLayout {
 		return fmt.Errorf("%w: it is %q now", errCheckpointMoved, stored)
 	}
 	return nil

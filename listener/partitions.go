@@ -1,96 +1,47 @@
 package listener
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/app/shares"
-	"github.com/goeventstore/eventstore/internal/base/panics"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // sharing runs this instance's share of the partitions, for one call of Run. Only the goroutine of Run calls its methods, apart
-// from work and relay.
+// from work.
 type sharing struct {
 	*Listener
 	seats   *seats
 	workers *shares.Coordinator[*Listener, layout] // that of the whole listener calls OnInit and splits it
 	pages   *sharedpages.Cache
 
-	layout   layout          // as it was last read
-	share    []int           // the partitions that it should have
-	delivery context.Context //nolint:containedctx // ends when a pause begins, and is nil once all instances have paused
+	layout    layout          // as it was last read
+	share     []int           // the partitions that it should have
+	delivery  context.Context //nolint:containedctx // ends when a pause begins, and is nil once all instances have paused
+	hasFailed bool            // the last step
 
 	hasStarted atomic.Bool // OnInit has returned
 	isOffered  []atomic.Bool
-	stop       context.CancelFunc
-	runErr     func() error // of the context of Run
-	failure    atomic.Pointer[error]
-	panicked   atomic.Pointer[panics.Relay]
 }
 
-// runPartitions calls step until ctx ends or a worker fails.
-func (l *Listener) runPartitions(ctx context.Context) (err error) {
+func (l *Listener) runPartitions(ctx context.Context) error {
 	s := &sharing{
 		Listener: l, seats: newSeats(l.settings), workers: shares.NewCoordinator[*Listener, layout](),
 		pages: sharedpages.NewCache(l.client, l.cfg.Stream, l.pageOptions()...), isOffered: make([]atomic.Bool, len(l.parts)),
 	}
-	ctx, s.stop = context.WithCancel(ctx)
-	s.runErr, s.pages.Route = ctx.Err, l.route
+	s.pages.Route = l.route
 	s.hasStarted.Store(l.cfg.OnInit == nil)
 	l.crew.Store(new(crew))
-	reading, stopReading := context.WithCancel(context.WithoutCancel(ctx)) // the partitions must not notice its end
-	var reader sync.WaitGroup
-	reader.Go(func() { s.relay(func() { l.runOwnFanout(reading) }) })
-	defer func() { // also after a panic
-		s.stop()
-		s.workers.Stop(0)
-		stopReading()
-		reader.Wait()
-		s.endDelivery(ctx)
-		s.pages.Close()
-		s.seats.leave(bookkeeping.Mark(ctx))
-		cmp.Or(s.panicked.Load(), new(panics.Relay)).Raise()
-		err = *cmp.Or(s.failure.Load(), &err)
-	}()
-	for hasFailed := false; ctx.Err() == nil; s.pages.Trim() {
-		changed := s.tracker.snapshot().changed
-		wait, err := s.step(ctx)
-		switch {
-		case ctx.Err() != nil:
-		case isFinal(err):
-			return err
-		case err != nil:
-			s.seats.restartClocks()
-			s.tracker.noteProblem(storeFails, err)
-		case hasFailed:
-			s.problems.solved(storeFails)
-			s.tracker.setError(nil)
-		}
-		hasFailed = err != nil
-		s.workers.Wait(ctx, wait, changed)
-	}
-	return nil
-}
-
-// relay calls f, and passes a panic on to Run.
-func (s *sharing) relay(f func()) {
-	end := new(panics.Relay)
-	defer func() {
-		if end.IsAbnormal() {
-			s.panicked.Store(end)
-			s.stop()
-		}
-	}()
-	end.Run(f)
+	defer s.seats.leave(bookkeeping.Mark(ctx))
+	defer s.endDelivery(ctx)
+	return s.workers.Run(ctx, s.step, 0, l.runOwnFanout, s.pages.Run)
 }
 
 // runOwnFanout supplies the partitions with live events, unless Config.Fanout does. While it fails they read the events themselves.
@@ -100,10 +51,29 @@ func (l *Listener) runOwnFanout(ctx context.Context) {
 	}
 }
 
-// step reads the store, starts and ends workers, and writes the own seat. It returns how long the next step can wait.
+// step implements shares.Step. While the store fails, the workers continue under their leases.
+func (s *sharing) step(ctx context.Context) (time.Duration, <-chan struct{}, error) {
+	changed := s.tracker.snapshot().changed
+	wait, err := s.coordinate(ctx)
+	switch {
+	case ctx.Err() != nil:
+	case isFinal(err):
+		return 0, nil, err
+	case err != nil:
+		s.seats.restartClocks()
+		s.tracker.noteProblem(storeFails, err)
+	case s.hasFailed:
+		s.problems.solved(storeFails)
+		s.tracker.setError(nil)
+	}
+	s.hasFailed = err != nil
+	return wait, changed, nil
+}
+
+// coordinate reads the store, starts and ends workers, and writes the own seat. It returns how long the next step can wait.
 //
 // An instance acts only on what its seat said before it read the others. So of two that decide at the same time, one sees the other.
-func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
+func (s *sharing) coordinate(ctx context.Context) (wait time.Duration, err error) {
 	wait = min(s.cfg.LeaseTTL/10, resetCheck)
 	s.resumeIfAsked(ctx)
 	asking, cancel := context.WithTimeout(bookkeeping.Mark(ctx), s.cfg.LeaseTTL/2)
@@ -121,10 +91,11 @@ func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 	case s.layout.partitions != 0 && s.hasStarted.Load():
 		s.workers.Assign(ctx, s.Listener, layout{}, nil)
 	case !wasSplitting: // otherwise it may have succeeded since the read
-		s.workers.Assign(ctx, s.Listener, layout{partitions: len(s.parts)}, func() shares.Work { return s.newWork(s.Listener) })
+		s.workers.Assign(ctx, s.Listener, layout{partitions: len(s.parts)}, func() shares.Work { return s.newWork(ctx, s.Listener) })
 	}
 	isPaused := s.pauses() || s.seats.others(func(other *seat) bool { return other.Pauses })
-	next, isWaiting := s.assign(ctx, isPaused)
+	s.assign(ctx, isPaused)
+	next := s.nextSeat(isPaused)
 	hasOthersWorking := s.seats.others(func(other *seat) bool { return !other.IsPaused })
 	if next.Pauses && s.seats.own.Pauses && next.IsPaused && !hasOthersWorking {
 		s.endDelivery(ctx)
@@ -134,7 +105,7 @@ func (s *sharing) step(ctx context.Context) (wait time.Duration, err error) {
 	switch {
 	case hasChanged:
 		wait = 0
-	case isWaiting, next.Pauses && s.delivery != nil:
+	case slices.ContainsFunc(s.share, s.seats.isElsewhere), next.Pauses && s.delivery != nil:
 		wait /= 10
 	case s.layout.partitions == 0: // another instance may be splitting it
 		wait /= 2
@@ -164,55 +135,55 @@ func (s *sharing) endDelivery(ctx context.Context) {
 	}
 }
 
-// assign starts and ends workers, and returns the next own seat. isWaiting says that another instance still has a partition of this one.
-func (s *sharing) assign(ctx context.Context, isPaused bool) (next seat, isWaiting bool) {
-	own := &s.seats.own
-	next = seat{ID: own.ID, TTL: s.cfg.LeaseTTL.Milliseconds(), Pauses: s.pauses(), IsPaused: isPaused}
-	next.IsStarting = !s.hasStarted.Load()
+// assign starts and ends the workers of the partitions.
+func (s *sharing) assign(ctx context.Context, isPaused bool) {
 	for number, part := range s.parts { // before the first one starts, and catches up
 		if !s.workers.IsRunning(part) {
 			s.caughtUp.set(number, !slices.Contains(s.share, number))
 		}
 	}
-	rank := make([]int, len(s.parts)) // in the claims. Those with a problem are given up first, since a new instance may have the fix
+	own := &s.seats.own
 	for number, part := range s.parts {
-		isOwn, wasRunning := slices.Contains(s.share, number), s.workers.IsRunning(part)
-		isElsewhere := s.seats.others(func(other *seat) bool { return slices.Contains(other.Partitions, number) })
+		isOwn, isElsewhere := slices.Contains(s.share, number), s.seats.isElsewhere(number)
 		isReturned := isOwn && slices.Contains(own.Offers, number) // there is no other instance
 		if isElsewhere || isReturned {
 			s.isOffered[number].Store(false)
 		}
-		isOffered := s.isOffered[number].Load()
-		mayStart := slices.Contains(own.Partitions, number) && !own.IsPaused && !isElsewhere && !isOffered
-		mayRun := wasRunning || mayStart
+		mayStart := slices.Contains(own.Partitions, number) && !own.IsPaused && !isElsewhere
+		mayRun := s.workers.IsRunning(part) || (mayStart && !s.isOffered[number].Load())
 		var job layout
 		if isOwn && mayRun && !isPaused {
 			job = s.layout
 		}
-		s.workers.Assign(ctx, part, job, func() shares.Work { return s.newPartitionWork(part) })
-		isRunning := s.workers.IsRunning(part)
+		s.workers.Assign(ctx, part, job, func() shares.Work { return s.newPartitionWork(ctx, part) })
+	}
+}
+
+// nextSeat describes the workers for the other instances. Those with a problem come last in the claims, and so are given up
+// first, since a new instance may have the fix.
+func (s *sharing) nextSeat(isPaused bool) seat {
+	next := seat{ID: s.seats.own.ID, TTL: s.cfg.LeaseTTL.Milliseconds(), IsStarting: !s.hasStarted.Load(), Pauses: s.pauses(), IsPaused: isPaused}
+	var healthy, failing, leaving []int
+	for number, part := range s.parts {
+		isOwn, isRunning, status := slices.Contains(s.share, number), s.workers.IsRunning(part), part.tracker.report()
 		switch {
-		case isOffered:
+		case s.isOffered[number].Load():
 			next.Offers = append(next.Offers, number)
-		case isOwn, isRunning:
-			next.Partitions = append(next.Partitions, number)
+		case isOwn && status.Problem == "":
+			healthy = append(healthy, number)
+		case isOwn:
+			failing = append(failing, number)
+		case isRunning:
+			leaving = append(leaving, number)
 		default:
 			part.problems.forgetAll()
 		}
-		status := part.tracker.report()
-		switch {
-		case !isOwn:
-			rank[number] = 2
-		case status.Problem != "":
-			rank[number] = 1
-		}
 		next.Handled += status.Handled
-		next.HasProblem = next.HasProblem || s.cfg.Report && status.Problem != ""
 		next.IsPaused = next.IsPaused && !isRunning
-		isWaiting = isWaiting || isOwn && isElsewhere
 	}
-	slices.SortStableFunc(next.Partitions, func(a, b int) int { return rank[a] - rank[b] })
-	return next, isWaiting
+	next.Partitions = slices.Concat(healthy, failing, leaving)
+	next.HasProblem = s.cfg.Report && len(failing)+len(next.Offers) > 0
+	return next
 }
 
 // publish tells Status and the reports what this step has found.
@@ -234,19 +205,19 @@ func (s *sharing) publish(isPaused bool) {
 	}
 }
 
-// newWork returns work that ends at once when it is told to.
-func (s *sharing) newWork(l *Listener) shares.Work {
-	return shares.Work{Run: func(ctx context.Context) { s.relay(func() { s.work(ctx, l) }) }, Finish: func(context.Context) {}}
+// newWork returns work that ends at once when it is told to. runCtx ends when all work does.
+func (s *sharing) newWork(runCtx context.Context, l *Listener) shares.Work {
+	return shares.Work{Run: func(ctx context.Context) { s.work(ctx, runCtx, l) }, Finish: func(context.Context) {}}
 }
 
-func (s *sharing) newPartitionWork(part *Listener) shares.Work {
+func (s *sharing) newPartitionWork(runCtx context.Context, part *Listener) shares.Work {
 	part.pauser.request(false)
 	if s.pauses() { // since this step has looked
 		part.pauser.request(true)
 	}
 	part.part.pages = s.pages.For(part.part.number)
 	s.caughtUp.set(part.part.number, false)
-	work := s.newWork(part)
+	work := s.newWork(runCtx, part)
 	work.Limit, work.Finish = s.cfg.LeaseTTL, func(ctx context.Context) {
 		part.pauser.request(true)
 		_ = part.pauser.awaitDeliveryEnd(ctx) // then the context of the handler ends
@@ -255,7 +226,7 @@ func (s *sharing) newPartitionWork(part *Listener) shares.Work {
 }
 
 // work runs a partition, or the whole listener until it is split.
-func (s *sharing) work(ctx context.Context, l *Listener) {
+func (s *sharing) work(ctx, runCtx context.Context, l *Listener) {
 	err := l.follow(ctx)
 	if l.part != nil {
 		l.tracker.noteWaiting()
@@ -268,13 +239,11 @@ func (s *sharing) work(ctx context.Context, l *Listener) {
 		s.hasStarted.Store(true)
 	case errors.Is(err, errGiveWay):
 		s.isOffered[l.part.number].Store(true)
-	case err != nil && ctx.Err() != nil && s.runErr() == nil: // the next owner repeats what was not saved
+	case err != nil && ctx.Err() != nil && runCtx.Err() == nil: // the next owner repeats what was not saved
 		l.problems.report(saveFails, err)
+	case err != nil && l.part != nil:
+		s.workers.Fail(fmt.Errorf("partition %d: %w", l.part.number, err))
 	case err != nil:
-		if l.part != nil {
-			err = fmt.Errorf("partition %d: %w", l.part.number, err)
-		}
-		s.failure.CompareAndSwap(nil, &err)
-		s.stop()
+		s.workers.Fail(err)
 	}
 }

@@ -126,13 +126,6 @@ func (l *Listener) storedCheckpoints(ctx context.Context) ([]eventstore.Checkpoi
 	return list, nil
 }
 
-func earlier(a, b eventstore.Checkpoint) eventstore.Checkpoint {
-	if ordering.Before(b, a) {
-		return b
-	}
-	return a
-}
-
 // loadPartitions is prober.load for a listener with partitions.
 func (p *prober) loadPartitions(ctx context.Context) (*readModel, error) {
 	whole, err := p.heldLog.ids.loadWhole(ctx, p.cfg.Store)
@@ -161,7 +154,7 @@ func (p *prober) loadPartitions(ctx context.Context) (*readModel, error) {
 		return nil, err
 	}
 	for _, at := range points {
-		model.at.Checkpoint = earlier(model.at.Checkpoint, at.Checkpoint)
+		model.at.Checkpoint = ordering.Earlier(model.at.Checkpoint, at.Checkpoint)
 	}
 	model.parts, model.held = points, unionOf(held)
 	return model, nil
@@ -207,7 +200,7 @@ func (l *Listener) partitionsStatus() (_ Status, passed eventstore.Checkpoint) {
 			s.Checkpoint, s.Behind, s.Progress, s.Remaining, s.Held = all.Checkpoint, all.Behind, all.Progress, all.Remaining, all.Held
 			return s, l.tracker.passedNow()
 		}
-		held, passed = append(held, now.held), earlier(passed, part.tracker.passedNow())
+		held, passed = append(held, now.held), ordering.Earlier(passed, part.tracker.passedNow())
 	}
 	s.Held = unionOf(held).summary
 	return s, passed
@@ -216,7 +209,7 @@ func (l *Listener) partitionsStatus() (_ Status, passed eventstore.Checkpoint) {
 // add adds the figures of a partition, and its problem unless s has a worse one.
 func (s *Status) add(p *Status) {
 	s.Handled, s.GivenUp, s.Failures, s.Rate = s.Handled+p.Handled, s.GivenUp+p.GivenUp, s.Failures+p.Failures, s.Rate+p.Rate
-	s.Checkpoint, s.Progress = earlier(s.Checkpoint, p.Checkpoint), min(s.Progress, p.Progress)
+	s.Checkpoint, s.Progress = ordering.Earlier(s.Checkpoint, p.Checkpoint), min(s.Progress, p.Progress)
 	s.Behind, s.Remaining = max(s.Behind, p.Behind), max(s.Remaining, p.Remaining)
 	if min(s.Lag, p.Lag) < 0 {
 		s.Lag = -1

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // pauser decides whether a listener may deliver events. Pause, a patch and a replay keep it from that.
@@ -147,7 +148,7 @@ func (p *pauser) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, er
 	}
 	at := eventstore.End
 	for _, other := range stored {
-		at = earlier(at, other)
+		at = ordering.Earlier(at, other)
 	}
 	return at, nil
 }

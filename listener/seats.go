@@ -90,18 +90,13 @@ func (s *seats) read(ctx context.Context) error {
 }
 
 func (s *seats) see(index int, stored eventstore.Checkpoint) seenSeat {
+	seen := seenSeat{stored: stored, since: time.Now()}
 	if index < len(s.all) && s.all[index].stored == stored {
-		seen := s.all[index]
-		seen.seat = parseSeat(stored)
-		return seen
+		seen.since = s.all[index].since
 	}
-	return seenSeat{parseSeat(stored), stored, time.Now()}
-}
-
-func parseSeat(stored eventstore.Checkpoint) (s seat) {
 	_, tag := checkpoints.SplitTag(stored)
-	_ = json.Unmarshal([]byte(tag), &s) // then it is vacant
-	return s
+	_ = json.Unmarshal([]byte(tag), &seen.seat) // then it is vacant
+	return seen
 }
 
 // vacateIfDead stores that a seat is vacant, so that an instance that starts later does not have to find out again.
@@ -166,6 +161,11 @@ func (s *seats) taken() (list []seat, own int) {
 // others reports whether another instance matches.
 func (s *seats) others(match func(*seat) bool) bool {
 	return slices.ContainsFunc(s.all, func(other seenSeat) bool { return other.ID != "" && other.ID != s.own.ID && match(&other.seat) })
+}
+
+// isElsewhere reports whether another instance claims a partition, or has not given it up yet.
+func (s *seats) isElsewhere(partition int) bool {
+	return s.others(func(other *seat) bool { return slices.Contains(other.Partitions, partition) })
 }
 
 // share returns the partitions that this instance should have.

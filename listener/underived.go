@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
@@ -45,7 +46,7 @@ func (f *finder) unindexed(ctx context.Context, x filters.Index, at eventstore.C
 	last, err := f.client.LastEvent(ctx, eventstore.AllStreams, eventstore.Options(f.cfg.CallOptions...), eventstore.StreamPrefix(index.All))
 	switch {
 	case err == nil:
-		s.from = later(at, last.Checkpoint())
+		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound), errors.As(err, new(*eventstore.ServerError)): // the latter after a scavenge
 		err = nil
 	}
@@ -89,7 +90,7 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	if !hasCause { // no projection writes this stream
 		return scan{}, nil
 	}
-	s.from = later(s.from, cause)
+	s.from = ordering.Later(s.from, cause)
 	return s, nil
 }
 

@@ -47,7 +47,7 @@ type finding struct {
 // includes reports whether an event of a later finding was stored when this one was made.
 func (f *finding) includes(e *eventstore.ResolvedEvent) bool {
 	if e.All {
-		return !ordering.After(e.Checkpoint(), later(f.logEnd, f.end))
+		return !ordering.After(e.Checkpoint(), ordering.Later(f.logEnd, f.end))
 	}
 	cause, hasCause := causeOf(e.Original())
 	isLateLink := hasCause && !ordering.After(cause, f.logEnd)
@@ -188,7 +188,7 @@ func (f *finder) first(ctx context.Context, s *scan, empty *stretch) (*eventstor
 		}
 		if page.End {
 			if isAll && filters.IndexOf(s.stream, s.filter).Name == "" { // an index may still get events before the end
-				empty.to = later(empty.to, s.end)
+				empty.to = ordering.Later(empty.to, s.end)
 			}
 			break
 		}

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/shares"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener"
@@ -22,9 +24,20 @@ type assigner struct {
 	hasBegun bool // logHalted was called
 }
 
-// step looks for changes by others, and starts and stops workers. After an error, the workers go on. They have leases, so
-// that no other process works on their shards.
-func (c *assigner) step(ctx context.Context) error {
+// step implements shares.Step. After an error, the workers go on. They have leases, so that no other process works on their shards.
+func (c *assigner) step(ctx context.Context) (time.Duration, <-chan struct{}, error) {
+	err := c.assign(ctx)
+	if errors.Is(err, eventstore.ErrClosed) {
+		return 0, nil, fmt.Errorf("readside: %w", err)
+	}
+	if err != nil && ctx.Err() == nil {
+		c.report(ctx, err)
+	}
+	return poll, nil, nil
+}
+
+// assign looks for changes by others, and starts and stops workers.
+func (c *assigner) assign(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL)
 	defer cancel()
 	if _, _, round := c.processes.find(c.cfg.Process); round == 0 || c.processes.life() == 0 {
@@ -149,7 +162,7 @@ func (r *ReadSides) leaveGeneration(ctx context.Context, a *agreement) error {
 			if a.of(s).Restart { // it has not happened yet, and the flag ends with this generation
 				at = eventstore.Start
 			}
-			slowest = earlier(slowest, at)
+			slowest = ordering.Earlier(slowest, at)
 		}
 		side.From, side.Shards = slowest, nil
 		for number := 0; paused && number < r.cfg.Shards; number++ {

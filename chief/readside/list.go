@@ -46,7 +46,8 @@ func (r *ReadSides) list(ctx context.Context, id string) ([]*chiefpb.Shard, erro
 				list = append(list, &chiefpb.Shard{ReadSideId: id, Number: uint32(s.number), State: chiefpb.Shard_STATE_WAITING})
 				continue
 			}
-			if checkpoints[s], err = r.savedCheckpoint(ctx, a, s); err != nil {
+			checkpoints[s], err = r.savedCheckpoint(ctx, a, s)
+			if err != nil {
 				return nil, err
 			}
 			list = append(list, r.describe(a, s, checkpoints[s], owners[s.number]))
@@ -90,7 +91,7 @@ const (
 func (r *ReadSides) addWaiting(ctx context.Context, list []*chiefpb.Shard, checkpoints map[shard]eventstore.Checkpoint) error {
 	first := eventstore.End
 	for _, at := range checkpoints {
-		first = earlier(first, at)
+		first = ordering.Earlier(first, at)
 	}
 	if first.IsEnd() {
 		return nil // no read side has started

@@ -3,7 +3,6 @@ package readside
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -222,28 +221,9 @@ func (r *ReadSides) Run(ctx context.Context) error {
 	}
 	r.running = true
 	r.mu.Unlock()
-	working, stopWorking := context.WithCancel(context.WithoutCancel(ctx)) // until all workers have ended
-	var others sync.WaitGroup
-	others.Go(func() { r.follow(working) })
-	others.Go(func() { r.processes.run(bookkeeping.Mark(working), r.workers.Wake) })
 	c := &assigner{ReadSides: r, logLimit: throttle.NewLimiter(1, time.Minute)}
-	var closed error
-	for ctx.Err() == nil {
-		r.pages.Trim()
-		err := c.step(ctx)
-		if errors.Is(err, eventstore.ErrClosed) {
-			closed = fmt.Errorf("readside: %w", err)
-			break
-		}
-		if err != nil && ctx.Err() == nil {
-			c.report(ctx, err)
-		}
-		r.workers.Wait(ctx, poll, nil)
-	}
-	r.workers.Stop(stopLimit)
-	stopWorking()
-	others.Wait()
-	r.pages.Close()
+	watchProcesses := func(ctx context.Context) { r.processes.run(bookkeeping.Mark(ctx), r.workers.Wake) }
+	closed := r.workers.Run(ctx, c.step, stopLimit, r.follow, r.pages.Run, watchProcesses)
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if err := r.processes.say(last, true); err != nil {

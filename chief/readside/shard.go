@@ -5,7 +5,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
-	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // ShardOf returns the shard of an entity, from 0 to shards-1. It uses Java's string hash, so the result is the same as
@@ -19,12 +18,4 @@ func (r *ReadSides) numberOf(e eventstore.ResolvedEvent) int {
 		return -1
 	}
 	return ShardOf(layout.EntityOf(o.Stream), r.cfg.Shards)
-}
-
-// earlier returns the earlier one of two checkpoints. The first may be End.
-func earlier(a, b eventstore.Checkpoint) eventstore.Checkpoint {
-	if a.IsEnd() || ordering.Before(b, a) {
-		return b
-	}
-	return a
 }

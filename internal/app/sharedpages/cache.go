@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // Cache keeps the last pages of stored events that one reader has read, so that the others need not read them too. No reader
@@ -45,7 +46,7 @@ const (
 	bytesPerPage  = 32 << 10
 )
 
-// NewCache returns a cache for readers of a stream with these options. Call Trim from time to time, and Close at the end.
+// NewCache returns a cache for readers of a stream with these options. Call Run too.
 func NewCache(client *eventstore.Client, stream string, opts ...eventstore.ReadOption) *Cache {
 	return &Cache{client: client, turn: make(chan struct{}, 1), pager: client.Pager(stream, 0, opts...)}
 }
@@ -154,16 +155,25 @@ func (p *Cache) readAndKeep(ctx context.Context, from eventstore.Checkpoint) (*p
 	p.mu.Lock()
 	p.kept, p.bytes = append(p.kept, k), p.bytes+k.bytes
 	p.mu.Unlock()
-	p.Trim()
+	p.trim(keptBytes)
 	return k, nil
 }
 
-// Trim drops the pages that exceed keptBytes or keptTime.
-func (p *Cache) Trim() {
-	p.closeUnusedFor(keptTime)
+// Run frees the memory that the readers no longer use, and all of it when ctx ends.
+func (p *Cache) Run(ctx context.Context) {
+	for pause.For(ctx, keptTime/20) == nil {
+		p.closeUnusedFor(keptTime)
+		p.trim(keptBytes)
+	}
+	p.Close()
+	p.trim(0)
+}
+
+// trim drops the pages that exceed a size or keptTime.
+func (p *Cache) trim(bytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	mustDrop := func() bool { return p.bytes > keptBytes || time.Since(p.kept[0].used) > keptTime }
+	mustDrop := func() bool { return p.bytes > bytes || time.Since(p.kept[0].used) > keptTime }
 	for len(p.kept) > 0 && mustDrop() {
 		p.bytes -= p.kept[0].bytes
 		p.kept = slices.Delete(p.kept, 0, 1)

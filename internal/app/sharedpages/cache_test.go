@@ -56,8 +56,10 @@ func TestKeptPages(t *testing.T) {
 			require.LessOrEqual(t, c.bytes, keptBytes)
 		}
 		require.Len(t, c.kept, 7)
-		time.Sleep(keptTime + time.Second)
-		c.Trim()
+		go c.Run(t.Context())
+		time.Sleep(keptTime + keptTime/10 + time.Second)
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		require.Empty(t, c.kept)
 		require.Zero(t, c.bytes)
 	})

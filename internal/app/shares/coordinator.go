@@ -4,9 +4,12 @@
 package shares
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/panics"
 )
 
 // Work is what a worker does.
@@ -18,11 +21,20 @@ type Work struct {
 }
 
 // Coordinator has at most one worker for each share K of this process. J describes a job, and its zero value stands for none.
-// Only Wake is safe for concurrent use.
+// Any goroutine may call Wake, and workers may call Fail. The other methods are for the Step.
 type Coordinator[K, J comparable] struct {
 	workers map[K]*worker[J]
 	wake    chan struct{} // has room for one value
+	stop    context.CancelFunc
+
+	mu       sync.Mutex // guards how the present run has failed
+	failure  error
+	panicked panics.Relay
 }
+
+// Step finds out which shares this process should have, and calls Assign. The next step follows after wait at the latest, or as
+// soon as a worker ends, Wake is called, or changed is closed. That may be nil. An error ends Run.
+type Step func(ctx context.Context) (wait time.Duration, changed <-chan struct{}, err error)
 
 type worker[J any] struct {
 	job    J
@@ -36,8 +48,63 @@ func NewCoordinator[K, J comparable]() *Coordinator[K, J] {
 	return &Coordinator[K, J]{workers: make(map[K]*worker[J]), wake: make(chan struct{}, 1)}
 }
 
+// Run calls step until ctx ends or something fails. Then it ends the workers, whose contexts end after stopLimit at the latest.
+// The helpers run until the last worker has ended. A panic in a worker or a helper ends Run, and continues in its caller.
+func (c *Coordinator[K, J]) Run(ctx context.Context, step Step, stopLimit time.Duration, helpers ...func(context.Context)) (err error) {
+	c.failure, c.panicked = nil, panics.Relay{}
+	ctx, c.stop = context.WithCancel(ctx)
+	helping, stopHelping := context.WithCancel(context.WithoutCancel(ctx))
+	var running sync.WaitGroup
+	for _, helper := range helpers {
+		running.Go(func() { c.relay(helping, helper) })
+	}
+	defer func() { // also after a panic in step
+		c.stop()
+		c.stopWorkers(stopLimit)
+		stopHelping()
+		running.Wait()
+		c.panicked.Raise()
+		err = cmp.Or(c.failure, err)
+	}()
+	for ctx.Err() == nil {
+		wait, changed, err := step(ctx)
+		if err != nil {
+			return err
+		}
+		select {
+		case <-time.After(wait):
+		case <-c.wake:
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// Fail ends Run, which returns the first such error.
+func (c *Coordinator[K, J]) Fail(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failure = cmp.Or(c.failure, err)
+	c.stop()
+}
+
+// relay calls f, and passes a panic on to Run.
+func (c *Coordinator[K, J]) relay(ctx context.Context, f func(context.Context)) {
+	var end panics.Relay
+	defer func() {
+		if end.IsAbnormal() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.panicked = end
+			c.stop()
+		}
+	}()
+	end.Run(func() { f(ctx) })
+}
+
 // Assign gives a share a worker with this job. If it has one with another job, Assign only tells that one to end, which wakes the
-// coordinator. So call it again after each Wait.
+// coordinator. So call it again in each step.
 func (c *Coordinator[K, J]) Assign(ctx context.Context, share K, job J, start func() Work) {
 	var none J
 	switch {
@@ -69,7 +136,7 @@ func (c *Coordinator[K, J]) start(ctx context.Context, job J, work Work) *worker
 		defer close(w.done)
 		defer finisher.Wait()
 		defer cancel()
-		work.Run(ctx)
+		c.relay(ctx, work.Run)
 	}()
 	return w
 }
@@ -101,8 +168,7 @@ func (c *Coordinator[K, J]) EndAll() {
 	}
 }
 
-// Stop ends all workers and waits for them. Their contexts end after limit at the latest.
-func (c *Coordinator[K, J]) Stop(limit time.Duration) {
+func (c *Coordinator[K, J]) stopWorkers(limit time.Duration) {
 	c.EndAll()
 	for _, w := range c.workers {
 		defer time.AfterFunc(limit, w.cancel).Stop()
@@ -112,17 +178,7 @@ func (c *Coordinator[K, J]) Stop(limit time.Duration) {
 	}
 }
 
-// Wait returns after d, after a call of Wake, when a worker or ctx has ended, or when changed is closed. That may be nil.
-func (c *Coordinator[K, J]) Wait(ctx context.Context, d time.Duration, changed <-chan struct{}) {
-	select {
-	case <-time.After(d):
-	case <-c.wake:
-	case <-changed:
-	case <-ctx.Done():
-	}
-}
-
-// Wake ends the present or the next Wait.
+// Wake makes the next step follow at once.
 func (c *Coordinator[K, J]) Wake() {
 	select {
 	case c.wake <- struct{}{}:
