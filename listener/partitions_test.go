@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"maps"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -429,6 +430,49 @@ func TestAHandlerThatHangsStopsOnlyItsPartition(t *testing.T) {
 		m.round()
 		require.NoError(t, waitBriefly(t, l, "order-2", 40))
 		release()
+		m.requireCaughtUp(l)
+	})
+}
+
+func liveHeap() int64 {
+	runtime.GC()
+	runtime.GC() // a pool keeps its objects during the first
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// The server is in the same process and keeps its events, so the test measures what the end of Run frees.
+func TestMemoryStaysBoundedBehindAStuckPartition(t *testing.T) {
+	const eventSize, rounds, limit = 64 << 10, 32, 64 << 20 // 120 MiB of stored events, and as many live ones
+	withTeam(t, "plain", func(t *testing.T, m *team) {
+		write := func() {
+			for i := range rounds * teamKeys {
+				stream := fmt.Sprint("order-", i%teamKeys)
+				_, err := m.client.AppendOne(t.Context(), stream, eventstore.Any, eventstore.EventData{Type: "changed", Data: make([]byte, eventSize)})
+				require.NoError(t, err)
+				m.written[stream]++
+			}
+			time.Sleep(time.Second)
+		}
+		m.cfg.Partitions = 2
+		m.failFor("order-1", "a")
+		write()
+		l, stop := m.start("a")
+		time.Sleep(5 * time.Second)
+		write()
+		require.Equal(t, "0@order-1", l.Status().Stuck)
+		for _, stream := range m.behind() {
+			require.Equal(t, partitionOf("order-1", 2), partitionOf(stream, 2))
+		}
+		used := liveHeap()
+		stop()
+		used -= liveHeap()
+		t.Logf("Run has used %d MiB", used>>20)
+		require.Less(t, used, int64(limit))
+
+		m.refuse(nil)
+		l, _ = m.start("a")
 		m.requireCaughtUp(l)
 	})
 }
