@@ -298,7 +298,8 @@ func (f *Fanout) endListeners(cause error) {
 func (f *Fanout) useSubscription(sub *subscription.Subscription, isFirst bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.sub = sub; !isFirst {
+	f.sub = sub
+	if !isFirst {
 		return
 	}
 	f.point = history.Point{Checkpoint: sub.Checkpoint()}
@@ -401,7 +402,8 @@ func (f *Fanout) remove(c *Consumer) {
 	last := list[len(list)-1]
 	list[c.index], last.index = last, c.index
 	list[len(list)-1] = nil
-	if f.consumers[c.opts.Stream] = list[:len(list)-1]; len(list) == 1 {
+	f.consumers[c.opts.Stream] = list[:len(list)-1]
+	if len(list) == 1 {
 		delete(f.consumers, c.opts.Stream)
 	}
 	c.index = -1

@@ -209,7 +209,8 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSave)
 	defer cancel()
 	saveErr = r.saveAtTheEnd(last)
-	if err = unlessEnded(deliveryCtx, err); err != nil && errors.Is(saveErr, errNoLease) {
+	err = unlessEnded(deliveryCtx, err)
+	if err != nil && errors.Is(saveErr, errNoLease) {
 		saveErr = nil // another instance has the lease and continues; Run must return err
 	}
 	if errors.Is(saveErr, errCheckpointMoved) {

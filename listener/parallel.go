@@ -273,7 +273,8 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 		p.failing--
 	}
 	l.events[0] = nil
-	if l.events = l.events[1:]; len(l.events) > 0 {
+	l.events = l.events[1:]
+	if len(l.events) > 0 {
 		p.ready = append(p.ready, l)
 	} else {
 		delete(p.queues, l.key)

@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -77,7 +78,7 @@ func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (ev
 			return err
 		}
 		for _, at := range stored {
-			checkpoint = later(checkpoint, at)
+			checkpoint = ordering.Later(checkpoint, at)
 		}
 		return p.run(ctx, checkpoint, func(ctx context.Context, e eventstore.ResolvedEvent) error {
 			number := l.partitionFor(e)
@@ -138,7 +139,8 @@ func (p *patch) run(ctx context.Context, checkpoint eventstore.Checkpoint, h Han
 		}
 	}
 	err = p.handleRange(ctx, saving, h)
-	if err = errors.Join(err, p.saveProgress(saving)); err != nil {
+	err = errors.Join(err, p.saveProgress(saving))
+	if err != nil {
 		return err
 	}
 	// In this order a crash in between does not begin the patch again.
@@ -166,7 +168,8 @@ func (p *patch) load(ctx context.Context) (isBegun, isComplete bool, err error) 
 	}
 	until := end.Checkpoint
 	at, err := load(p.progressName())
-	if err != nil || until.IsStart() && at.Checkpoint.IsStart() {
+	isNew := until.IsStart() && at.Checkpoint.IsStart()
+	if err != nil || isNew {
 		return false, false, err
 	}
 	if !at.Checkpoint.IsStart() {
@@ -188,7 +191,8 @@ func (p *patch) load(ctx context.Context) (isBegun, isComplete bool, err error) 
 func (p *patch) findEnd(ctx context.Context, checkpoint eventstore.Checkpoint) (isEmpty bool, err error) {
 	switch {
 	case p.until.IsEnd():
-		if p.until, err = p.endOfPatch(ctx); err != nil {
+		p.until, err = p.endOfPatch(ctx)
+		if err != nil {
 			return false, err
 		}
 	case p.until.IsStart():

@@ -168,7 +168,8 @@ func (r *run) hasEnoughToSave() bool {
 
 // countUnsaved counts handled events whose checkpoint is not saved, and starts the save timer with the first one.
 func (r *run) countUnsaved(events int) {
-	if r.sinceSave += events; !r.isUnsaved {
+	r.sinceSave += events
+	if !r.isUnsaved {
 		r.isUnsaved = true
 		r.startSaveTimer(r.cfg.SaveAfter)
 	}
@@ -195,7 +196,8 @@ const lastMark = time.Second
 
 // advancePastOthers moves the checkpoint over events that are not picked.
 func (r *run) advancePastOthers(ctx context.Context) error {
-	if !r.picks() || r.isUnsaved && !r.isCaughtUp && r.deliveryCtx.Err() == nil { // the request for the mark would delay the catch-up
+	isCatchingUp := r.isUnsaved && !r.isCaughtUp && r.deliveryCtx.Err() == nil // the request for the mark would delay that
+	if !r.picks() || isCatchingUp {
 		return nil
 	}
 	if r.deliveryCtx.Err() == nil && !r.isTimeToPass() {

@@ -143,7 +143,8 @@ func (s *search) finish(lastNumber int64) {
 		for _, w := range list {
 			// The link can be among those that were removed before a search has read them.
 			if s.cfg.Stream != eventstore.AllStreams && first > ordering.NextNumber(w.place) {
-				if w.doubt(doubtTimeout); s.last != nil && !w.created.IsZero() && w.isBefore(s.last) {
+				w.doubt(doubtTimeout)
+				if s.last != nil && !w.created.IsZero() && w.isBefore(s.last) {
 					w.found(placeOf(s.last), s.end)
 					continue
 				}
@@ -157,7 +158,8 @@ func (s *search) finish(lastNumber int64) {
 
 // take looks at the next older event.
 func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
-	if s.read++; s.read == 1 {
+	s.read++
+	if s.read == 1 {
 		s.end = e.Checkpoint()
 	}
 	s.last = e
@@ -176,7 +178,8 @@ func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 	isPlace := isPassed || s.read >= 2*maxSearch
 	if !isPlace && filters.Matches(s.filter, e) && !s.isOwnFailure(e) {
 		var err error
-		if isPlace, err = s.isPicked(*e); err != nil {
+		isPlace, err = s.isPicked(*e)
+		if err != nil {
 			return err
 		}
 	}
@@ -235,7 +238,8 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 			}
 			return true
 		})
-		if s.missing[name] = list; len(list) == 0 {
+		s.missing[name] = list
+		if len(list) == 0 {
 			delete(s.missing, name)
 		}
 	}

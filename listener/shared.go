@@ -140,7 +140,8 @@ func (s *sharedSource) recvOnce(ctx context.Context) (e eventstore.ResolvedEvent
 			return e, false, err
 		}
 	} else {
-		if e, err = s.consumer.Recv(ctx); err != nil {
+		e, err = s.consumer.Recv(ctx)
+		if err != nil {
 			if ctx.Err() != nil {
 				return e, false, err
 			}
@@ -218,7 +219,8 @@ func (s *sharedSource) Stats() subscription.Stats {
 	}
 	stats := s.fanout.Stats().Subscription
 	buffered := s.consumer.Stats().Buffered
-	if stats.Live, stats.Buffered = true, buffered; stats.Lag >= 0 {
+	stats.Live, stats.Buffered = true, buffered
+	if stats.Lag >= 0 {
 		stats.Lag += int64(buffered) // the fan-out has a lag too while it waits for another consumer
 	}
 	return stats

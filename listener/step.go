@@ -147,7 +147,8 @@ func (s *step) nextWait(failure error) (time.Duration, error) {
 	}
 	policy := s.cfg.OnFailure
 	if s.waits == nil {
-		if s.waits = s.cfg.Backoff(); policy.attempts == 0 {
+		s.waits = s.cfg.Backoff()
+		if policy.attempts == 0 {
 			s.waits = pause.Endless(s.waits)
 		}
 	}

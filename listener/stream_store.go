@@ -67,10 +67,12 @@ func (s *streamStore) readLast(ctx context.Context, stream string) (storedRecord
 	e, err := s.client.ReadEvent(ctx, stream, eventstore.End, eventstore.RawLinks())
 	if errors.Is(err, eventstore.ErrEventNotFound) {
 		var version eventstore.ExpectedVersion
-		if version, err = s.uncoverLast(ctx, stream); err != nil {
+		version, err = s.uncoverLast(ctx, stream)
+		if err != nil {
 			return storedRecord{}, err
 		}
-		if e, err = s.client.ReadEvent(ctx, stream, eventstore.End, eventstore.RawLinks()); errors.Is(err, eventstore.ErrEventNotFound) {
+		e, err = s.client.ReadEvent(ctx, stream, eventstore.End, eventstore.RawLinks())
+		if errors.Is(err, eventstore.ErrEventNotFound) {
 			return storedRecord{version: version}, nil // the stream was truncated, or a scavenge has removed the record
 		}
 	}
@@ -135,14 +137,17 @@ func (s *streamStore) updateRecord(ctx context.Context, stream string, seen *sto
 		if err != nil {
 			return err
 		}
-		if err = s.appendRecord(ctx, stream, seen, next); !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
+		err = s.appendRecord(ctx, stream, seen, next)
+		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return err
 		}
 		refused := seen.version
-		if *seen, err = s.readLast(ctx, stream); err != nil {
+		*seen, err = s.readLast(ctx, stream)
+		if err != nil {
 			return err
 		}
-		if err = waitAfterConflict(ctx, refused, seen.version); err != nil {
+		err = waitAfterConflict(ctx, refused, seen.version)
+		if err != nil {
 			return err
 		}
 	}
@@ -237,7 +242,8 @@ func (s *streamStore) Acquire(ctx context.Context, name, owner string, ttl time.
 			lastVersion, since = seen.version, time.Now()
 		}
 		left := time.Duration(seen.TTL)*time.Millisecond - time.Since(since)
-		if seen.Lease == uuid.Nil || left <= 0 || seen.Owner == owner && MayReclaimLease(ctx) {
+		isReclaimed := seen.Owner == owner && MayReclaimLease(ctx)
+		if seen.Lease == uuid.Nil || left <= 0 || isReclaimed {
 			mine.Checkpoint, mine.ID = seen.Checkpoint, seen.ID
 			err := s.appendRecord(ctx, stream, &seen, mine)
 			if err == nil {

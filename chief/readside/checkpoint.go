@@ -187,7 +187,8 @@ func (c *checkpoints) findRestored(ctx context.Context) error {
 		r, err := c.read(ctx, name)
 		if err == nil {
 			c.mu.Lock()
-			if c.had[name] = connection; r.Owner == c.processes.self.Name {
+			c.had[name] = connection
+			if r.Owner == c.processes.self.Name {
 				c.owed[name] = true
 			}
 			c.mu.Unlock()
@@ -212,7 +213,8 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 			r.Lease, r.Owner = uuid.Nil, ""
 		}
 		// After a conflict, the other record can be the one of that request.
-		if err = c.replace(ctx, name, &r); !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
+		err = c.replace(ctx, name, &r)
+		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return err
 		}
 	}
@@ -240,7 +242,8 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 		if dead.lease != r.Lease {
 			*dead = deadOwner{r.Lease, round + 2, time.Now()} // a refresh that begins after the record was read
 		}
-		if isAlive || !isDead && round < dead.round {
+		mayBeNew := !isDead && round < dead.round
+		if isAlive || mayBeNew {
 			if time.Since(dead.since) > usualHandover {
 				c.log.LogAttrs(ctx, slog.LevelWarn, "read side is waiting for a lease held by another process",
 					slog.String("lease", name), slog.String("process", r.Owner))

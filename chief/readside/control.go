@@ -82,7 +82,8 @@ func (a *agreement) set(s shard, to shardAgreement) {
 func (c *control) read(ctx context.Context) (*agreement, error) {
 	a := &agreement{Format: layout.ControlFormat, Sides: make(map[string]*sideAgreement)}
 	var err error
-	if a.version, err = layout.LastStored(ctx, c.client, c.stream, a); err != nil {
+	a.version, err = layout.LastStored(ctx, c.client, c.stream, a)
+	if err != nil {
 		return nil, err
 	}
 	if a.Format != layout.ControlFormat {
@@ -102,7 +103,8 @@ func (c *control) update(ctx context.Context, change func(*agreement) (bool, err
 		if store, err := change(a); err != nil || !store {
 			return a, err
 		}
-		if a.version, err = replaceStored(ctx, c.client, c.stream, a.version, "readsides", a); err == nil {
+		a.version, err = replaceStored(ctx, c.client, c.stream, a.version, "readsides", a)
+		if err == nil {
 			return a, nil
 		}
 		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) && !eventstore.Retryable(err) {

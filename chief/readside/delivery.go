@@ -142,7 +142,9 @@ func headerValue(id string) string {
 		if len(value) == longest {
 			break
 		}
-		if c < ' ' || c > '~' || c == ' ' && (i == 0 || i == len(id)-1 || len(value) == longest-1) {
+		isAtEdge := i == 0 || i == len(id)-1 || len(value) == longest-1
+		isTrimmed := c == ' ' && isAtEdge
+		if c < ' ' || c > '~' || isTrimmed {
 			c = '?'
 		}
 		value = append(value, byte(c))

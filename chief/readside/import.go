@@ -39,7 +39,8 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 	}
 	// The number of shards is stored first. Each checkpoint is then right by itself, also if Import is interrupted.
 	a, err := r.control.update(ctx, func(a *agreement) (bool, error) {
-		if len(sides) == 0 || a.Shards == r.cfg.Shards || a.Shards != 0 && hasRun {
+		isInUse := a.Shards != 0 && hasRun
+		if len(sides) == 0 || a.Shards == r.cfg.Shards || isInUse {
 			return false, nil
 		}
 		if a.Shards != 0 {
@@ -67,7 +68,8 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(sides)) {
-		if hasRun && a.Sides[id] != nil || a.Shards != r.cfg.Shards {
+		isInUse := hasRun && a.Sides[id] != nil
+		if isInUse || a.Shards != r.cfg.Shards {
 			unchanged = append(unchanged, id)
 		} else if err := r.importSide(ctx, a, id, sides[id]); err != nil {
 			return nil, err

@@ -124,7 +124,8 @@ func (r *ReadSides) move(ctx context.Context, id string, number int, change func
 	if err != nil {
 		return err
 	}
-	if _, err = r.change(ctx, shards, change); err != nil {
+	_, err = r.change(ctx, shards, change)
+	if err != nil {
 		return err
 	}
 	return r.waitUntil(ctx, shards, func(about shardAgreement) bool { return !about.Restart && !about.End })
