@@ -26,34 +26,39 @@ const (
 
 // commandLine has the commands of the program.
 type commandLine struct {
-	Dev         dev                `cmd:"" help:"Run a local server for development and tests, and print its connection string."`
-	Serve       serve              `cmd:"" help:"Run a server with your own addresses and certificate, until interrupted."`
-	Gateway     gatewayCommand     `cmd:"" help:"Run a gateway that lets TCP clients use a gRPC-only server, until interrupted."`
-	Append      appendEvents       `cmd:"" help:"Append one event to a stream for each line of JSON on standard input."`
-	Read        read               `cmd:"" help:"Print the events of a stream."`
-	Tail        tail               `cmd:"" help:"Print the last events of a stream, and follow it with -f."`
-	Status      showStatus         `cmd:"" help:"Check the health of nodes, groups, projections and listeners, and show their lag."`
-	Ping        ping               `cmd:"" help:"Check that a server responds, and measure its latency."`
-	Page        showPage           `cmd:"" help:"Serve a web UI for browsing a server's streams, events and groups."`
-	Copy        copyStreams        `cmd:"" help:"Copy streams, a category or everything to another server."`
-	Verify      verifyCopy         `cmd:"" help:"Verify that another server has a complete copy."`
-	Export      exportFile         `cmd:"" help:"Export streams, a category or everything to a file."`
-	Import      importFile         `cmd:"" help:"Import the streams of an export file into a server."`
-	Translate   translate          `cmd:"" help:"Translate a checkpoint in $$all or a category to its equivalent on the target of a copy."`
-	Streams     streamCommands     `cmd:"" help:"List, inspect, delete and truncate streams, and change their metadata and ACLs."`
-	Groups      groupCommands      `cmd:"" help:"Manage groups (persistent subscriptions), and inspect their lag and parked messages."`
-	Users       userCommands       `cmd:"" help:"Manage users."`
-	Projections projectionCommands `cmd:"" help:"List, create, update, enable, disable and delete projections."`
-	Scavenge    scavenge           `cmd:"" help:"Reclaim the disk space of deleted, truncated and expired events on a node."`
-	Cluster     clusterNodes       `cmd:"" help:"List the nodes of a cluster."`
-	Bench       benchCommands      `cmd:"" help:"Benchmark appends, reads and subscriptions."`
-	Context     contexts           `cmd:"" help:"Save connection strings and passwords under a name."`
-	Backup      backup             `cmd:"" help:"Back up the database of eventstore serve to a file."`
-	Salvage     salvage            `cmd:"" help:"Recover the events from a corrupt database of eventstore serve."`
-	HealthCheck healthCheck        `cmd:"" hidden:"" help:"Check whether the server in this container is ready."`
-	Version     version            `cmd:"" help:"Print the version. --version does the same."`
-	Completion  program.Completion `cmd:"" help:"Print a completion script for bash, zsh or fish."`
-	Help        help               `cmd:"" help:"Show help for a command."`
+	Dev         dev            `cmd:"" group:"Run a server:" help:"Run a local server for development and tests, and print its connection string."`
+	Serve       serve          `cmd:"" group:"Run a server:" help:"Run a server with your own addresses and certificate, until interrupted."`
+	Gateway     gatewayCommand `cmd:"" group:"Run a server:" help:"Run a gateway that lets TCP clients use a gRPC-only server, until interrupted."`
+	Backup      backup         `cmd:"" group:"Run a server:" help:"Back up the database of eventstore serve to a file."`
+	Salvage     salvage        `cmd:"" group:"Run a server:" help:"Recover the events from a corrupt database of eventstore serve."`
+	HealthCheck healthCheck    `cmd:"" group:"Run a server:" hidden:"" help:"Check whether the server in this container is ready."`
+
+	Append  appendEvents   `cmd:"" group:"Read and write events:" help:"Append one event to a stream for each line of JSON on standard input."`
+	Read    read           `cmd:"" group:"Read and write events:" help:"Print the events of a stream."`
+	Tail    tail           `cmd:"" group:"Read and write events:" help:"Print the last events of a stream, and follow it with -f."`
+	Streams streamCommands `cmd:"" group:"Read and write events:" help:"List, inspect, delete and truncate streams, and change their metadata and ACLs."`
+	Page    showPage       `cmd:"" group:"Read and write events:" help:"Serve a web UI for browsing a server's streams, events and groups."`
+
+	Status  showStatus    `cmd:"" group:"Monitor:" help:"Check the health of nodes, groups, projections and listeners, and show their lag."`
+	Ping    ping          `cmd:"" group:"Monitor:" help:"Check that a server responds, and measure its latency."`
+	Cluster clusterNodes  `cmd:"" group:"Monitor:" help:"List the nodes of a cluster."`
+	Bench   benchCommands `cmd:"" group:"Monitor:" help:"Benchmark appends, reads and subscriptions."`
+
+	Groups      groupCommands      `cmd:"" group:"Administer:" help:"Manage groups (persistent subscriptions), and inspect their lag and parked messages."`
+	Users       userCommands       `cmd:"" group:"Administer:" help:"Manage users."`
+	Projections projectionCommands `cmd:"" group:"Administer:" help:"List, create, update, enable, disable and delete projections."`
+	Scavenge    scavenge           `cmd:"" group:"Administer:" help:"Reclaim the disk space of deleted, truncated and expired events on a node."`
+
+	Copy      copyStreams `cmd:"" group:"Move data:" help:"Copy streams, a category or everything to another server."`
+	Verify    verifyCopy  `cmd:"" group:"Move data:" help:"Verify that another server has a complete copy."`
+	Export    exportFile  `cmd:"" group:"Move data:" help:"Export streams, a category or everything to a file."`
+	Import    importFile  `cmd:"" group:"Move data:" help:"Import the streams of an export file into a server."`
+	Translate translate   `cmd:"" group:"Move data:" help:"Translate a checkpoint in $$all or a category to its equivalent on the target of a copy."`
+
+	Context    contexts           `cmd:"" group:"Set up the CLI:" help:"Save connection strings and passwords under a name."`
+	Completion program.Completion `cmd:"" group:"Set up the CLI:" help:"Print a completion script for bash, zsh or fish."`
+	Version    version            `cmd:"" group:"Set up the CLI:" help:"Print the version. --version does the same."`
+	Help       help               `cmd:"" group:"Set up the CLI:" help:"Show help for a command."`
 }
 
 // streams has the standard input, output and error.

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
@@ -263,6 +264,18 @@ func TestHelp(t *testing.T) {
 		require.Contains(t, stdout, want)
 		require.NotRegexp(t, `[^[:ascii:]]`, stdout, "kong makes a typographic quote of two apostrophes")
 	}
+}
+
+func TestEachCommandHasAGroupInTheHelp(t *testing.T) {
+	var stdout bytes.Buffer
+	require.Zero(t, run(t.Context(), []string{"--help"}, streams{out: &stdout, err: io.Discard}))
+	for _, command := range kong.Must(new(commandLine)).Model.Children {
+		require.NotNil(t, command.Group, command.Name)
+		if !command.Hidden {
+			require.Regexp(t, `\n`+command.Group.Title+`\n(  .*\n)*  `+command.Name+` `, stdout.String())
+		}
+	}
+	require.Regexp(t, `\n  page +Serve a web UI`, stdout.String())
 }
 
 func TestAddressesOfThisMachine(t *testing.T) {
