@@ -12,11 +12,24 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
+// Positions in $all and event numbers in $ce- and $et- streams differ in a copy, so a checkpoint there must be translated.
+// The rule is that the translated checkpoint lies before the first event of the target that the reader has not handled.
+// Nothing is skipped then, and a handled event is delivered again only if the target has it after an unhandled one.
+//
+// Events are matched by an eventRef, which is the same on both servers. There are two ways to apply the rule:
+//
+//   - A search has the set of handled events, and reads the target once. It serves [Translate] and the groups of a file.
+//   - A translator reads both servers side by side, and continues in each round. It serves the groups of a server.
+
 // ParseCheckpoint parses the string form of a checkpoint. A bare event number or position is taken to be that of the
 // last handled event.
 func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	text = strings.Trim(strings.TrimSpace(text), `"`)
-	if c.UnmarshalText([]byte(text)) != nil && c.UnmarshalText([]byte("after "+text)) != nil {
+	err = c.UnmarshalText([]byte(text))
+	if err != nil {
+		err = c.UnmarshalText([]byte("after " + text))
+	}
+	if err != nil {
 		return c, fmt.Errorf("a checkpoint must be the number or position of the last handled event, such as 41 or C:100/P:100, got %.50q", text)
 	}
 	if strings.Contains(text, " held ") {
@@ -28,7 +41,8 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 
 // checkKind fails for a position in a single stream, and for an event number in $all.
 func checkKind(stream string, at eventstore.Checkpoint) error {
-	if _, isPosition := at.Position(); !at.IsStart() && !at.IsEnd() && isPosition != (stream == eventstore.AllStreams) {
+	_, isPosition := at.Position()
+	if !at.IsStart() && !at.IsEnd() && isPosition != (stream == eventstore.AllStreams) {
 		return fmt.Errorf("%q is not a valid checkpoint for %s: $all uses positions, and other streams use event numbers", at, stream)
 	}
 	return nil
@@ -42,30 +56,33 @@ func checkEnd(stream string, at, end eventstore.Checkpoint) error {
 	return nil
 }
 
-// end returns the checkpoint after the last event of a stream. It returns End if the metadata may hide all events, and the
-// server does not tell the last number.
-func (s Server) end(ctx context.Context, stream string) (eventstore.Checkpoint, error) {
-	if stream != eventstore.AllStreams {
-		page, err := s.page(ctx, stream, eventstore.End, 1, eventstore.Backward())
-		if err != nil || page.Last >= 0 {
-			return eventstore.After(page.Last), err
+// endOf returns the checkpoint after the last event of a stream. It returns End if the metadata may hide all events, and the
+// server does not report the last number.
+func endOf(ctx context.Context, s Server, stream string) (eventstore.Checkpoint, error) {
+	if stream == eventstore.AllStreams {
+		last, err := s.last(ctx, stream)
+		if last.Event == nil {
+			return eventstore.Start, err
 		}
-		if last, _ := s.last(ctx, streammeta.Prefix+stream); last.Event != nil { // not each reader may see them
-			if m := rulesOf(last.Event.Data); m.MaxAge > 0 || m.TruncateBefore > 0 {
-				return eventstore.End, nil
-			}
-		}
+		return last.Checkpoint(), err
+	}
+	page, err := s.page(ctx, stream, eventstore.End, 1, eventstore.Backward())
+	if err != nil || page.Last >= 0 {
+		return eventstore.After(page.Last), err
+	}
+	metadata, _ := s.last(ctx, streammeta.Prefix+stream) // not every user may read them
+	if metadata.Event == nil {
 		return eventstore.Start, nil
 	}
-	last, err := s.last(ctx, stream)
-	if last.Event == nil {
-		return eventstore.Start, err
+	rules := rulesOf(metadata.Event.Data)
+	if rules.MaxAge > 0 || rules.TruncateBefore > 0 {
+		return eventstore.End, nil
 	}
-	return last.Checkpoint(), err
+	return eventstore.Start, nil
 }
 
-// Place is where a reader resumes in a copy.
-type Place struct {
+// Translation says where a reader resumes in a copy.
+type Translation struct {
 	// Checkpoint is before the first event that the reader has not handled.
 	Checkpoint eventstore.Checkpoint
 	// Repeated is the number of events and deletes after Checkpoint that the reader has already handled. It is 0 if the
@@ -73,120 +90,103 @@ type Place struct {
 	Repeated int64
 }
 
-// Translate converts at, a reader's checkpoint in the source, to the place where it resumes in the copy. stream is $all
+// Translate converts at, a reader's checkpoint in the source, to the one at which it resumes in the copy. stream is $all
 // or the stream of a category or event type, such as $ce-account. selection must match the streams that were copied.
-func Translate(ctx context.Context, to, from Server, selection scope.Selection, stream string, at eventstore.Checkpoint) (Place, error) {
+func Translate(ctx context.Context, to, from Server, selection scope.Selection, stream string, at eventstore.Checkpoint) (Translation, error) {
 	switch {
 	case !scope.Renumbered(stream) && scope.OfServer(stream):
-		return Place{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
+		return Translation{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
 			"the target numbers this stream's events differently, so restart the reader from the beginning", stream)
 	case !scope.Renumbered(stream):
-		return Place{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
+		return Translation{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
 			"a copied stream keeps its event numbers", stream)
 	case at.IsStart(), at.IsEnd():
-		return Place{Checkpoint: at}, nil
+		return Translation{Checkpoint: at}, nil
 	}
 	if err := checkKind(stream, at); err != nil {
-		return Place{}, err
+		return Translation{}, err
 	}
-	end, err := from.end(ctx, stream)
+	end, err := endOf(ctx, from, stream)
 	if err != nil {
-		return Place{}, err
+		return Translation{}, err
 	}
 	if err := checkEnd(stream, at, end); err != nil {
-		return Place{}, fmt.Errorf("%w; check that it comes from this server", err)
+		return Translation{}, fmt.Errorf("%w; check that it comes from this server", err)
 	}
-	h, upTo, err := from.handled(ctx, stream, at, &selection)
+	handled, lastLink, err := readHandled(ctx, from, &selection, stream, at)
 	if err != nil {
-		return Place{}, err
+		return Translation{}, err
 	}
-	place, err := translate(ctx, to, from, &selection, stream, h)
-	if err != nil || place.Repeated == 0 || stream == eventstore.AllStreams || upTo.IsStart() {
-		return place, err
+	result, err := translateHandled(ctx, to, from, &selection, stream, handled)
+	if err != nil || result.Repeated == 0 || !lastLink.hasPosition {
+		return result, err
 	}
-	// The order differs, or the projection of the source has skipped or lost links that the target has. $all tells which.
-	inLog, _, err := from.handled(ctx, eventstore.AllStreams, upTo, &selection)
+	// Either the order differs, or the source's projection has skipped or lost links that the target has. In the second case
+	// the reader is past their events in $all, so those count as handled too.
+	handledInAll, _, err := readHandled(ctx, from, &selection, eventstore.AllStreams, eventstore.AfterPosition(lastLink.position))
+	if errors.Is(err, eventstore.ErrAccessDenied) {
+		return result, nil
+	}
 	if err != nil {
-		if errors.Is(err, eventstore.ErrAccessDenied) {
-			return place, nil
-		}
-		return Place{}, err
+		return Translation{}, err
 	}
-	names, r := make(columns), new(reader)
-	r.add(names, h)
-	r.add(names, inLog)
-	x := to.search(&selection, stream, names, r)
-	err = x.readOn(ctx)
-	return x.readers[0].place, err
+	x := newSearchFor(to, &selection, stream, handled, handledInAll)
+	err = x.readNew(ctx)
+	return x.readers[0].result, err
 }
 
-// translate waits until the target has each handled event that the source still shows, and returns the place after them.
-func translate(ctx context.Context, to, from Server, selection *scope.Selection, stream string, h *Handled) (Place, error) {
-	names, r := make(columns), new(reader)
-	r.add(names, h)
-	x := to.search(selection, stream, names, r)
-	err := to.await(ctx, stream, false, projectionPatience, func() error {
-		if err := x.readOn(ctx); err != nil {
+// translateHandled waits until the target has each handled event that is readable in the source, and returns the checkpoint.
+func translateHandled(ctx context.Context, to, from Server, selection *scope.Selection, stream string, handled *Handled) (Translation, error) {
+	x := newSearchFor(to, selection, stream, handled)
+	r := &x.readers[0]
+	err := x.projection.retry(ctx, projectionPatience, func() error {
+		if err := x.readNew(ctx); err != nil {
 			return err
 		}
-		lacking := r.lacking(names, &x.seen.Handled)
-		return eachIndex(ctx, len(lacking), func(ctx context.Context, i int) error {
-			m := lacking[i]
-			if !selection.Has(m.stream) {
+		missing := x.missingEvents(r)
+		return eachIndex(ctx, len(missing), func(ctx context.Context, i int) error {
+			ref := missing[i]
+			if !selection.Has(ref.stream) {
 				return nil
 			}
-			page, err := from.page(ctx, m.stream, eventstore.At(m.number), 1)
+			page, err := from.page(ctx, ref.stream, eventstore.At(ref.number), 1)
 			switch {
 			case errors.Is(err, eventstore.ErrStreamDeleted):
 				return nil
-			case err == nil && len(page.Events) > 0 && page.Events[0].Event.Number == m.number:
-				return behind(stream, m)
+			case err == nil && len(page.Events) > 0 && page.Events[0].Event.Number == ref.number:
+				return behind(stream, ref)
 			}
 			return err
 		})
 	})
 	if err == nil {
-		err = x.settle(ctx, false)
+		err = x.waitForOptional(ctx)
 	}
-	return x.readers[0].place, err
+	return r.result, err
 }
 
-// handled returns which events are before a checkpoint of $all or of the stream of a projection. For the latter, upTo is the
-// same checkpoint in $all, or Start if the links do not say it.
-func (s Server) handled(
-	ctx context.Context, stream string, at eventstore.Checkpoint, selection *scope.Selection,
-) (h *Handled, upTo eventstore.Checkpoint, err error) {
-	k := newMarker(selection)
-	var last eventstore.ResolvedEvent
-	_, err = s.cursor(stream, eventstore.Start).each(ctx, func(e *eventstore.ResolvedEvent) bool {
-		if !passed(e, at) {
-			if k.next(e); !e.All {
-				last = *e
-			}
-			return true
-		}
-		if !e.All {
+// readHandled returns the events before a checkpoint of $all or of a projection's stream. For the latter, it also returns the
+// origin of the last handled link.
+func readHandled(
+	ctx context.Context, from Server, selection *scope.Selection, stream string, at eventstore.Checkpoint,
+) (handled *Handled, lastLink origin, err error) {
+	tracker := newRefTracker(selection)
+	var last entry
+	_, err = newCursor(from, stream, eventstore.Start).each(ctx, func(e *entry) bool {
+		ref := tracker.refOf(e)
+		switch {
+		case !e.isAfter(at):
+			tracker.add(ref)
+			last = *e
+		case e.All:
+			tracker.correctBy(ref)
+		default:
 			return false
-		}
-		m := k.peek(e)
-		name := strings.TrimPrefix(m.stream, streammeta.Prefix)
-		switch _, begun := k.Streams[name]; {
-		case m.isEvent() && k.has(m): // the handled event with this number was the rest of a cut append
-			k.Streams[name] = m.number - 1
-		case begun:
-		case m.number == hardDelete: // a scavenge has removed the events before this one, which an earlier copy can have
-			k.Streams[name], k.Streams[m.stream] = hardDelete, hardDelete-1
-		case m.isEvent():
-			if k.Streams[name] = m.number - 1; m.number > 0 {
-				k.Streams[streammeta.Prefix+name] = m.number + 1
-			}
 		}
 		return true
 	})
-	if last.Event != nil {
-		if position, _, known := origin(&last); known {
-			upTo = eventstore.AfterPosition(position)
-		}
+	if last.Event != nil && !last.All {
+		lastLink = originOf(&last.ResolvedEvent)
 	}
-	return &k.Handled, upTo, err
+	return &tracker.Handled, lastLink, err
 }

@@ -226,7 +226,7 @@ func TestLinksThatTheSourceHasSkippedRepeatNothing(t *testing.T) {
 		require.Equal(t, []string{"2@a-1"}, to.consume("$ce-a", "g"))
 		place, err := transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, "$ce-a", eventstore.After(2))
 		require.NoError(t, err)
-		require.Equal(t, transfer.Place{Checkpoint: eventstore.After(3)}, place)
+		require.Equal(t, transfer.Translation{Checkpoint: eventstore.After(3)}, place)
 	})
 }
 

@@ -9,255 +9,317 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// translator translates the checkpoints of all groups on $all, or on the stream of one projection.
+// translator translates the checkpoints of all groups of a server on $all, or on the stream of one projection.
 //
-// It reads the stream once on both servers, as a reader would that handles some hundred events of the source at a time. After
-// each step, it records the checkpoints of this reader on both sides as an anchor. For a checkpoint between two anchors, only
-// the events between them are in question, so a translation reads only these. Each round adds the anchors for its events.
+// It acts as a reader that handles up to pairEvery events of the source at a time. After each step, it moves past these events
+// on the target too, and records both checkpoints as a pair. To translate a checkpoint between two pairs, it reads only the
+// events between them again. Each round adds the pairs for its own events, so the downtime does not depend on the size of the log.
 type translator struct {
-	p              *plan
-	from           *serverSource
+	plan       *plan
+	from       *serverSource
+	projection projectionWait
+
 	source, target *cursor
-	handled, seen  *marker          // the events that the two cursors have passed
-	awaited        map[string]int64 // handled events that the target must show before the last anchor is final
-	hoped          []mark           // handled deletes and links since the anchor before it: see linger
-	anchors        []anchor
+	handled, seen  *refTracker // the events that source and target have passed
+	pairs          []checkpointPair
 
-	places map[eventstore.Checkpoint]Place // of the last call of translate
+	// What the last step has handled, and the target has not shown yet. The last pair can move until it has.
+	required map[string]int64 // the last such event of each stream
+	optional []eventRef
+
+	starts map[eventstore.Checkpoint]groupStart // the results of the last call of translate
 }
 
-// anchor is the checkpoint of a reader on both sides.
-type anchor struct {
-	source, target eventstore.Checkpoint
-	repeats        bool // handled events follow target
+// groupStart says where a group resumes on the target.
+type groupStart struct {
+	checkpoint eventstore.Checkpoint
+	redelivers bool // handled events follow the checkpoint
 }
 
-// anchorEvery is how many events of the source are between two anchors at most.
-const anchorEvery = 512
+// checkpointPair is a checkpoint of the source with its translation.
+type checkpointPair struct {
+	source eventstore.Checkpoint
+	target groupStart
+}
+
+// pairEvery is how many events of the source are between two pairs at most.
+const pairEvery = 512
 
 func newTranslator(p *plan, to Server, from *serverSource, stream string) *translator {
 	return &translator{
-		p: p, from: from, source: from.cursor(stream, eventstore.Start), target: to.cursor(stream, eventstore.Start),
-		handled: newMarker(&p.Select), seen: newMarker(&p.Select), awaited: make(map[string]int64), anchors: make([]anchor, 1),
+		plan:       p,
+		from:       from,
+		projection: projectionWait{target: to, stream: stream, inUse: p.InUse},
+		source:     newCursor(from.Server, stream, eventstore.Start),
+		target:     newCursor(to, stream, eventstore.Start),
+		handled:    newRefTracker(&p.Select),
+		seen:       newRefTracker(&p.Select),
+		pairs:      make([]checkpointPair, 1), // the starts of both streams
+		required:   make(map[string]int64),
 	}
 }
 
-// sweep adds anchors up to the last of some checkpoints, or with whole up to the end of the round. It returns errBehind if the
-// projection of the target has not got so far. The next call continues.
-func (x *translator) sweep(ctx context.Context, stops []eventstore.Checkpoint, whole bool) error {
-	stops = slices.SortedFunc(slices.Values(stops), func(a, b eventstore.Checkpoint) int {
-		order, _ := a.Compare(b)
-		return order
-	})
-	x.source.resume()
-	for x.target.resume(); ; {
-		if err := x.settle(ctx); err != nil {
+func compareCheckpoints(a, b eventstore.Checkpoint) int {
+	order, _ := a.Compare(b)
+	return order
+}
+
+// addPairs adds pairs up to the last of some checkpoints, or with wholeRound up to the end of the round. It returns errBehind if
+// the target's projection has not got so far. The next call continues.
+func (x *translator) addPairs(ctx context.Context, checkpoints []eventstore.Checkpoint, wholeRound bool) error {
+	ahead := slices.SortedFunc(slices.Values(checkpoints), compareCheckpoints)
+	x.source.forgetEnd()
+	x.target.forgetEnd()
+	for {
+		if err := x.advanceTarget(ctx); err != nil {
 			return err
 		}
-		if err := x.settleHoped(ctx); err != nil {
+		err := x.projection.forOptional(ctx, x.missesOptional, x.advanceTarget)
+		x.optional = nil
+		if err != nil {
 			return err
 		}
-		for len(stops) > 0 && !ordering.Before(x.source.at, stops[0]) {
-			stops = stops[1:]
+		for len(ahead) > 0 && !ordering.Before(x.source.at, ahead[0]) {
+			ahead = ahead[1:]
 		}
-		if len(stops) == 0 && !whole {
+		if len(ahead) == 0 && !wholeRound {
 			return nil
 		}
-		if grown, err := x.extend(ctx, stops); err != nil || !grown {
+		count, err := x.advanceSource(ctx, ahead)
+		if err != nil || count == 0 {
 			return err
 		}
 	}
 }
 
-// extend handles the next events of the source, and adds an anchor after them. It ends at the first stop, so that this needs
-// no further reads.
-func (x *translator) extend(ctx context.Context, stops []eventstore.Checkpoint) (grown bool, err error) {
-	count, ordered := 0, x.p.orderIn(x.source.stream) != nil
-	_, err = x.source.each(ctx, func(e *eventstore.ResolvedEvent) bool {
-		for count == 0 && len(stops) > 0 && passed(e, stops[0]) {
-			stops = stops[1:]
+// advanceSource handles the next events of the source, adds a pair after them, and returns how many they are. It stops at the
+// first of some sorted checkpoints, whose translation then needs no further reads.
+func (x *translator) advanceSource(ctx context.Context, ahead []eventstore.Checkpoint) (count int, err error) {
+	_, err = x.source.each(ctx, func(e *entry) bool {
+		for count == 0 && len(ahead) > 0 && e.isAfter(ahead[0]) {
+			ahead = ahead[1:]
 		}
-		if at, _, _ := origin(e); count == anchorEvery || len(stops) > 0 && passed(e, stops[0]) || at.Compare(x.p.upTo) > 0 {
+		atCheckpoint := len(ahead) > 0 && e.isAfter(ahead[0])
+		if atCheckpoint || count == pairEvery || x.plan.isAfterRound(e) {
 			return false
 		}
 		count++
-		m := x.handled.peek(e)
-		if x.from.isCut(x.p, e, m) {
-			return true
-		}
-		if x.handled.add(m); x.p.copies(m) && !x.seen.has(m) {
-			if ordered { // the last one is enough, and the target may have truncated the others
-				clear(x.awaited)
-			}
-			x.awaited[m.stream] = m.number
-		} else if m.matters() && !m.isEvent() && !e.All {
-			x.hoped = append(x.hoped, m)
-		}
+		x.handle(e)
 		return true
 	})
 	if count > 0 {
-		x.anchors = append(x.anchors, anchor{source: x.source.at, target: x.target.at})
-		x.p.Progress.Step().Events.Add(int64(count))
+		x.pairs = append(x.pairs, checkpointPair{source: x.source.at, target: groupStart{checkpoint: x.target.at}})
+		x.plan.Progress.Step().Events.Add(int64(count))
 	}
-	return count > 0, err
+	return count, err
 }
 
-// settle moves the last anchor to the first event of the target that is not handled.
-func (x *translator) settle(ctx context.Context) error {
-	for skip := eventstore.Start; ; {
-		ended, err := x.target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
-			m := x.seen.peek(e)
-			if m.matters() && !x.handled.has(m) && passed(e, skip) && !x.p.outdated(e, m) {
-				return false
-			}
-			x.seen.add(m)
-			if last, ok := x.awaited[m.stream]; ok && m.link == "" && m.number >= last {
-				delete(x.awaited, m.stream)
-			}
-			return true
-		})
-		last := &x.anchors[len(x.anchors)-1]
-		if last.target, last.repeats = x.target.at, len(x.awaited) > 0; err != nil || !last.repeats {
+// isAfterRound reports whether an event of the source, or the event of a link, is left for a later round.
+func (p *plan) isAfterRound(e *entry) bool {
+	return originOf(&e.ResolvedEvent).position.Compare(p.upTo) > 0
+}
+
+// handle records the next event of the source, and what the target must show for it.
+func (x *translator) handle(e *entry) {
+	ref := x.handled.refOf(e)
+	if x.from.isCut(x.plan, e, ref) {
+		return
+	}
+	x.handled.add(ref)
+	switch {
+	case x.plan.copies(ref) && !x.seen.has(ref):
+		if x.plan.keepsOrderOf(x.source.stream) { // the last one is enough, and the target may have truncated the others
+			clear(x.required)
+		}
+		x.required[ref.stream] = ref.number
+	case ref.isOptional() && !e.All:
+		x.optional = append(x.optional, ref)
+	}
+}
+
+// missesOptional reports whether the target ends at the last pair, without an optional link that is handled.
+func (x *translator) missesOptional() bool {
+	unseen := func(ref eventRef) bool { return !x.seen.has(ref) }
+	return len(x.target.buffered) == 0 && slices.ContainsFunc(x.optional, unseen)
+}
+
+// advanceTarget moves the last pair to the first unhandled event of the target.
+func (x *translator) advanceTarget(ctx context.Context) error {
+	start := &x.pairs[len(x.pairs)-1].target
+	skipTo := eventstore.Start
+	for {
+		atEnd, err := x.passHandled(ctx, skipTo)
+		*start = groupStart{checkpoint: x.target.at, redelivers: len(x.required) > 0}
+		switch {
+		case err != nil, len(x.required) == 0:
+			return err
+		case atEnd:
+			return x.checkRequired()
+		case !x.plan.keepsOrderOf(x.target.stream):
+			return nil
+		}
+		// The next link is unhandled, although a handled one is still missing. So one of the projections has skipped a link.
+		cause, at, err := x.findSkipped(ctx)
+		if err != nil {
 			return err
 		}
-		if !ended {
-			if skip, ended, err = x.lookAhead(ctx); !skip.IsStart() {
-				continue
-			}
+		switch cause {
+		case skippedBySource:
+			skipTo = at
+		case skippedByTarget:
+			clear(x.required)
+			start.redelivers = false
+			return nil
+		case targetEnds:
+			return x.checkRequired()
+		case orderUnknown:
+			return nil
 		}
-		for name, number := range x.awaited {
-			if m := (mark{stream: name, number: number}); ended && x.p.copies(m) {
-				return behind(x.target.stream, m)
-			}
-		}
-		return err
 	}
 }
 
-// settleHoped settles again while the target ends at the last anchor and lacks a delete or a link.
-func (x *translator) settleHoped(ctx context.Context) error {
-	defer func() { x.hoped = nil }()
-	done := func() bool {
-		x.hoped = slices.DeleteFunc(x.hoped, x.seen.has)
-		return len(x.hoped) == 0 || len(x.target.page) > 0
-	}
-	if done() {
-		return nil
-	}
-	return x.target.server.linger(ctx, x.target.stream, x.p.InUse, func() (bool, error) {
-		err := x.settle(ctx)
-		return done(), err
+// passHandled reads the target up to the first unhandled event after skipTo. It reports whether it has reached the end instead.
+func (x *translator) passHandled(ctx context.Context, skipTo eventstore.Checkpoint) (atEnd bool, err error) {
+	return x.target.each(ctx, func(e *entry) bool {
+		ref := x.seen.refOf(e)
+		if ref.matters() && !x.handled.has(ref) && e.isAfter(skipTo) && !x.plan.isLeftover(e, ref) {
+			return false
+		}
+		x.seen.add(ref)
+		hasEventNumber := ref.kind == refEvent || ref.kind == refFiller
+		if hasEventNumber && ref.number >= x.required[ref.stream] {
+			delete(x.required, ref.stream)
+		}
+		return true
 	})
 }
 
-// lookAhead is for an ordered copy whose next link is not handled, although a handled one has not come yet. So one of the two
-// projections has skipped a link. If it was that of the source, lookAhead returns the checkpoint after the next handled link.
-// It reports whether it has reached the end of the target without an answer.
-func (x *translator) lookAhead(ctx context.Context) (skip eventstore.Checkpoint, ended bool, err error) {
-	order := x.p.orderIn(x.target.stream)
-	if order == nil {
-		return skip, false, nil
+// checkRequired returns errBehind if an event that the target has not shown is still part of the copy.
+func (x *translator) checkRequired() error {
+	for stream, number := range x.required {
+		ref := eventRef{kind: refEvent, stream: stream, number: number}
+		if x.plan.copies(ref) {
+			return behind(x.target.stream, ref)
+		}
 	}
-	source, target, later := *x.source, *x.target, make(map[mark]bool)
-	if _, err := source.each(ctx, func(e *eventstore.ResolvedEvent) bool {
-		later[x.handled.peek(e)] = true
-		return len(later) < anchorEvery
-	}); err != nil {
-		return skip, false, err
+	return nil
+}
+
+// skipCause is the result of findSkipped.
+type skipCause int
+
+const (
+	orderUnknown    skipCause = iota // the target has a link to a stream that the source does not have
+	skippedBySource                  // the target has the link of a handled event further on
+	skippedByTarget                  // the target continues with a link that the source has further on
+	targetEnds                       // before any of these
+)
+
+// findSkipped reads ahead on both sides without moving their cursors. With skippedBySource, at is after the handled link.
+func (x *translator) findSkipped(ctx context.Context) (cause skipCause, at eventstore.Checkpoint, err error) {
+	source, target := *x.source, *x.target
+	laterInSource := make(map[eventRef]bool)
+	_, err = source.each(ctx, func(e *entry) bool {
+		laterInSource[x.handled.refOf(e)] = true
+		return len(laterInSource) < pairEvery
+	})
+	if err != nil {
+		return cause, at, err
 	}
-	ended, err = target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
-		m := x.seen.peek(e)
-		switch proves := order.proves(m); {
-		case proves && x.handled.has(m):
-			skip = e.Checkpoint()
-		case proves && later[m]:
-			clear(x.awaited)
-			x.anchors[len(x.anchors)-1].repeats = false
+	cause = targetEnds
+	_, err = target.each(ctx, func(e *entry) bool {
+		ref := x.seen.refOf(e)
+		switch {
+		case x.plan.copies(ref) && x.handled.has(ref):
+			cause, at = skippedBySource, e.Checkpoint()
+		case x.plan.copies(ref) && laterInSource[ref]:
+			cause = skippedByTarget
+		case ref.matters() && !x.plan.sourceHas(ref.stream):
+			cause = orderUnknown
 		default:
-			return !m.matters() || order.has(m)
+			return true
 		}
 		return false
 	})
-	return skip, ended, err
+	return cause, at, err
 }
 
-// anchorBefore returns the number of the last anchor that is not after a checkpoint of the source.
-func (x *translator) anchorBefore(at eventstore.Checkpoint) int {
-	return sort.Search(len(x.anchors), func(i int) bool { return ordering.Before(at, x.anchors[i].source) }) - 1
+// pairBefore returns the index of the last pair that is not after a checkpoint of the source.
+func (x *translator) pairBefore(at eventstore.Checkpoint) int {
+	return sort.Search(len(x.pairs), func(i int) bool { return ordering.Before(at, x.pairs[i].source) }) - 1
 }
 
-// translate sets places for some checkpoints that sweep has reached. Repeated says only whether there are such events.
-func (x *translator) translate(ctx context.Context, stops []eventstore.Checkpoint) error {
-	places := make(map[eventstore.Checkpoint]Place, len(stops))
-	var open []eventstore.Checkpoint
-	for _, at := range stops {
-		i := x.anchorBefore(at)
-		if _, twice := places[at]; twice {
-			continue
-		}
-		if a := &x.anchors[i]; len(x.anchors) == 1 && at.Exclusive() { // the source hides all links that were handled
-			places[at] = Place{a.target, 1}
-		} else if i == len(x.anchors)-1 || a.source == at {
-			places[at] = a.place()
-		} else if known, ok := x.places[at]; ok {
-			places[at] = known
-		} else {
-			places[at], open = Place{}, append(open, at)
+// translate sets starts for some checkpoints that addPairs has reached.
+func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Checkpoint) error {
+	starts := make(map[eventstore.Checkpoint]groupStart, len(checkpoints))
+	var between []eventstore.Checkpoint
+	for _, at := range checkpoints {
+		i := x.pairBefore(at)
+		pair := x.pairs[i]
+		earlier, isTranslated := x.starts[at]
+		switch {
+		case len(x.pairs) == 1 && at.Exclusive(): // the source hides all links that were handled
+			starts[at] = groupStart{checkpoint: pair.target.checkpoint, redelivers: true}
+		case i == len(x.pairs)-1 || pair.source == at:
+			starts[at] = pair.target
+		case isTranslated:
+			starts[at] = earlier
+		case !slices.Contains(between, at):
+			between = append(between, at)
 		}
 	}
-	found := make([]Place, len(open))
-	err := eachIndex(ctx, len(open), func(ctx context.Context, i int) (err error) {
-		found[i], err = x.between(ctx, open[i])
+	found := make([]groupStart, len(between))
+	err := eachIndex(ctx, len(between), func(ctx context.Context, i int) (err error) {
+		found[i], err = x.translateBetween(ctx, between[i])
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	for i, at := range open {
-		places[at] = found[i]
+	for i, at := range between {
+		starts[at] = found[i]
 	}
-	x.places = places
+	x.starts = starts
 	return nil
 }
 
-func (a *anchor) place() Place {
-	if a.repeats {
-		return Place{a.target, 1}
-	}
-	return Place{Checkpoint: a.target}
-}
-
-// between translates a checkpoint between two anchors. The target has the first event that is not handled between them too.
-func (x *translator) between(ctx context.Context, at eventstore.Checkpoint) (Place, error) {
-	i := x.anchorBefore(at)
-	lower, upper := &x.anchors[i], &x.anchors[i+1]
-	// Without the events before them, two deletes of a stream have the same mark. If only one of them is handled, the reader
+// translateBetween translates a checkpoint between two pairs. The target has the first unhandled event between them too.
+func (x *translator) translateBetween(ctx context.Context, at eventstore.Checkpoint) (groupStart, error) {
+	i := x.pairBefore(at)
+	lower, upper := x.pairs[i], x.pairs[i+1]
+	// Without the events before them, two deletes of a stream have the same ref. If only one of them is handled, the reader
 	// gets both.
-	k, open := newMarker(&x.p.Select), make(map[mark]bool)
-	_, err := x.from.cursor(x.source.stream, lower.source).each(ctx, func(e *eventstore.ResolvedEvent) bool {
-		if passed(e, upper.source) {
+	refs := newRefTracker(&x.plan.Select)
+	handled := make(map[eventRef]bool) // for each event between the pairs
+	_, err := newCursor(x.source.server, x.source.stream, lower.source).each(ctx, func(e *entry) bool {
+		if e.isAfter(upper.source) {
 			return false
 		}
-		if m := k.peek(e); m.matters() && !x.from.isCut(x.p, e, m) {
-			open[m.key()] = passed(e, at)
+		ref := refs.refOf(e)
+		if ref.matters() && !x.from.isCut(x.plan, e, ref) {
+			handled[ref.mapKey()] = !e.isAfter(at)
 		}
 		return true
 	})
 	if err != nil {
-		return Place{}, err
+		return groupStart{}, err
 	}
-	place, found := upper.place(), false
-	target := x.target.server.cursor(x.target.stream, lower.target)
-	_, err = target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
-		if passed(e, upper.target) {
+	start := upper.target
+	found := false
+	target := newCursor(x.target.server, x.target.stream, lower.target.checkpoint)
+	_, err = target.each(ctx, func(e *entry) bool {
+		if e.isAfter(upper.target.checkpoint) {
 			return false
 		}
-		if isOpen, known := open[k.peek(e).key()]; isOpen && !found {
-			place.Checkpoint, found = target.at, true
-		} else if found && known && !isOpen {
-			place.Repeated = 1
+		isHandled, isBetween := handled[refs.refOf(e).mapKey()]
+		switch {
+		case isBetween && !isHandled && !found:
+			start.checkpoint = target.at
+			found = true
+		case isHandled && found:
+			start.redelivers = true
 		}
-		return !found || place.Repeated == 0
+		return !found || !start.redelivers
 	})
-	return place, err
+	return start, err
 }

@@ -24,9 +24,9 @@ type Group struct {
 type group struct {
 	Group // without Handled and Parked
 
-	// For $all and the stream of a projection, a server has the checkpoint at, and a file has reader. Both are zero for the start.
-	at     eventstore.Checkpoint
-	reader *reader
+	// For $all and the stream of a projection, a server has the checkpoint at, and a file has handled. Both are zero for the start.
+	at      eventstore.Checkpoint
+	handled *handledSet
 
 	parked *parked // may be nil
 	err    error   // why it is not copied
@@ -36,9 +36,12 @@ type group struct {
 
 // groupPlan is what a run knows about the groups.
 type groupPlan struct {
-	groups  []*group
-	columns columns // of their readers
+	groups []*group
+	names  nameIndex // of their handled events
 }
+
+// hasProgress reports whether a group on $all or on a projection's stream is past the start.
+func (g *group) hasProgress() bool { return !g.at.IsStart() || g.handled != nil }
 
 // groupKey returns the name under which servers know a group.
 func groupKey(stream, name string) string { return stream + "::" + name }

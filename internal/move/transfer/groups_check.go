@@ -63,7 +63,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	if t.copies == nil {
 		t.copies = make(map[string]*groupCopy)
 		if from, isServer := p.From.(*serverSource); isServer {
-			e, err := from.first(ctx, eventstore.AllStreams, eventstore.Start)
+			e, err := firstAfter(ctx, from.Server, eventstore.AllStreams, eventstore.Start)
 			if err != nil {
 				return err
 			}
@@ -246,7 +246,7 @@ func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 		return errors.New("only a group on $all can have a filter")
 	}
 	return t.once(ctx, "filter "+g.Where.String(), func(ctx context.Context) error {
-		end, err := t.end(ctx, eventstore.AllStreams)
+		end, err := endOf(ctx, t.Server, eventstore.AllStreams)
 		if err == nil {
 			_, err = t.page(ctx, eventstore.AllStreams, end, 1, g.Where.Where())
 		}
@@ -262,7 +262,7 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 	if scope.KindOf(g.Stream).Fate != scope.Projected {
 		return nil
 	}
-	if g.Stream == metadataLinks && (!g.at.IsStart() || g.reader != nil) {
+	if g.Stream == metadataLinks && g.hasProgress() {
 		return fmt.Errorf("its position cannot be translated, because a copy has different metadata events; exclude %s", g.Stream)
 	}
 	definition := projectionOf(g.Stream)
@@ -271,9 +271,8 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 		return fmt.Errorf("%s has a different rule on the target, so the group would receive different events; change the rule to %q, or exclude %s",
 			name, p.others.categoryRule(), g.Stream)
 	}
-	needsLinks := !g.at.IsStart() || g.reader != nil
 	hasParked := g.parked != nil && len(g.parked.messages) > 0
-	canWait := !needsLinks && !hasParked
+	canWait := !g.hasProgress() && !hasParked
 	switch state := t.runsProjection(ctx, p, definition); {
 	case state == runs:
 	case state == perhaps && p.DryRun && !canWait: // a run that writes finds out from the first links

@@ -40,24 +40,24 @@ func (t *fileSink) addGroups(ctx context.Context, p *plan) error {
 		if !isServer {
 			return fmt.Errorf("%w: groups on %s need a server as the source or the target", errors.ErrUnsupported, list[0].Stream)
 		}
-		slices.SortStableFunc(list, func(a, b *group) int {
-			order, _ := a.at.Compare(b.at)
-			return order
-		})
-		source, k := from.cursor(list[0].Stream, eventstore.Start), newMarker(&p.Select)
+		slices.SortStableFunc(list, func(a, b *group) int { return compareCheckpoints(a.at, b.at) })
+		source := newCursor(from.Server, list[0].Stream, eventstore.Start)
+		tracker := newRefTracker(&p.Select)
 		for _, g := range list {
 			var handled *Handled
 			if !g.at.IsStart() {
-				handled = &k.Handled
-				if _, err := source.each(ctx, func(e *eventstore.ResolvedEvent) bool {
-					if at, _, _ := origin(e); passed(e, g.at) || at.Compare(p.upTo) > 0 {
+				handled = &tracker.Handled
+				_, err := source.each(ctx, func(e *entry) bool {
+					if e.isAfter(g.at) || p.isAfterRound(e) {
 						return false
 					}
-					if m := k.peek(e); !from.isCut(p, e, m) {
-						k.add(m)
+					ref := tracker.refOf(e)
+					if !from.isCut(p, e, ref) {
+						tracker.add(ref)
 					}
 					return true
-				}); err != nil {
+				})
+				if err != nil {
 					return err
 				}
 			}
@@ -184,13 +184,13 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 
 func (g *group) extend(p *plan, part *GroupPart) {
 	if part.Handled != nil && p.Groups && p.Select.HasGroupsOf(g.Stream) {
-		if g.reader == nil {
-			g.reader = new(reader)
+		if g.handled == nil {
+			g.handled = new(handledSet)
 		}
-		if p.columns == nil {
-			p.columns = make(columns)
+		if p.names == nil {
+			p.names = make(nameIndex)
 		}
-		g.reader.add(p.columns, part.Handled)
+		g.handled.add(p.names, part.Handled)
 	}
 	for number, to := range part.Parked {
 		if k := g.parked; k != nil {

@@ -61,7 +61,7 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 			g.fail(t.checkGroup(ctx, p, g))
 		}
 	}
-	places, err := t.prepareGroups(ctx, p, true)
+	starts, err := t.prepareGroups(ctx, p, true)
 	if err != nil {
 		return err
 	}
@@ -72,10 +72,10 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 		if what, _ := t.decide(p, c, g); what == keep {
 			return nil
 		}
-		return t.storeGroup(ctx, g, c, places[g].Checkpoint)
+		return t.storeGroup(ctx, g, c, starts[g].checkpoint)
 	})
 	for _, g := range p.groups {
-		if places[g].Repeated > 0 && g.err == nil {
+		if starts[g].redelivers && g.err == nil {
 			p.note(noteGroupRepeat, g.key())
 		}
 	}
@@ -105,11 +105,11 @@ func (t *serverSink) eachGroup(ctx context.Context, p *plan, f func(context.Cont
 	return err
 }
 
-// prepareGroups stores the parked messages of the groups, and returns the places of those whose streams have other numbers.
-func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map[*group]Place, error) {
-	places := t.placeGroups(ctx, p, last)
-	t.placeLinks(ctx, p, last)
-	return places, t.eachGroup(ctx, p, func(ctx context.Context, g *group, c *groupCopy) error {
+// prepareGroups stores the parked messages of the groups, and returns the starts of those whose streams have other numbers.
+func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map[*group]groupStart, error) {
+	starts := t.findStarts(ctx, p, last)
+	t.translateLinks(ctx, p, last)
+	return starts, t.eachGroup(ctx, p, func(ctx context.Context, g *group, c *groupCopy) error {
 		what, err := t.decide(p, c, g)
 		if err == nil && what == replace {
 			err = t.deleteGroup(ctx, c)
@@ -126,8 +126,8 @@ func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map
 }
 
 // storeGroup creates or updates a group, so that it begins where that of the source has stopped.
-func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, place eventstore.Checkpoint) error {
-	start, err := t.startAt(ctx, g, c, place)
+func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, translated eventstore.Checkpoint) error {
+	start, err := t.startAt(ctx, g, c, translated)
 	if err != nil || c.group != nil && c.group.From == start && c.equals(g) && c.ours() {
 		return err
 	}
@@ -152,22 +152,22 @@ func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, pla
 }
 
 // startAt returns the start of a group as servers store it: Start, or at an event.
-func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, place eventstore.Checkpoint) (start eventstore.Checkpoint, err error) {
+func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, translated eventstore.Checkpoint) (start eventstore.Checkpoint, err error) {
 	if g.Stream != eventstore.AllStreams {
 		next := g.Next
-		if last, ok := place.Number(); ok && scope.Renumbered(g.Stream) && !place.IsStart() {
+		if last, ok := translated.Number(); ok && scope.Renumbered(g.Stream) && !translated.IsStart() {
 			next = last + 1
 		}
 		return groupconfig.ParseStart(fmt.Sprint(next))
 	}
-	for recorded := false; !place.IsStart(); recorded = true {
-		switch e, err := t.first(ctx, g.Stream, place); {
+	for recorded := false; !translated.IsStart(); recorded = true {
+		switch e, err := firstAfter(ctx, t.Server, g.Stream, translated); {
 		case err != nil:
 			return start, err
 		case e != nil:
 			return eventstore.AtPosition(e.Position), nil
 		case recorded:
-			return start, fmt.Errorf("$all of the target has no event %v", place)
+			return start, fmt.Errorf("$all of the target has no event %v", translated)
 		}
 		if err := t.writeRecord(ctx, c); err != nil { // a group cannot begin after the last event of $all
 			return start, err

@@ -21,7 +21,7 @@ import (
 type groupSource struct {
 	lists   map[string][]*listed     // the groups in each stream that stores groups
 	streams map[string]*sourceStream // the other streams of groups
-	twice   map[mark]repeat          // the events that $all has more than once
+	twice   map[eventRef]repeat      // the events that $all has more than once
 
 	listsRead map[string]int64 // the last number of each list when the hidden streams were read
 }
@@ -318,7 +318,7 @@ func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed)
 			g.at = eventstore.After(l.next - 1)
 		}
 	default:
-		end, err := f.end(ctx, g.Stream)
+		end, err := endOf(ctx, f.Server, g.Stream)
 		if err == nil {
 			g.fail(badCheckpoint(g, checkEnd(g.Stream, g.at, end)))
 		}
@@ -329,17 +329,18 @@ func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed)
 
 // firstLinkAfter returns the number of the first link in the stream of a projection that is not for an event before a position.
 func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eventstore.Position) (int64, error) {
-	end, err := f.end(ctx, stream)
+	end, err := endOf(ctx, f.Server, stream)
 	low, high := int64(0), int64(0)
 	if last, ok := end.Number(); ok && end.Exclusive() {
 		high = last + 1
 	}
 	for err == nil && low < high {
 		middle, later := low+(high-low)/2, true
-		var e *eventstore.ResolvedEvent
-		if e, err = f.first(ctx, stream, eventstore.At(middle)); e != nil {
-			position, _, known := origin(e)
-			later = !known || position.Compare(at) > 0
+		var e *entry
+		e, err = firstAfter(ctx, f.Server, stream, eventstore.At(middle))
+		if e != nil {
+			o := originOf(&e.ResolvedEvent)
+			later = !o.hasPosition || o.position.Compare(at) > 0
 		}
 		if later {
 			high = middle
@@ -355,26 +356,26 @@ func (f *groupSource) keepRepeats(p *plan) {
 	for _, s := range p.round {
 		for number, twice := range s.repeats {
 			if f.twice == nil {
-				f.twice = make(map[mark]repeat)
+				f.twice = make(map[eventRef]repeat)
 			}
-			f.twice[mark{stream: s.name, number: number}] = *twice
+			f.twice[eventRef{kind: refEvent, stream: s.name, number: number}] = *twice
 		}
 	}
 }
 
 // isCut reports whether an event of $all, or the event of a link, is the rest of a cut append. A copy does not have it.
-func (f *groupSource) isCut(p *plan, e *eventstore.ResolvedEvent, m mark) bool {
-	s := p.byName[m.stream]
-	if !m.isEvent() || s == nil || !s.known || s.from.hard {
+func (f *groupSource) isCut(p *plan, e *entry, ref eventRef) bool {
+	s := p.byName[ref.stream]
+	if ref.kind != refEvent || s == nil || !s.known || s.from.hard {
 		return false
 	}
-	twice, repeated := f.twice[m]
+	twice, repeated := f.twice[ref]
 	if !repeated {
-		return m.number > s.from.last
+		return ref.number > s.from.last
 	}
-	at, id, _ := origin(e)
+	o := originOf(&e.ResolvedEvent)
 	if twice.shown == uuid.Nil || twice.shown == twice.id {
-		return at != twice.position
+		return o.position != twice.position
 	}
-	return id != twice.shown
+	return o.id != twice.shown
 }

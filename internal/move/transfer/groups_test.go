@@ -209,7 +209,7 @@ func TestATranslatedCheckpointLosesNoEvent(t *testing.T) {
 		from.add("a-2")
 		from.must(from.HardDelete(t.Context(), "a-9", eventstore.Any))
 		end := from.position()
-		translate := func(to side, stream string, at eventstore.Checkpoint) (transfer.Place, error) {
+		translate := func(to side, stream string, at eventstore.Checkpoint) (transfer.Translation, error) {
 			return transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, stream, at)
 		}
 		_, err := translate(to, eventstore.AllStreams, end)

@@ -122,7 +122,7 @@ func (k *parked) read(ctx context.Context, s Server, name string) error {
 		k.soft = false // the last event is the truth
 		k.add(e, true)
 	}
-	_, err = s.cursor(name, eventstore.At(k.last+1)).each(ctx, func(e *eventstore.ResolvedEvent) bool {
+	_, err = newCursor(s, name, eventstore.At(k.last+1)).each(ctx, func(e *entry) bool {
 		k.add(e.Event, false)
 		return true
 	})

@@ -50,37 +50,42 @@ func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 // findLinks finds the links of the server for the same events as some links of one stream in the source. If it has none,
 // a parked message points to the event itself, as it does for a group that resolves links.
 func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, links []*rawLink) error {
-	k, wanted := newMarker(&p.Select), make(map[mark][]*rawLink)
-	markOf := func(l *rawLink) mark { return k.ofLink(linkType, []byte(l.to.Data), []byte(l.to.Metadata)) }
+	refs := newRefTracker(&p.Select)
+	refOf := func(l *rawLink) eventRef { return refs.refOfLink(linkType, []byte(l.to.Data), []byte(l.to.Metadata)) }
+	wanted := make(map[eventRef][]*rawLink)
 	for _, l := range links {
-		if m := markOf(l); l.copied == nil && (p.copies(m) || m.matters() && !m.isEvent()) { // a hidden event cannot be replayed
-			wanted[m] = append(wanted[m], l)
+		ref := refOf(l)
+		replayable := p.copies(ref) || ref.isOptional() // a hidden event is not
+		if l.copied == nil && replayable {
+			wanted[ref] = append(wanted[ref], l)
 		}
 	}
 	slices.SortFunc(links, func(a, b *rawLink) int { return cmp.Compare(a.number, b.number) })
-	target, x, ended := t.cursor(stream, eventstore.Start), t.translators[stream], false
+	target := newCursor(t.Server, stream, eventstore.Start)
+	atEnd := false
 	for _, l := range links {
-		m := markOf(l)
-		if wanted[m] != nil && !ended {
-			if x != nil {
-				target.skipTo(x.anchors[x.anchorBefore(eventstore.At(l.number))].target)
+		ref := refOf(l)
+		if wanted[ref] != nil && !atEnd {
+			if x := t.translators[stream]; x != nil {
+				target.skipTo(x.pairs[x.pairBefore(eventstore.At(l.number))].target.checkpoint)
 			}
 			var err error
-			if ended, err = target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
-				found := k.ofLink(e.Event.Type, e.Event.Data, e.Event.Metadata)
+			atEnd, err = target.each(ctx, func(e *entry) bool {
+				found := refs.refOfLink(e.Event.Type, e.Event.Data, e.Event.Metadata)
 				for _, same := range wanted[found] {
 					same.copied = fmt.Appendf(nil, "%d@%s", e.Event.Number, stream)
 				}
 				delete(wanted, found)
-				return wanted[m] != nil
-			}); err != nil {
+				return wanted[ref] != nil
+			})
+			if err != nil {
 				return err
 			}
 		}
 		switch {
 		case l.copied != nil:
-		case p.copies(m) && scope.Renumbered(stream) && stream != metadataLinks && t.projections[projectionOf(stream)] != stopped && !p.categoriesDiffer():
-			return behind(stream, m)
+		case p.copies(ref) && scope.Renumbered(stream) && stream != metadataLinks && t.projections[projectionOf(stream)] != stopped && !p.categoriesDiffer():
+			return behind(stream, ref)
 		case l.to.Data == "":
 			l.copied = fmt.Appendf(nil, "%d@%s", nowhere, stream)
 		default:

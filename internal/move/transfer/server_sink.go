@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"strconv"
 	"time"
 
 	"github.com/google/uuid"
@@ -16,7 +17,9 @@ import (
 )
 
 // ToServer returns a [Sink] that writes to a server. It is faster if the user is allowed to read $all.
-func ToServer(s Server) Sink { return &serverSink{Server: s, appendSize: maxAppendSize} }
+func ToServer(s Server) Sink {
+	return &serverSink{Server: s, appendSize: maxAppendSize, groupSink: groupSink{translators: make(map[string]*translator)}}
+}
 
 type serverSink struct {
 	Server
@@ -74,6 +77,11 @@ func (t *serverSink) finish(ctx context.Context, p *plan) error {
 
 // fillersAtOnce is how many fillers are made at a time.
 const fillersAtOnce = 1000
+
+// fillerID returns the ID of a filler, by which a link to it is recognized too.
+func fillerID(stream string, number int64) uuid.UUID {
+	return uuid.NewSHA1(uuid.NameSpaceURL, []byte(scope.FillerType+"/"+strconv.FormatInt(number, 10)+"@"+stream))
+}
 
 // prepare writes the metadata of a stream, and then its fillers. So no reader sees a filler, or an event without its
 // access list. Neither has a place in the order of $all, so all streams of a round are prepared side by side.
