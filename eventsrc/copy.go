@@ -10,9 +10,9 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/move/scope"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
 // Lister is a [Storage] that can list its streams. Every storage in this repository implements it, but the results of
@@ -70,14 +70,12 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 }
 
 func copyBetweenServers(ctx context.Context, to, from clientStorage, category string, yield func(string, error) bool) {
-	report, err := transfer.Run(ctx, transfer.Job{
-		From: transfer.FromServer(transfer.Server(from.Server)), To: transfer.ToServer(transfer.Server(to.Server)),
-		Select: scope.Selection{Category: category}, Unordered: true, InUse: true, AcceptAccess: true,
-	})
+	plan := streamcopy.NewPlan(streamcopy.Options{Select: scope.Selection{Category: category}, Unordered: true, InUse: true, AcceptAccess: true})
+	report, err := plan.Run(ctx, streamcopy.FromServer(streamcopy.Server(from.Server)), streamcopy.ToServer(streamcopy.Server(to.Server)))
 	switch {
-	case err == nil, errors.Is(err, transfer.ErrIncomplete):
+	case err == nil, errors.Is(err, streamcopy.ErrIncomplete):
 		report.Each()(yield)
-	case !errors.Is(err, transfer.ErrNothing):
+	case !errors.Is(err, streamcopy.ErrNothing):
 		yield("", err)
 	}
 }

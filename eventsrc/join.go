@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/app/history"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
 // Join returns a storage that moves streams from an old storage to a new one while your programs keep running. Reads
@@ -81,7 +81,7 @@ func (j joined) copy(ctx context.Context, stream string) error {
 			o := e.Original()
 			events = append(events, eventstore.EventData{ID: o.ID, Type: o.Type, JSON: o.JSON, Data: o.Data, Metadata: o.Metadata})
 		}
-		if _, err := j.to.Append(ctx, stream, eventstore.ExpectedVersion(copied.Last), transfer.Batch(events)); err != nil && !engine.IsConflict(err) {
+		if _, err := j.to.Append(ctx, stream, eventstore.ExpectedVersion(copied.Last), streamcopy.Batch(events)); err != nil && !engine.IsConflict(err) {
 			return err
 		}
 	}

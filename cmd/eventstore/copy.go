@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
@@ -33,11 +34,11 @@ func (t *twoServers) check() error {
 	return t.connection.check()
 }
 
-func (t *twoServers) withServers(ctx context.Context, std streams, f func(to, from transfer.Server) error) error {
+func (t *twoServers) withServers(ctx context.Context, std streams, f func(to, from streamcopy.Server) error) error {
 	return t.withClient(ctx, std, func(from *eventstore.Client) error {
 		return t.to.withClient(ctx, std, func(to *eventstore.Client) error {
-			target, source := transfer.Server{Client: to}, transfer.Server{Client: from}
-			if t.target.Addr != "" && t.target.Addr == t.to.target.Addr || transfer.Same(ctx, target, source) {
+			target, source := streamcopy.Server{Client: to}, streamcopy.Server{Client: from}
+			if t.target.Addr != "" && t.target.Addr == t.to.target.Addr || streamcopy.Same(ctx, target, source) {
 				return errors.New("--connect and --to refer to the same server or the same database: check both addresses")
 			}
 			return f(target, source)
@@ -80,7 +81,7 @@ func (c *copyStreams) Validate() error {
 
 // Run copies the streams, and prints how many there are. It reports each stream that cannot be copied.
 func (c *copyStreams) Run(ctx context.Context, std streams) error {
-	return c.withServers(ctx, std, func(to, from transfer.Server) error {
+	return c.withServers(ctx, std, func(to, from streamcopy.Server) error {
 		job := c.job(c.Category)
 		job.From, job.To = transfer.FromServer(from), transfer.ToServer(to)
 		job.ToHTTP = c.to.knownAdmin(ctx, std, to.Client)
@@ -101,7 +102,7 @@ func (c *copyStreams) Run(ctx context.Context, std streams) error {
 		if !job.InUse || c.DryRun || c.Output != "auto" {
 			return c.print(std, &report, err)
 		}
-		if err != nil && !errors.Is(err, transfer.ErrIncomplete) {
+		if err != nil && !errors.Is(err, streamcopy.ErrIncomplete) {
 			return err
 		}
 		return errors.Join(err, newEncoder(std.out).Encode(struct {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/base/newfile"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
@@ -37,10 +38,10 @@ func (e *exportFile) Run(ctx context.Context, std streams) error {
 		return fmt.Errorf("%s already exists: choose another name", e.File)
 	}
 	return e.withClient(ctx, std, func(from *eventstore.Client) error {
-		var report transfer.Report
+		var report streamcopy.Report
 		export := func(f *os.File) (err error) {
 			job := e.job(e.Category)
-			job.From = transfer.FromServer(transfer.Server{Client: from})
+			job.From = transfer.FromServer(streamcopy.Server{Client: from})
 			job.To = transfer.ToFile(recordWriter(f, strings.HasSuffix(strings.ToLower(e.File), ".gz")), recordsOf(f, e.File))
 			report, err = (&mover{std: std}).run(ctx, job)
 			return err
@@ -110,7 +111,7 @@ func (i *importFile) Run(ctx context.Context, std streams) error {
 func (i *importFile) from(ctx context.Context, std streams, f *os.File, name string) error {
 	return i.withClient(ctx, std, func(to *eventstore.Client) error {
 		job, reader := i.job(i.Category), &exportReader{file: f, name: name}
-		job.From, job.To = transfer.FromFile(reader.records), transfer.ToServer(transfer.Server{Client: to})
+		job.From, job.To = transfer.FromFile(reader.records), transfer.ToServer(streamcopy.Server{Client: to})
 		job.ToHTTP = i.knownAdmin(ctx, std, to)
 		i.apply(&job)
 		m := &mover{std: std}

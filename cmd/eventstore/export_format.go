@@ -20,6 +20,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
@@ -132,7 +133,7 @@ type exportReader struct {
 	ignored atomic.Int64 // see unpacker
 }
 
-func (x *exportReader) records(ctx context.Context, step *transfer.Step, yield func(*transfer.Record) error) error {
+func (x *exportReader) records(ctx context.Context, step *streamcopy.Step, yield func(*transfer.Record) error) error {
 	info, err := x.file.Stat()
 	if err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
@@ -164,7 +165,7 @@ func TestImportLeavesOutEventsThatHaveExpiredSinceTheExport(t *testing.T) {
 }
 
 func TestProgressHasTheRateAndTheRemainingTime(t *testing.T) {
-	step := &transfer.Step{Name: "copying"}
+	step := &streamcopy.Step{Name: "copying"}
 	step.Events.Store(1000)
 	step.Done.Store(1)
 	step.Total.Store(4)

@@ -8,7 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
@@ -44,7 +45,7 @@ type moveFlags struct {
 }
 
 func (f *moveFlags) job(category string) transfer.Job {
-	return transfer.Job{Select: f.selected(category), Groups: !f.NoGroups, DryRun: f.DryRun}
+	return transfer.Job{Options: streamcopy.Options{Select: f.selected(category), DryRun: f.DryRun}, Groups: !f.NoGroups}
 }
 
 // writeFlags has the flags of the commands that write to a server.
@@ -58,14 +59,14 @@ func (f *writeFlags) apply(job *transfer.Job) {
 }
 
 // done confirms a run that has written without an error, such as "Copied 3 events of 1 stream to host:2113".
-func (f *moveFlags) done(std streams, r *transfer.Report, err error, verb, to string) {
+func (f *moveFlags) done(std streams, r *streamcopy.Report, err error, verb, to string) {
 	if err == nil && !f.DryRun {
 		std.done("%s %s of %s to %s", verb, counted(r.Events, "event"), counted(int64(r.Streams), "stream"), to)
 	}
 }
 
 // print prints the result of a run that has ended with err. A run that was cut short has none.
-func (f *moveFlags) print(std streams, r *transfer.Report, err error) error {
+func (f *moveFlags) print(std streams, r *streamcopy.Report, err error) error {
 	if err != nil && (!f.DryRun || len(r.Errors) == 0) {
 		return err
 	}
@@ -110,14 +111,14 @@ func (m *mover) clear() {
 }
 
 // run runs a job. It prints notes, the progress, and each stream or group that is not copied.
-func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, error) {
-	m.said, job.Progress = make(map[string]bool), new(transfer.Progress)
-	sayNotes := func(r *transfer.Report) {
+func (m *mover) run(ctx context.Context, job transfer.Job) (streamcopy.Report, error) {
+	m.said, job.Progress = make(map[string]bool), new(streamcopy.Progress)
+	sayNotes := func(r *streamcopy.Report) {
 		for _, note := range r.Notes {
 			m.say("Note: %s.", note)
 		}
 	}
-	job.OnPlan = func(r transfer.Report) {
+	job.OnPlan = func(r streamcopy.Report) {
 		if sayNotes(&r); !job.DryRun && (m.std.errTerminal || r.Fillers > 0) && (len(r.Errors) == 0 || job.InUse) {
 			m.say("Copying %s of %s, with %s in place of deleted events.",
 				counted(r.Events, "event"), counted(int64(r.Streams), "stream"), counted(r.Fillers, "filler"))
@@ -136,21 +137,21 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, err
 	}
 	switch groups := len(r.Errors) - r.Failed - r.Refused; {
 	case err == nil:
-	case errors.Is(err, transfer.ErrNothing) && job.Select.Category != "":
+	case errors.Is(err, streamcopy.ErrNothing) && job.Select.Category != "":
 		err = fmt.Errorf("%w: the source has no stream that starts with %q; for a single stream, use --stream NAME", err, job.Select.Category+"-")
-	case errors.Is(err, transfer.ErrNothing) && len(job.Select.Streams) == 0:
+	case errors.Is(err, streamcopy.ErrNothing) && len(job.Select.Streams) == 0:
 		err = fmt.Errorf("%w: the source has no streams, or all of them are excluded", err)
-	case errors.Is(err, transfer.ErrNothing):
+	case errors.Is(err, streamcopy.ErrNothing):
 		err = fmt.Errorf("%w: the source has no such stream; see eventstore streams list", err)
-	case errors.Is(errors.Join(r.Errors...), transfer.ErrMoreReadable):
+	case errors.Is(errors.Join(r.Errors...), streamcopy.ErrMoreReadable):
 		err = fmt.Errorf("%w: fix the permissions on the target, or pass --accept access", err)
 	case r.Refused > 0:
-	case errors.Is(err, transfer.ErrRefused), job.DryRun && len(r.Errors) > 0:
+	case errors.Is(err, streamcopy.ErrRefused), job.DryRun && len(r.Errors) > 0:
 		err = fmt.Errorf("%w: %s and %s cannot be copied; fix the errors above, or skip them with --exclude NAME",
-			transfer.ErrRefused, counted(int64(r.Failed), "stream"), counted(int64(groups), "group"))
-	case errors.Is(err, transfer.ErrIncomplete) && job.InUse:
+			streamcopy.ErrRefused, counted(int64(r.Failed), "stream"), counted(int64(groups), "group"))
+	case errors.Is(err, streamcopy.ErrIncomplete) && job.InUse:
 		err = fmt.Errorf("%w: %d of %d streams were not copied", err, r.Failed, r.Failed+r.Streams)
-	case errors.Is(err, transfer.ErrIncomplete):
+	case errors.Is(err, streamcopy.ErrIncomplete):
 		err = fmt.Errorf("%w: it stopped because of errors in %s and %s; fix them and run the command again",
 			err, counted(int64(r.Failed), "stream"), counted(int64(groups), "group"))
 	case ctx.Err() != nil:
@@ -162,7 +163,7 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, err
 }
 
 // show prints the progress until ctx ends: each second on a terminal, and otherwise a line every ten seconds.
-func (m *mover) show(ctx context.Context, progress *transfer.Progress) {
+func (m *mover) show(ctx context.Context, progress *streamcopy.Progress) {
 	every, format := 10*time.Second, "%s\n"
 	if m.std.errTerminal {
 		every, format = time.Second, "\r%s\x1b[K"
@@ -186,7 +187,7 @@ func (m *mover) show(ctx context.Context, progress *transfer.Progress) {
 	}
 }
 
-func describeStep(s *transfer.Step, now time.Time) string {
+func describeStep(s *streamcopy.Step, now time.Time) string {
 	events, done, total := s.Events.Load(), float64(s.Done.Load()), float64(s.Total.Load())
 	took := max(now.Sub(s.Began), time.Millisecond)
 	text := fmt.Sprintf("%s: %d events, %.0f/s", s.Name, events, float64(events)/took.Seconds())

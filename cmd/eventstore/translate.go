@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
@@ -41,7 +42,7 @@ func (t *translate) Run(ctx context.Context, std streams) error {
 	if _, err := transfer.ParseCheckpoint(t.Checkpoint); err != nil {
 		return err
 	}
-	return t.withServers(ctx, std, func(to, from transfer.Server) error {
+	return t.withServers(ctx, std, func(to, from streamcopy.Server) error {
 		place, err := transfer.Translate(ctx, to, from, t.selected(t.Category), t.Of, t.at)
 		if err != nil {
 			return err

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/move/verify"
 )
@@ -47,8 +48,8 @@ func (c *verifyCopy) Validate() error {
 
 // Run compares the servers, and prints what it has counted. It names the first problems on the standard error.
 func (c *verifyCopy) Run(ctx context.Context, std streams) error {
-	return c.withServers(ctx, std, func(to, from transfer.Server) error {
-		job := transfer.Job{Select: c.selected(c.Category), Groups: !c.NoGroups}
+	return c.withServers(ctx, std, func(to, from streamcopy.Server) error {
+		job := transfer.Job{Options: streamcopy.Options{Select: c.selected(c.Category)}, Groups: !c.NoGroups}
 		(&writeFlags{Unordered: c.Unordered, Accept: c.Accept}).apply(&job)
 		m := &mover{std: std, said: make(map[string]bool)}
 		r, err := m.verify(ctx, verify.New(to.Client, from.Client, verifyOptions(&job)))
@@ -78,13 +79,13 @@ func verifyOptions(job *transfer.Job) verify.Options {
 	}
 }
 
-func progressOf(step *transfer.Step) verify.Progress {
+func progressOf(step *streamcopy.Step) verify.Progress {
 	return verify.Progress{Events: &step.Events, Done: &step.Done, Total: &step.Total}
 }
 
 // verify runs a verification on its own, and shows its progress.
 func (m *mover) verify(ctx context.Context, v *verify.Verifier) (verify.Report, error) {
-	var progress transfer.Progress
+	var progress streamcopy.Progress
 	showing, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { m.show(showing, &progress) })
@@ -96,9 +97,9 @@ func (m *mover) verify(ctx context.Context, v *verify.Verifier) (verify.Report, 
 }
 
 // verifyRounds makes a job verify each of its rounds. The caller must call stop after the job.
-func (m *mover) verifyRounds(ctx context.Context, job *transfer.Job, to, from transfer.Server) (stop func()) {
+func (m *mover) verifyRounds(ctx context.Context, job *transfer.Job, to, from streamcopy.Server) (stop func()) {
 	v := verify.New(to.Client, from.Client, verifyOptions(job))
-	job.Verify = func(ctx context.Context, round transfer.Round) error {
+	job.Verify = func(ctx context.Context, round streamcopy.Round) error {
 		r, err := v.After(ctx, verify.Round{UpTo: round.UpTo, Last: round.Last, Progress: progressOf(round.Step)})
 		if err != nil && len(r.Problems) == 0 {
 			return fmt.Errorf("verify the copy: %w", err)

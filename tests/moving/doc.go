@@ -1,5 +1,5 @@
 // Package moving tests the commands copy, export, import and verify from the outside. The command and both servers are
-// processes. The tests share no code with the packages transfer and verify.
+// processes. The tests share no code with the packages streamcopy, transfer and verify.
 //
 // # TestMove
 //

@@ -26,19 +26,22 @@ type bug struct {
 
 // unchecked are the bugs that let a wrong copy end with the exit code 0. Otherwise the command would find the others itself.
 var unchecked = []bug{
-	{"unchecked", "(p *plan) verify(", "return", ""},
-	{"unchecked", "(p *plan) checkOrder(", "return nil", ""},
-	{"unchecked", "(p *plan) verifyRound(", "return nil", ""},
-	{"unchecked", "(p *plan) compare(", "defer func() { for _, s := range p.round { s.err = nil; s.deletes = p.deletes(s) } }()", ""},
+	{"unchecked", "(p *Plan) VerifyStream(", "return", ""},
+	{"unchecked", "(p *Plan) checkOrder(", "return nil", ""},
+	{"unchecked", "(p *Plan) verifyRound(", "return nil", ""},
+	{"unchecked", "(p *Plan) compare(", "defer func() { for _, s := range p.Round { s.Err = nil; s.deletes = p.deletes(s) } }()", ""},
 }
 
-var bugsOfCopy = []bug{
-	{"binary events lose their metadata", "(t *serverSink) write(", "if c := *e; !e.JSON { c.Metadata = nil; e = &c }", "events of"},
-	{"lenient metadata are dropped", "harmless(", `if bytes.ContainsAny(data, "'\uFEFF") || bytes.Contains(data, []byte(",}")) || ` +
+var bugsOfStreams = []bug{
+	{"binary events lose their metadata", "(t *ServerSink) Write(", "if c := *e; !e.JSON { c.Metadata = nil; e = &c }", "events of"},
+	{"lenient metadata are dropped", "Harmless(", `if bytes.ContainsAny(data, "'\uFEFF") || bytes.Contains(data, []byte(",}")) || ` +
 		`bytes.HasPrefix(data, []byte("{$")) { return nil, false }`, "the permissions for"},
-	{"fillers are not hidden", "(p *plan) truncation(", "return 0", "$filler"},
-	{"the order is lost", "Run(", "job.Unordered = true", "$all, after"},
-	{"the access list of a category is lost", "(p *plan) protections(", "return nil", `the permissions for "$ce-salary"`},
+	{"fillers are not hidden", "(p *Plan) truncation(", "return 0", "$filler"},
+	{"the order is lost", "NewPlan(", "o.Unordered = true", "$all, after"},
+	{"the access list of a category is lost", "(p *Plan) protections(", "return nil", `the permissions for "$ce-salary"`},
+}
+
+var bugsOfGroups = []bug{
 	{"groups skip a message", "(t *serverSink) storeGroup(", `if g.Name == "twin" { g.Next++ }`, "the next messages of"},
 	{"parked messages are lost", "(t *serverSink) storeParked(", "return nil", "the parked messages of"},
 	{"deleted groups stay", "(t *serverSink) leftovers(", "return nil", "the settings of"},
@@ -55,8 +58,13 @@ var bugsOfVerify = []bug{
 func buildWithBugs(t *testing.T) program {
 	t.Helper()
 	overlay := make(map[string]string)
-	for pkg, bugs := range map[string][]bug{"transfer": slices.Concat(unchecked, bugsOfCopy), "verify": bugsOfVerify} {
-		folder, err := filepath.Abs(filepath.Join(root, "internal", "move", pkg))
+	for dir, bugs := range map[string][]bug{
+		"internal/app/streamcopy": slices.Concat(unchecked, bugsOfStreams),
+		"internal/move/transfer":  bugsOfGroups,
+		"internal/move/verify":    bugsOfVerify,
+	} {
+		pkg := filepath.Base(dir)
+		folder, err := filepath.Abs(filepath.Join(root, dir))
 		require.NoError(t, err)
 		files, err := filepath.Glob(filepath.Join(folder, "*.go"))
 		require.NoError(t, err)
@@ -97,7 +105,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	mutant := buildWithBugs(t)
 	p := makePlan(1)
 	p.obstacle, p.strikes, p.damages, p.pace = "", nil, nil, 0 // a writer could hide the symptom of a bug
-	for _, b := range bugsOfCopy {
+	for _, b := range slices.Concat(bugsOfStreams, bugsOfGroups) {
 		t.Run("copy/"+b.name, func(t *testing.T) {
 			t.Parallel()
 			err := newRun(t, p, mutant.with("unchecked, "+b.name)).check()

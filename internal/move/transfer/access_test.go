@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
@@ -42,7 +43,7 @@ func requireRefused(t *testing.T, to side, newJob func() transfer.Job, reason st
 		j := newJob()
 		j.DryRun, j.AcceptAccess = dry, false
 		r, err := transfer.Run(t.Context(), j)
-		require.ErrorIs(t, err, transfer.ErrRefused, reason)
+		require.ErrorIs(t, err, streamcopy.ErrRefused, reason)
 		require.ErrorContains(t, errors.Join(r.Errors...), reason)
 	}
 	require.Equal(t, before, to.position(), reason)
@@ -148,7 +149,7 @@ func TestACopyOfACategoryChecksTheDefaultsToo(t *testing.T) {
 		for reason, user := range map[string]eventstore.CallOption{"let role": nil, "not allowed to read those of the target": to.addUser("app")} {
 			requireRefused(t, to, func() transfer.Job {
 				j := job(to, from)
-				j.To, j.Select.Category, j.InUse = transfer.ToServer(transfer.Server{Client: to.Client, Calls: user}), "a", true
+				j.To, j.Select.Category, j.InUse = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: user}), "a", true
 				return j
 			}, reason)
 		}
@@ -165,8 +166,8 @@ func TestDefaultsThatChangeWhileFollowingStopTheCopy(t *testing.T) {
 			close(stop)
 		}
 		r, err := transfer.Run(t.Context(), j)
-		require.ErrorIs(t, err, transfer.ErrIncomplete)
-		require.ErrorIs(t, errors.Join(r.Errors...), transfer.ErrMoreReadable)
+		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
+		require.ErrorIs(t, errors.Join(r.Errors...), streamcopy.ErrMoreReadable)
 	})
 }
 
@@ -185,7 +186,7 @@ func TestATargetWithoutAuthenticationGetsOnlyPublicStreams(t *testing.T) {
 const projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 
 func TestTheAccessListOfAProjectedStreamIsCopied(t *testing.T) {
-	eachMove(t, func(t *testing.T, to, from side, move func() transfer.Report) {
+	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
 		from.add("a-1", "a-1", "b-1")
 		synctest.Wait() // for the projections
 		from.setMetadata("$ce-a", `{"$tb":1,"$acl":{"$r":"hr"}}`)
@@ -240,7 +241,7 @@ func TestAKeyThatIsErasedOnOneSideOnlyIsAnError(t *testing.T) {
 			run(t, inUse(to, from, "person"))
 			erase(t, to, from)
 			r, err := transfer.Run(t.Context(), inUse(to, from, "person"))
-			require.ErrorIs(t, err, transfer.ErrIncomplete, reason)
+			require.ErrorIs(t, err, streamcopy.ErrIncomplete, reason)
 			require.ErrorContains(t, errors.Join(r.Errors...), reason)
 		})
 	}

@@ -8,7 +8,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -58,23 +59,23 @@ func checkEnd(stream string, at, end eventstore.Checkpoint) error {
 
 // endOf returns the checkpoint after the last event of a stream. It returns End if the metadata may hide all events, and the
 // server does not report the last number.
-func endOf(ctx context.Context, s Server, stream string) (eventstore.Checkpoint, error) {
+func endOf(ctx context.Context, s streamcopy.Server, stream string) (eventstore.Checkpoint, error) {
 	if stream == eventstore.AllStreams {
-		last, err := s.last(ctx, stream)
+		last, err := s.Last(ctx, stream)
 		if last.Event == nil {
 			return eventstore.Start, err
 		}
 		return last.Checkpoint(), err
 	}
-	page, err := s.page(ctx, stream, eventstore.End, 1, eventstore.Backward())
+	page, err := s.Page(ctx, stream, eventstore.End, 1, eventstore.Backward())
 	if err != nil || page.Last >= 0 {
 		return eventstore.After(page.Last), err
 	}
-	metadata, _ := s.last(ctx, streammeta.Prefix+stream) // not every user may read them
+	metadata, _ := s.Last(ctx, streammeta.Prefix+stream) // not every user may read them
 	if metadata.Event == nil {
 		return eventstore.Start, nil
 	}
-	rules := rulesOf(metadata.Event.Data)
+	rules := streamcopy.RulesOf(metadata.Event.Data)
 	if rules.MaxAge > 0 || rules.TruncateBefore > 0 {
 		return eventstore.End, nil
 	}
@@ -92,7 +93,7 @@ type Translation struct {
 
 // Translate converts at, a reader's checkpoint in the source, to the one at which it resumes in the copy. stream is $all
 // or the stream of a category or event type, such as $ce-account. selection must match the streams that were copied.
-func Translate(ctx context.Context, to, from Server, selection scope.Selection, stream string, at eventstore.Checkpoint) (Translation, error) {
+func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.Selection, stream string, at eventstore.Checkpoint) (Translation, error) {
 	switch {
 	case !scope.Renumbered(stream) && scope.OfServer(stream):
 		return Translation{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
@@ -136,7 +137,7 @@ func Translate(ctx context.Context, to, from Server, selection scope.Selection, 
 }
 
 // translateHandled waits until the target has each handled event that is readable in the source, and returns the checkpoint.
-func translateHandled(ctx context.Context, to, from Server, selection *scope.Selection, stream string, handled *Handled) (Translation, error) {
+func translateHandled(ctx context.Context, to, from streamcopy.Server, selection *scope.Selection, stream string, handled *Handled) (Translation, error) {
 	x := newSearchFor(to, selection, stream, handled)
 	r := &x.readers[0]
 	err := x.projection.retry(ctx, projectionPatience, func() error {
@@ -144,12 +145,12 @@ func translateHandled(ctx context.Context, to, from Server, selection *scope.Sel
 			return err
 		}
 		missing := x.missingEvents(r)
-		return eachIndex(ctx, len(missing), func(ctx context.Context, i int) error {
+		return streamcopy.EachIndex(ctx, len(missing), func(ctx context.Context, i int) error {
 			ref := missing[i]
 			if !selection.Has(ref.stream) {
 				return nil
 			}
-			page, err := from.page(ctx, ref.stream, eventstore.At(ref.number), 1)
+			page, err := from.Page(ctx, ref.stream, eventstore.At(ref.number), 1)
 			switch {
 			case errors.Is(err, eventstore.ErrStreamDeleted):
 				return nil
@@ -168,7 +169,7 @@ func translateHandled(ctx context.Context, to, from Server, selection *scope.Sel
 // readHandled returns the events before a checkpoint of $all or of a projection's stream. For the latter, it also returns the
 // origin of the last handled link.
 func readHandled(
-	ctx context.Context, from Server, selection *scope.Selection, stream string, at eventstore.Checkpoint,
+	ctx context.Context, from streamcopy.Server, selection *scope.Selection, stream string, at eventstore.Checkpoint,
 ) (handled *Handled, lastLink origin, err error) {
 	tracker := newRefTracker(selection)
 	var last entry

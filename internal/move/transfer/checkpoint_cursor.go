@@ -9,7 +9,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
 // entry is an event that a cursor has read. Links are not resolved.
@@ -30,7 +31,7 @@ func (e *entry) isAfter(at eventstore.Checkpoint) bool { return ordering.Before(
 
 // cursor reads a stream event by event. It can stop before any of them, and continue when the stream has grown.
 type cursor struct {
-	server Server
+	server streamcopy.Server
 	stream string
 	at     eventstore.Checkpoint // after the last event that was taken
 
@@ -43,12 +44,12 @@ type cursor struct {
 // firstPageSize is small, because most cursors read only from one checkpointPair to the next.
 const firstPageSize = pairEvery + 1
 
-func newCursor(s Server, stream string, at eventstore.Checkpoint) *cursor {
+func newCursor(s streamcopy.Server, stream string, at eventstore.Checkpoint) *cursor {
 	return &cursor{server: s, stream: stream, at: at, nextPage: at, nextCount: firstPageSize}
 }
 
 // firstAfter returns the first event after a checkpoint, or nil.
-func firstAfter(ctx context.Context, s Server, stream string, at eventstore.Checkpoint) (*entry, error) {
+func firstAfter(ctx context.Context, s streamcopy.Server, stream string, at eventstore.Checkpoint) (*entry, error) {
 	c := newCursor(s, stream, at)
 	c.nextCount = 1
 	return c.peek(ctx)
@@ -69,7 +70,7 @@ func (c *cursor) peek(ctx context.Context) (*entry, error) {
 }
 
 func (c *cursor) readPage(ctx context.Context) error {
-	page, err := c.server.page(ctx, c.stream, c.nextPage, c.nextCount)
+	page, err := c.server.Page(ctx, c.stream, c.nextPage, c.nextCount)
 	if err != nil {
 		return err
 	}
@@ -126,7 +127,7 @@ func (c *cursor) each(ctx context.Context, f func(*entry) bool) (atEnd bool, err
 
 // readAppLinks sets appLink in the entries of a category, unless the user may not read $all. For the link of an application,
 // a category gets a link to the same target, which several such links can share. Only $all tells them apart.
-func readAppLinks(ctx context.Context, s Server, entries []entry) error {
+func readAppLinks(ctx context.Context, s streamcopy.Server, entries []entry) error {
 	var links []*entry
 	for i := range entries {
 		if isForAppLink(entries[i].Event) {
@@ -136,7 +137,7 @@ func readAppLinks(ctx context.Context, s Server, entries []entry) error {
 	if len(links) == 0 {
 		return nil
 	}
-	err := eachIndex(ctx, len(links), func(ctx context.Context, i int) error {
+	err := streamcopy.EachIndex(ctx, len(links), func(ctx context.Context, i int) error {
 		link := links[i]
 		stream := parseLinkMetadata(link.Event.Metadata).Stream
 		position := originOf(&link.ResolvedEvent).position
@@ -147,7 +148,7 @@ func readAppLinks(ctx context.Context, s Server, entries []entry) error {
 			return err
 		case e == nil || e.Position != position:
 			link.appLink = &appLink{scavenged: true}
-		case e.Event.Type == linkType:
+		case e.Event.Type == streamcopy.LinkType:
 			link.appLink = &appLink{stream: stream, number: e.Event.Number}
 		}
 		return nil

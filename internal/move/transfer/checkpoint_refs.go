@@ -9,7 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -169,14 +170,14 @@ func (t *refTracker) refOf(e *entry) eventRef {
 }
 
 func (t *refTracker) refOfEvent(e *eventstore.Event) eventRef {
-	name, isMetadata := streamOf(e)
+	name, isMetadata := streamcopy.StreamOf(e)
 	switch {
 	case !t.selection.Has(name):
 		return eventRef{}
-	case isTombstone(e):
+	case streamcopy.IsTombstone(e):
 		return t.refOfDelete(name, true)
 	case isMetadata:
-		rules := rulesOf(e.Data)
+		rules := streamcopy.RulesOf(e.Data)
 		if !rules.SoftDeleted() {
 			return eventRef{}
 		}
@@ -233,12 +234,12 @@ func (t *refTracker) refOfUnnumberedLink(stream, targetID string) eventRef {
 
 func isFillerID(id, stream string, number int64) bool {
 	const version = len("00000000-0000-") // most IDs have another one, which saves the hash
-	return len(id) > version && id[version] == '5' && id == fillerID(stream, number).String()
+	return len(id) > version && id[version] == '5' && id == streamcopy.FillerID(stream, number).String()
 }
 
 // parseLink returns the event that the data of a link point to.
 func parseLink(eventType string, data []byte) (stream string, number int64, ok bool) {
-	if eventType != linkType {
+	if eventType != streamcopy.LinkType {
 		return "", 0, false
 	}
 	text, stream, _ := strings.Cut(string(data), "@")

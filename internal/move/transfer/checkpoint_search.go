@@ -6,7 +6,8 @@ import (
 	"slices"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
 // nameIndex numbers the keys of Handled.Streams for several handledSets, so that each name is in memory only once.
@@ -62,7 +63,7 @@ type reader struct {
 	final   bool // such an event may be out of order, so no later one can move the checkpoint
 }
 
-func newSearch(to Server, selection *scope.Selection, stream string, names nameIndex) *search {
+func newSearch(to streamcopy.Server, selection *scope.Selection, stream string, names nameIndex) *search {
 	return &search{
 		target:     newCursor(to, stream, eventstore.Start),
 		seen:       newRefTracker(selection),
@@ -72,7 +73,7 @@ func newSearch(to Server, selection *scope.Selection, stream string, names nameI
 }
 
 // newSearchFor returns a search for one reader, which has handled the events of all lists.
-func newSearchFor(to Server, selection *scope.Selection, stream string, lists ...*Handled) *search {
+func newSearchFor(to streamcopy.Server, selection *scope.Selection, stream string, lists ...*Handled) *search {
 	x := newSearch(to, selection, stream, make(nameIndex))
 	set := new(handledSet)
 	for _, h := range lists {
@@ -167,8 +168,8 @@ func (p *plan) keepsOrderOf(stream string) bool {
 
 // sourceHas reports whether the source has a stream, and it is selected.
 func (p *plan) sourceHas(stream string) bool {
-	s := p.byName[stream]
-	return s != nil && s.known
+	s := p.ByName[stream]
+	return s != nil && s.Known
 }
 
 // copies reports whether the ref names an event that the target has, or gets in this round.
@@ -176,21 +177,21 @@ func (p *plan) copies(ref eventRef) bool {
 	if ref.kind != refEvent || !p.sourceHas(ref.stream) {
 		return false
 	}
-	s := p.byName[ref.stream]
-	return s.err == nil && s.first <= ref.number && ref.number <= s.from.last
+	s := p.ByName[ref.stream]
+	return s.Err == nil && s.First <= ref.number && ref.number <= s.From.Last
 }
 
 // isLeftover reports whether an event in $all of the target is from an earlier run, and a new copy would not have it. A scavenge
 // may have removed it from the source, so that no checkpoint shows it as handled. A reader does not stop for it.
 func (p *plan) isLeftover(e *entry, ref eventRef) bool {
-	s := p.byName[ref.stream]
+	s := p.ByName[ref.stream]
 	switch {
-	case !e.All, !p.sourceHas(ref.stream), p.moved(s), ref.isHardDelete():
+	case !e.All, !p.sourceHas(ref.stream), p.Moved(s), ref.isHardDelete():
 		return false
-	case s.from.hard:
+	case s.From.Hard:
 		return true
 	case ref.kind == refDelete:
-		return ref.number < softDeleteAfter(s.from.last)
+		return ref.number < softDeleteAfter(s.From.Last)
 	}
-	return ref.number < s.first
+	return ref.number < s.First
 }

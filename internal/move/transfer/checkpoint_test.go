@@ -18,7 +18,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
@@ -55,7 +56,7 @@ func (s side) checkpoints(stream string, from eventstore.Checkpoint) (all []even
 }
 
 // following runs a job that follows the source. After each round it calls f, until that returns false.
-func following(t *testing.T, j transfer.Job, f func(round int) bool) transfer.Report {
+func following(t *testing.T, j transfer.Job, f func(round int) bool) streamcopy.Report {
 	t.Helper()
 	stop, round := make(chan struct{}), 0
 	j.Stop, j.OnRound = stop, func(bool) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
 // translator translates the checkpoints of all groups of a server on $all, or on the stream of one projection.
@@ -45,7 +46,7 @@ type checkpointPair struct {
 // pairEvery is how many events of the source are between two pairs at most.
 const pairEvery = 512
 
-func newTranslator(p *plan, to Server, from *serverSource, stream string) *translator {
+func newTranslator(p *plan, to streamcopy.Server, from *serverSource, stream string) *translator {
 	return &translator{
 		plan:       p,
 		from:       from,
@@ -116,7 +117,7 @@ func (x *translator) advanceSource(ctx context.Context, ahead []eventstore.Check
 
 // isAfterRound reports whether an event of the source, or the event of a link, is left for a later round.
 func (p *plan) isAfterRound(e *entry) bool {
-	return originOf(&e.ResolvedEvent).position.Compare(p.upTo) > 0
+	return originOf(&e.ResolvedEvent).position.Compare(p.UpTo) > 0
 }
 
 // handle records the next event of the source, and what the target must show for it.
@@ -269,7 +270,7 @@ func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Che
 		}
 	}
 	found := make([]groupStart, len(between))
-	err := eachIndex(ctx, len(between), func(ctx context.Context, i int) (err error) {
+	err := streamcopy.EachIndex(ctx, len(between), func(ctx context.Context, i int) (err error) {
 		found[i], err = x.translateBetween(ctx, between[i])
 		return err
 	})

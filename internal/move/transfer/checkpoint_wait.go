@@ -8,8 +8,9 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/move/scope"
 )
 
 // The target's projections lag behind the copy, so a translation may have to wait for the links of handled events:
@@ -35,7 +36,7 @@ func behind(stream string, ref eventRef) error {
 
 // projectionWait waits for links in a stream of the target. For $all, which has no lag, it never waits.
 type projectionWait struct {
-	target Server
+	target streamcopy.Server
 	stream string
 	inUse  bool // applications write to the target
 }
@@ -56,7 +57,7 @@ func (w projectionWait) retry(ctx context.Context, limit time.Duration, f func()
 		if !errors.Is(err, errBehind) || w.stream == eventstore.AllStreams || time.Since(progressAt) > limit {
 			return err
 		}
-		last, _ := w.target.last(ctx, watched) // without permission, the limit applies to the whole wait
+		last, _ := w.target.Last(ctx, watched) // without permission, the limit applies to the whole wait
 		if last.Event != nil && last.Checkpoint() != latestEnd {
 			latestEnd = last.Checkpoint()
 			if firstEnd.IsStart() {

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -20,7 +21,7 @@ type Record struct {
 	State  *State            `json:"state,omitempty"`
 	Event  *eventstore.Event `json:"-"`
 	Delete string            `json:"delete,omitempty"` // the name of a stream that was deleted at this point
-	Other  *Other            `json:"other,omitempty"`
+	Other  *streamcopy.Other `json:"other,omitempty"`
 	Group  *Group            `json:"group,omitempty"`
 	More   *GroupPart        `json:"more,omitempty"`
 	End    *End              `json:"end,omitempty"`
@@ -50,31 +51,31 @@ type End struct {
 
 // Records calls f for each record of a file, starting at the beginning. It adds the location in the file to any error
 // from f, and updates Done and Total of step, which may be nil. It fails if the last record is not an [End].
-type Records func(ctx context.Context, step *Step, f func(*Record) error) error
+type Records func(ctx context.Context, step *streamcopy.Step, f func(*Record) error) error
 
 // maxLast limits the event numbers in a file, because each number before the first event costs a filler.
 const maxLast = 1 << 32
 
-func (r *State) state() (state, error) {
-	s := noStream
-	s.last, s.lastID = r.Last, r.LastID
-	s.metadata, s.ignored = harmless(append([]byte(r.Metadata), r.MetadataBase64...), true)
-	s.soft, s.hard = r.Deleted == "soft", r.Deleted == "hard"
-	m := rulesOf(s.metadata)
+func (r *State) state() (streamcopy.State, error) {
+	s := streamcopy.NoStream
+	s.Last, s.LastID = r.Last, r.LastID
+	s.Metadata, s.Ignored = streamcopy.Harmless(append([]byte(r.Metadata), r.MetadataBase64...), true)
+	s.Soft, s.Hard = r.Deleted == "soft", r.Deleted == "hard"
+	m := streamcopy.RulesOf(s.Metadata)
 	switch {
 	case r.Stream == "":
 		return s, errors.New("the state record has no stream name")
 	case r.Last > maxLast || r.First < 0 || r.First > r.Last+1:
 		return s, fmt.Errorf("the event numbers of %q must satisfy 0 <= first <= last+1 <= %d, "+
 			"got first %d and last %d", r.Stream, int64(maxLast+1), r.First, r.Last)
-	case r.Deleted != "" && (r.First <= r.Last || !s.soft && !s.hard), s.soft && !m.SoftDeleted(), r.Deleted == "" && m.TruncateBefore == streammeta.Deleted:
+	case r.Deleted != "" && (r.First <= r.Last || !s.Soft && !s.Hard), s.Soft && !m.SoftDeleted(), r.Deleted == "" && m.TruncateBefore == streammeta.Deleted:
 		return s, fmt.Errorf("the state of %q contradicts itself about whether the stream is deleted", r.Stream)
 	}
 	return s, nil
 }
 
 // checked returns records that fail if the file is not complete, or if its records do not belong together.
-func (records Records) checked(ctx context.Context, step *Step, f func(*Record) error) error {
+func (records Records) checked(ctx context.Context, step *streamcopy.Step, f func(*Record) error) error {
 	type progress struct {
 		next, last int64
 		deleted    bool // its delete may follow
@@ -146,55 +147,60 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 
 // FromFile returns a [Source] that reads an export file. It makes several passes, the first of which validates the
 // whole file.
-func FromFile(records Records) Source { return fileSource{records} }
+func FromFile(records Records) Source {
+	return func(p *plan) streamcopy.Source { return fileSource{records, p} }
+}
 
-type fileSource struct{ records Records }
+type fileSource struct {
+	records Records
+	plan    *plan
+}
 
-func (f fileSource) survey(ctx context.Context, p *plan) error {
+func (f fileSource) Survey(ctx context.Context, p *streamcopy.Plan) error {
 	now := time.Now()
-	expiry := make(map[*stream]time.Time) // events before it have expired since the export
+	expiry := make(map[*streamcopy.Stream]time.Time) // events before it have expired since the export
 	var groups fileGroups
-	err := f.records.checked(ctx, p.begin("checking the file"), func(r *Record) error {
+	err := f.records.checked(ctx, p.Progress.Begin("checking the file"), func(r *Record) error {
 		switch {
-		case groups.add(p, r):
-		case r.State != nil && p.selects(r.State.Stream):
-			s := p.changed(r.State.Stream)
-			s.from, _ = r.State.state()
-			s.first = r.State.First
-			if m := rulesOf(s.from.metadata); m.MaxAge > 0 {
+		case groups.add(f.plan, r):
+		case r.State != nil && p.Selects(r.State.Stream):
+			s := p.Changed(r.State.Stream)
+			s.From, _ = r.State.state()
+			s.First = r.State.First
+			if m := streamcopy.RulesOf(s.From.Metadata); m.MaxAge > 0 {
 				expiry[s] = time.Unix(now.Unix()-m.MaxAge, int64(now.Nanosecond()))
 			}
 		case r.State != nil:
-			p.sawName(r.State.Stream)
+			p.SawName(r.State.Stream)
 		case r.Other != nil:
-			p.sawName(r.Other.Stream)
-			p.others[r.Other.Stream], p.othersKnown = *r.Other, true
+			p.SawName(r.Other.Stream)
+			p.Others[r.Other.Stream], p.OthersKnown = *r.Other, true
 		case r.End != nil:
-			if p.checksLinks = r.End.ChecksLinks; !p.othersKnown {
-				p.noteWith("the file does not list users or default ACLs; if the old server had any, create them on the target")
+			if p.ChecksLinks = r.End.ChecksLinks; !p.OthersKnown {
+				p.NoteWith("the file does not list users or default ACLs; if the old server had any, create them on the target")
 			}
-		case r.Event != nil && p.selects(r.Event.Stream):
-			s := p.byName[r.Event.Stream]
-			s.from.isKey = s.from.isKey || r.Event.Type == erasedKeyType
-			if p.saw(s, r.Event); r.Event.Number == s.first && r.Event.Created.Before(expiry[s]) {
-				s.first++
-				p.note(noteExpired, s.name)
+		case r.Event != nil && p.Selects(r.Event.Stream):
+			s := p.ByName[r.Event.Stream]
+			s.From.IsKey = s.From.IsKey || r.Event.Type == streamcopy.ErasedKeyType
+			if p.Saw(s, r.Event); r.Event.Number == s.First && r.Event.Created.Before(expiry[s]) {
+				s.First++
+				p.Note(streamcopy.NoteExpired, s.Name)
 			}
 		}
 		return nil
 	})
-	groups.finish(p)
+	groups.finish(f.plan)
 	return err
 }
 
-func (f fileSource) events(ctx context.Context, p *plan, yield func(*stream, *eventstore.Event) error) error {
+func (f fileSource) Events(ctx context.Context, p *streamcopy.Plan, yield func(*streamcopy.Stream, *eventstore.Event) error) error {
 	var failed error
 	err := f.records(ctx, nil, func(r *Record) error {
 		name := r.Delete
 		if r.Event != nil {
 			name = r.Event.Stream
 		}
-		if s := p.byName[name]; s != nil && s.inRound {
+		if s := p.ByName[name]; s != nil && s.InRound {
 			failed = yield(s, r.Event)
 		}
 		return failed
@@ -208,30 +214,31 @@ func (f fileSource) events(ctx context.Context, p *plan, yield func(*stream, *ev
 // ToFile returns a [Sink] that writes a new export file. write must finish the file when it receives the [End] record,
 // because the sink then calls written to read the file back.
 func ToFile(write func(*Record) error, written Records) Sink {
-	return &fileSink{add: write, written: written}
+	return func(p *plan) streamcopy.Sink { return &fileSink{plan: p, add: write, written: written} }
 }
 
 type fileSink struct {
+	plan    *plan
 	add     func(*Record) error
 	written Records
 	counted End
 }
 
-func (*fileSink) inspect(context.Context, *plan) error      { return nil }
-func (*fileSink) check(context.Context, *plan) error        { return nil }
-func (*fileSink) followGroups(context.Context, *plan) error { return nil }
-func (*fileSink) finish(context.Context, *plan) error       { return nil } // store has written everything
+func (*fileSink) Inspect(context.Context, *streamcopy.Plan) error       { return nil }
+func (*fileSink) Check(context.Context, *streamcopy.Plan) error         { return nil }
+func (*fileSink) BetweenRounds(context.Context, *streamcopy.Plan) error { return nil }
+func (*fileSink) Finish(context.Context, *streamcopy.Plan) error        { return nil } // Store has written everything
 
-func (t *fileSink) addStates(p *plan) error {
-	for _, s := range p.round {
+func (t *fileSink) addStates(p *streamcopy.Plan) error {
+	for _, s := range p.Round {
 		t.counted.Streams++
-		r := &State{Stream: s.name, First: s.first, Last: s.from.last, LastID: s.from.lastID}
-		metadata := p.metadataFor(s, &s.to)
+		r := &State{Stream: s.Name, First: s.First, Last: s.From.Last, LastID: s.From.LastID}
+		metadata := p.MetadataFor(s, &s.To)
 		switch {
-		case s.from.hard:
+		case s.From.Hard:
 			r.Deleted, metadata = "hard", nil
-		case s.from.soft:
-			r.Deleted, metadata = "soft", s.from.metadata
+		case s.From.Soft:
+			r.Deleted, metadata = "soft", s.From.Metadata
 		}
 		if r.MetadataBase64 = metadata; utf8.Valid(metadata) {
 			r.Metadata, r.MetadataBase64 = string(metadata), nil
@@ -243,50 +250,50 @@ func (t *fileSink) addStates(p *plan) error {
 	return nil
 }
 
-func (t *fileSink) write(_ context.Context, p *plan, _ *stream, e *eventstore.Event) error {
+func (t *fileSink) Write(_ context.Context, p *streamcopy.Plan, _ *streamcopy.Stream, e *eventstore.Event) error {
 	t.counted.Events++
 	p.Progress.Step().Events.Add(1)
 	p.Progress.Step().Done.Add(1)
 	return t.add(&Record{Event: e})
 }
 
-func (t *fileSink) remove(_ context.Context, _ *plan, s *stream) error {
-	return t.add(&Record{Delete: s.name})
+func (t *fileSink) Remove(_ context.Context, _ *streamcopy.Plan, s *streamcopy.Stream) error {
+	return t.add(&Record{Delete: s.Name})
 }
 
-func (t *fileSink) store(ctx context.Context, p *plan, events func() error) error {
+func (t *fileSink) Store(ctx context.Context, p *streamcopy.Plan, events func() error) error {
 	if err := t.addStates(p); err != nil {
 		return err
 	}
 	if err := events(); err != nil {
 		return err
 	}
-	for _, s := range p.round {
-		if s.stored < s.from.last {
-			p.verify(s)
-			return ErrIncomplete
+	for _, s := range p.Round {
+		if s.Stored < s.From.Last {
+			p.VerifyStream(s)
+			return streamcopy.ErrIncomplete
 		}
 	}
-	if err := t.addGroups(ctx, p); err != nil {
+	if err := t.addGroups(ctx, t.plan); err != nil {
 		return err
 	}
-	for _, o := range p.others.sorted() {
+	for _, o := range p.Others.Sorted() {
 		t.counted.Others++
 		if err := t.add(&Record{Other: &o}); err != nil {
 			return err
 		}
 	}
-	_, protected := p.openedByDefaults(p.round)
-	t.counted.ChecksLinks = p.checksLinks && protected != ""
+	_, protected := p.OpenedByDefaults(p.Round)
+	t.counted.ChecksLinks = p.ChecksLinks && protected != ""
 	return t.add(&Record{End: &t.counted})
 }
 
-func (t *fileSink) verify(ctx context.Context, p *plan) error {
-	return t.written.checked(ctx, p.begin("verifying"), func(r *Record) error {
+func (t *fileSink) Verify(ctx context.Context, p *streamcopy.Plan) error {
+	return t.written.checked(ctx, p.Progress.Begin("verifying"), func(r *Record) error {
 		if r.State != nil {
-			p.entry(r.State.Stream).to, _ = r.State.state()
+			p.Entry(r.State.Stream).To, _ = r.State.state()
 		} else if r.Event != nil {
-			p.entry(r.Event.Stream).got += p.hash(r.Event)
+			p.Entry(r.Event.Stream).Got += p.Hash(r.Event)
 		}
 		return nil
 	})

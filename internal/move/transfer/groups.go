@@ -6,7 +6,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
 // Group is a persistent subscription group and the place where it resumes, as stored in export files.
@@ -34,12 +35,6 @@ type group struct {
 	mayHaveReplayed bool // the source cannot be asked whether replayed messages wait
 }
 
-// groupPlan is what a run knows about the groups.
-type groupPlan struct {
-	groups []*group
-	names  nameIndex // of their handled events
-}
-
 // hasProgress reports whether a group on $all or on a projection's stream is past the start.
 func (g *group) hasProgress() bool { return !g.at.IsStart() || g.handled != nil }
 
@@ -65,7 +60,7 @@ func (p *plan) mayBeOfGroup(name string) bool {
 
 // wantsParked reports whether a run keeps the messages in a stream.
 func (p *plan) wantsParked(name string) bool {
-	return p.Groups && strings.HasSuffix(name, groupconfig.ParkedSuffix) && !scope.Matches(p.Select.Exclude, name) && p.mayBeOfGroup(name)
+	return p.copiesGroups && strings.HasSuffix(name, groupconfig.ParkedSuffix) && !scope.Matches(p.Select.Exclude, name) && p.mayBeOfGroup(name)
 }
 
 const (
@@ -86,12 +81,12 @@ const (
 
 // addGroup adds a group of the source to the plan, if it is selected.
 func (p *plan) addGroup(g *group) {
-	p.sawName(g.Stream)
-	p.sawName(groupStream(g.key(), groupconfig.ParkedSuffix))
+	p.SawName(g.Stream)
+	p.SawName(groupStream(g.key(), groupconfig.ParkedSuffix))
 	switch {
 	case !p.Select.HasGroupsOf(g.Stream):
-	case !p.Groups:
-		p.noteEach(noteGroupsOff, g.key())
+	case !p.copiesGroups:
+		p.NoteEach(noteGroupsOff, g.key())
 	default:
 		if scope.OfServer(g.Stream) && !scope.Renumbered(g.Stream) {
 			g.fail(fmt.Errorf("its stream has different events on the target; exclude %s and create the group yourself", g.Stream))
@@ -100,6 +95,7 @@ func (p *plan) addGroup(g *group) {
 			g.parked.expire()
 		}
 		p.groups = append(p.groups, g)
+		p.HasGroups = true
 	}
 }
 
@@ -108,7 +104,7 @@ func (p *plan) noteOrphan(name string) {
 	isRecord := strings.HasSuffix(name, groupconfig.CopiedSuffix) || strings.HasSuffix(name, groupconfig.WhereSuffix)
 	if !isRecord && !scope.Matches(p.Select.Exclude, name) &&
 		(p.mayBeOfGroup(name) || p.Select.All() && !strings.Contains(name, "::")) {
-		p.noteEach(noteGroupOrphans, name)
+		p.NoteEach(noteGroupOrphans, name)
 	}
 }
 
@@ -119,7 +115,7 @@ func (g *group) fail(err error) {
 	}
 }
 
-func (p *plan) summarizeGroups(r *Report) {
+func (p *plan) summarizeGroups(r *streamcopy.Report) {
 	for _, g := range p.groups {
 		switch {
 		case g.err != nil && p.InUse: // the streams can move with fewer permissions, and before the projections of the target run

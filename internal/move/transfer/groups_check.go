@@ -8,12 +8,15 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 	"github.com/goeventstore/eventstore/persistent"
 )
@@ -32,7 +35,7 @@ func (g *group) tolerate(err error) error {
 
 // checkGroups finds the groups that the sink cannot take. It stores nothing.
 func (t *serverSink) checkGroups(ctx context.Context, p *plan) error {
-	if !p.Groups {
+	if !p.copiesGroups {
 		return nil
 	}
 	if t.copies == nil || slices.ContainsFunc(p.groups, func(g *group) bool { return g.err == nil && !t.copyOf(g.Stream, g.Name).inspected }) {
@@ -72,9 +75,9 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 			}
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, patience)
+	limited, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 	defer cancel()
-	stored, err := groupconfig.Read(limited, t.Client, t.calls())
+	stored, err := groupconfig.Read(limited, t.Client, t.CallOptions())
 	if errors.Is(err, eventstore.ErrAccessDenied) {
 		for _, g := range p.groups {
 			g.fail(fmt.Errorf("read the target's groups: %w; connect to the target as an admin, or skip the groups", eventstore.ErrAccessDenied))
@@ -98,7 +101,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 		sources[t.copyOf(g.Stream, g.Name)] = g
 	}
 	open := slices.DeleteFunc(slices.Collect(maps.Values(t.copies)), func(c *groupCopy) bool { return c.inspected })
-	err = eachIndex(ctx, len(open), func(ctx context.Context, i int) error {
+	err = streamcopy.EachIndex(ctx, len(open), func(ctx context.Context, i int) error {
 		g := sources[open[i]]
 		if g == nil {
 			g = new(group) // a group that cannot be read stays
@@ -107,9 +110,9 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	})
 	for _, c := range t.leftovers(p) {
 		if key := groupKey(c.stream, c.name); c.group != nil && t.removes(p, c) {
-			p.noteEach(noteGroupRemoved, key)
+			p.NoteEach(noteGroupRemoved, key)
 		} else if c.group != nil {
-			p.noteEach(noteGroupExtra, key)
+			p.NoteEach(noteGroupExtra, key)
 		}
 	}
 	return err
@@ -134,7 +137,7 @@ func (t *serverSink) removes(p *plan, c *groupCopy) bool {
 }
 
 func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
-	if s := p.byName[g.Stream]; s != nil && s.err != nil {
+	if s := p.ByName[g.Stream]; s != nil && s.Err != nil {
 		return errors.New("its stream is not copied")
 	}
 	if g.Stream == eventstore.AllStreams && !t.Client.Transport().Protocol().GroupsOnAll {
@@ -146,10 +149,10 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	case err != nil:
 		return err
 	case what == keep:
-		p.noteEach(noteGroupRuns, g.key())
+		p.NoteEach(noteGroupRuns, g.key())
 		return nil
 	case c.group != nil && !c.ours():
-		p.noteEach(noteGroupTaken, g.key())
+		p.NoteEach(noteGroupTaken, g.key())
 	}
 	for _, check := range []func(context.Context, *plan, *group) error{t.checkManaging, t.checkSettings, t.checkFilter, t.checkProjection} {
 		if err := check(ctx, p, g); err != nil {
@@ -162,10 +165,7 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 // once remembers the result of a question to the server.
 func (t *serverSink) once(ctx context.Context, question string, ask func(context.Context) error) error {
 	if _, asked := t.answers[question]; !asked {
-		if t.answers == nil {
-			t.answers = make(map[string]error)
-		}
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 		defer cancel()
 		t.answers[question] = ask(ctx)
 	}
@@ -179,15 +179,15 @@ func (t *serverSink) checkManaging(ctx context.Context, _ *plan, g *group) error
 		stream = g.Stream
 	}
 	err := t.once(ctx, "manage "+stream, func(ctx context.Context) error {
-		return groupconfig.Send(ctx, t.Client, groupconfig.Removal(stream, "eventstore-copy-"+uuid.NewString()), nil, t.calls())
+		return groupconfig.Send(ctx, t.Client, groupconfig.Removal(stream, "eventstore-copy-"+uuid.NewString()), nil, t.CallOptions())
 	})
-	if err == nil && !t.admin {
+	if err == nil && !t.IsAdmin {
 		names := []string{groupStream(g.key(), groupconfig.CopiedSuffix)}
 		if parked := groupStream(g.key(), groupconfig.ParkedSuffix); g.parked != nil {
 			names = append(names, parked, streammeta.Prefix+parked)
 		}
 		for i := 0; err == nil && i < len(names); i++ {
-			err = t.once(ctx, "write "+names[i], func(ctx context.Context) error { return t.probe(ctx, names[i], size{}) })
+			err = t.once(ctx, "write "+names[i], func(ctx context.Context) error { return t.Probe(ctx, names[i], streamcopy.Size{}) })
 		}
 	}
 	switch {
@@ -223,7 +223,7 @@ func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error
 	case g.ReadBatch < g.Buffer && g.Strategy != pinnedByCorrelation:
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 	defer cancel()
 	from206, err := t.Client.Transport().KnowsFilters(ctx)
 	switch {
@@ -248,7 +248,7 @@ func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 	return t.once(ctx, "filter "+g.Where.String(), func(ctx context.Context) error {
 		end, err := endOf(ctx, t.Server, eventstore.AllStreams)
 		if err == nil {
-			_, err = t.page(ctx, eventstore.AllStreams, end, 1, g.Where.Where())
+			_, err = t.Page(ctx, eventstore.AllStreams, end, 1, g.Where.Where())
 		}
 		if err != nil {
 			return fmt.Errorf("the target does not accept its filter: %w", err)
@@ -267,24 +267,56 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 	}
 	definition := projectionOf(g.Stream)
 	name := strings.TrimPrefix(definition, scope.ProjectionPrefix)
-	if definition == byCategory && p.categoriesDiffer() {
+	if definition == streamcopy.ByCategory && p.CategoriesDiffer() {
 		return fmt.Errorf("%s has a different rule on the target, so the group would receive different events; change the rule to %q, or exclude %s",
-			name, p.others.categoryRule(), g.Stream)
+			name, p.Others.CategoryRule(), g.Stream)
 	}
 	hasParked := g.parked != nil && len(g.parked.messages) > 0
 	canWait := !g.hasProgress() && !hasParked
-	switch state := t.runsProjection(ctx, p, definition); {
-	case state == runs:
-	case state == perhaps && p.DryRun && !canWait: // a run that writes finds out from the first links
+	switch state := t.RunsProjection(ctx, p.Plan, definition); {
+	case state == streamcopy.Running:
+	case state == streamcopy.PerhapsRunning && p.DryRun && !canWait: // a run that writes finds out from the first links
 		return fmt.Errorf("the copy fails unless projection %s is running on the target, which the target does not report; "+
 			"connect to it with kurrentdb://, or exclude %s", name, g.Stream)
-	case state == perhaps:
-		p.noteEach("these groups depend on a projection, and the target does not report whether it is running; check that it is, "+
+	case state == streamcopy.PerhapsRunning:
+		p.NoteEach("these groups depend on a projection, and the target does not report whether it is running; check that it is, "+
 			"or connect to the target with kurrentdb://", g.key())
 	case canWait:
-		p.noteEach("these groups will receive no events until the target's system projections are running", g.key())
+		p.NoteEach("these groups will receive no events until the target's system projections are running", g.key())
 	default:
 		return fmt.Errorf("projection %s is not running on the target; enable it, or exclude %s", name, g.Stream)
 	}
 	return nil
+}
+
+// metadataLinks is the stream of a projection whose links name the streams that metadata belong to, not the events themselves.
+const metadataLinks = scope.TypePrefix + streammeta.EventType
+
+// projectionOf returns the stream with the definition of the projection that writes $ce-CATEGORY or $et-TYPE.
+func projectionOf(stream string) string {
+	if strings.HasPrefix(stream, scope.TypePrefix) {
+		return streamcopy.ByEventType
+	}
+	return streamcopy.ByCategory
+}
+
+// askProjection asks the HTTP API of the target.
+func (p *plan) askProjection(ctx context.Context, name string) streamcopy.ProjectionState {
+	if p.toHTTP == nil {
+		return streamcopy.PerhapsRunning
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	all, err := p.toHTTP.Projections(ctx)
+	if errors.Is(err, admin.ErrNotFound) {
+		return streamcopy.Stopped
+	}
+	for i := range all {
+		if all[i].Name == name && all[i].Running() {
+			return streamcopy.Running
+		} else if all[i].Name == name {
+			return streamcopy.Stopped
+		}
+	}
+	return streamcopy.PerhapsRunning
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -55,7 +56,7 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			return c.parked.read(ctx, t.Server, c.streamOf(groupconfig.ParkedSuffix))
 		},
 		func(ctx context.Context) error {
-			last, err := t.last(ctx, c.streamOf(groupconfig.CheckpointSuffix))
+			last, err := t.Last(ctx, c.streamOf(groupconfig.CheckpointSuffix))
 			if c.checkpoint, c.moved = last.Event != nil, false; c.checkpoint && c.group != nil {
 				at, invalid := storedCheckpoint(string(last.Event.Data))
 				c.moved = invalid != nil || !at.IsStart() && !ordering.Before(at, c.group.From) || c.group.From.IsEnd()
@@ -63,7 +64,7 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			return err
 		},
 		func(ctx context.Context) error {
-			last, err := t.last(ctx, c.streamOf(groupconfig.CopiedSuffix))
+			last, err := t.Last(ctx, c.streamOf(groupconfig.CopiedSuffix))
 			c.record = copyRecord{LastParked: -1}
 			c.recorded = last.Event != nil && last.Event.Type == copyRecordType && json.Unmarshal(last.Event.Data, &c.record) == nil
 			return err
@@ -72,23 +73,23 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			if c.group == nil || !t.Client.Transport().Protocol().GroupInfo {
 				return nil
 			}
-			ctx, cancel := context.WithTimeout(ctx, patience)
+			ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 			defer cancel()
-			current, err := groupconfig.Current(ctx, t.Client, c.stream, c.name, t.calls())
+			current, err := groupconfig.Current(ctx, t.Client, c.stream, c.name, t.CallOptions())
 			c.group.Busy = current != nil && current.Busy
 			return err
 		},
 	}
-	err := eachIndex(ctx, len(reads), func(ctx context.Context, i int) error { return reads[i](ctx) })
+	err := streamcopy.EachIndex(ctx, len(reads), func(ctx context.Context, i int) error { return reads[i](ctx) })
 	c.inspected = err == nil
 	return err
 }
 
 func (t *serverSink) writeRecord(ctx context.Context, c *groupCopy) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 	defer cancel()
 	c.record.Source, c.recorded = t.source, true
-	_, err := t.Client.AppendOne(ctx, c.streamOf(groupconfig.CopiedSuffix), eventstore.Any, eventstore.JSONEvent(copyRecordType, &c.record), t.calls())
+	_, err := t.Client.AppendOne(ctx, c.streamOf(groupconfig.CopiedSuffix), eventstore.Any, eventstore.JSONEvent(copyRecordType, &c.record), t.CallOptions())
 	return err
 }
 
@@ -103,7 +104,7 @@ func (c *groupCopy) used(source *parked) bool {
 		return true
 	}
 	k := c.parked
-	if first := rulesOf(k.metadata).TruncateBefore; c.group != nil && !k.soft && !k.copied && first > c.record.FirstParked {
+	if first := streamcopy.RulesOf(k.Metadata).TruncateBefore; c.group != nil && !k.Soft && !k.Copied && first > c.record.FirstParked {
 		return true // a replay has hidden messages
 	}
 	unrecorded := k.messages[k.find(c.record.LastParked+1):]
@@ -179,6 +180,6 @@ func (c *groupCopy) hasParkedOf(g *group) bool {
 		return true
 	}
 	id := g.parked.messages[len(g.parked.messages)-1].ID
-	return id == c.record.LastParkedID && c.parked.last >= c.record.LastParked ||
+	return id == c.record.LastParkedID && c.parked.Last >= c.record.LastParked ||
 		slices.ContainsFunc(c.parked.messages, func(m *message) bool { return m.ID == id })
 }

@@ -11,7 +11,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
 // GroupPart continues the preceding group record, which would otherwise be too long for one line.
@@ -26,7 +27,7 @@ const partSize = 32 << 20
 // addGroups writes the groups, each after the stream of its parked messages. It reads the stream of several groups only once.
 func (t *fileSink) addGroups(ctx context.Context, p *plan) error {
 	if slices.ContainsFunc(p.groups, func(g *group) bool { return g.err != nil }) {
-		return ErrIncomplete
+		return streamcopy.ErrIncomplete
 	}
 	for _, g := range p.groups {
 		if !scope.Renumbered(g.Stream) {
@@ -122,11 +123,11 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 // addParked writes the parked messages of a group as a stream.
 func (t *fileSink) addParked(g *group) error {
 	k := g.parked
-	if k == nil || k.soft || k.hard || k.last < 0 && len(k.metadata) == 0 {
+	if k == nil || k.Soft || k.Hard || k.Last < 0 && len(k.Metadata) == 0 {
 		return nil
 	}
-	first := k.last + 1 - int64(len(k.messages)) // the numbers of a stream in a file have no gaps
-	r := &State{Stream: groupStream(g.key(), groupconfig.ParkedSuffix), First: first, Last: k.last, LastID: k.lastID}
+	first := k.Last + 1 - int64(len(k.messages)) // the numbers of a stream in a file have no gaps
+	r := &State{Stream: groupStream(g.key(), groupconfig.ParkedSuffix), First: first, Last: k.Last, LastID: k.LastID}
 	if r.MetadataBase64 = k.metadataBefore(first); utf8.Valid(r.MetadataBase64) {
 		r.Metadata, r.MetadataBase64 = string(r.MetadataBase64), nil
 	}
@@ -154,12 +155,12 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 	switch {
 	case r.State != nil && scope.KindOf(r.State.Stream).Fate == scope.OfGroups:
 		k := newParked()
-		k.state, _ = r.State.state()
-		if k.run = r.State.First; f.parked == nil {
+		k.State, _ = r.State.state()
+		if k.RunStart = r.State.First; f.parked == nil {
 			f.parked = make(map[string]*parked)
 		}
 		f.parked[r.State.Stream] = k
-		p.sawName(r.State.Stream)
+		p.SawName(r.State.Stream)
 	case r.Event != nil && f.parked[r.Event.Stream] != nil:
 		if k := f.parked[r.Event.Stream]; r.Event.Type != scope.FillerType && p.wantsParked(r.Event.Stream) {
 			k.messages = append(k.messages, newMessage(r.Event))
@@ -183,12 +184,9 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 }
 
 func (g *group) extend(p *plan, part *GroupPart) {
-	if part.Handled != nil && p.Groups && p.Select.HasGroupsOf(g.Stream) {
+	if part.Handled != nil && p.copiesGroups && p.Select.HasGroupsOf(g.Stream) {
 		if g.handled == nil {
 			g.handled = new(handledSet)
-		}
-		if p.names == nil {
-			p.names = make(nameIndex)
 		}
 		g.handled.add(p.names, part.Handled)
 	}
@@ -209,11 +207,11 @@ func (f *fileGroups) finish(p *plan) {
 	}
 	for _, g := range p.groups {
 		if g.parked != nil && slices.ContainsFunc(g.parked.messages, func(m *message) bool { return m.raw != nil && m.raw.to == nil }) {
-			p.noteEach(noteGroupLinks, g.key())
+			p.NoteEach(noteGroupLinks, g.key())
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.parked)) {
-		if k := f.parked[name]; k.run <= k.last {
+		if k := f.parked[name]; k.RunStart <= k.Last {
 			p.noteOrphan(name)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
@@ -41,7 +42,7 @@ func requireRefusedGroup(t *testing.T, to side, j func() transfer.Job, says stri
 		job := j()
 		job.DryRun = dry
 		r, err := transfer.Run(t.Context(), job)
-		require.ErrorIs(t, err, transfer.ErrRefused)
+		require.ErrorIs(t, err, streamcopy.ErrRefused)
 		require.ErrorContains(t, errors.Join(r.Errors...), "copy group")
 		require.ErrorContains(t, errors.Join(r.Errors...), says)
 	}
@@ -238,7 +239,7 @@ func TestGroupsNeedAnAdministratorOfTheTarget(t *testing.T) {
 		require.NoError(t, to.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "ada", FullName: "Ada", Password: "secret"}))
 		asAda := func() transfer.Job {
 			j := job(to, from)
-			j.To = transfer.ToServer(transfer.Server{Client: to.Client, Calls: eventstore.As("ada", "secret")})
+			j.To = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: eventstore.As("ada", "secret")})
 			return j
 		}
 		requireRefusedGroup(t, to, asAda, "read the target's groups")
@@ -264,9 +265,9 @@ func TestFollowingEndsIfAProjectionNeverWrites(t *testing.T) {
 		from.createGroup("$ce-a", "g", eventstore.End)
 		j, began := job(to, from), time.Now()
 		j.Stop, j.OnRound = make(chan struct{}), func(bool) { t.Error("the copy must not catch up") }
-		j.OnPlan = func(r transfer.Report) { require.Contains(t, strings.Join(r.Notes, "\n"), "depend on a projection") }
+		j.OnPlan = func(r streamcopy.Report) { require.Contains(t, strings.Join(r.Notes, "\n"), "depend on a projection") }
 		r, err := transfer.Run(t.Context(), j)
-		require.ErrorIs(t, err, transfer.ErrIncomplete)
+		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 		require.ErrorContains(t, errors.Join(r.Errors...), "let the target's projections catch up")
 		require.Less(t, time.Since(began), time.Minute)
 	})

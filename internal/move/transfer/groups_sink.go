@@ -11,38 +11,65 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/move/scope"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// groupSink is what a server that is the sink has of its groups.
-type groupSink struct {
+// ToServer returns a [Sink] that writes to a server. It is faster if the user is allowed to read $all.
+func ToServer(s streamcopy.Server) Sink {
+	return func(p *plan) streamcopy.Sink {
+		t := &serverSink{ServerSink: streamcopy.ToServer(s), plan: p, translators: make(map[string]*translator), answers: make(map[string]error)}
+		t.AskProjection = p.askProjection
+		return t
+	}
+}
+
+// serverSink is a server as the sink, with its groups.
+type serverSink struct {
+	*streamcopy.ServerSink
+
+	plan        *plan
 	copies      map[string]*groupCopy  // by their keys
 	translators map[string]*translator // by their streams
 	source      uuid.UUID              // see copyRecord
-	projections map[string]projecting  // see runsProjection
 	answers     map[string]error       // see once
 }
 
-// followGroups does all that takes longer for a larger database: it translates checkpoints, and stores parked messages. The
+func (t *serverSink) Check(ctx context.Context, streams *streamcopy.Plan) error {
+	if err := t.ServerSink.Check(ctx, streams); err != nil || t.Client.Transport().ReadOnly() { // that is refused already
+		return err
+	}
+	return t.checkGroups(ctx, t.plan)
+}
+
+func (t *serverSink) Finish(ctx context.Context, streams *streamcopy.Plan) error {
+	if err := t.addGroups(ctx, t.plan); err != nil {
+		return err
+	}
+	return t.ServerSink.Finish(ctx, streams)
+}
+
+// BetweenRounds does all that takes longer for a larger database: it translates checkpoints, and stores parked messages. The
 // groups are created at the end, because a group with a filter moves by itself.
-func (t *serverSink) followGroups(ctx context.Context, p *plan) error {
+func (t *serverSink) BetweenRounds(ctx context.Context, _ *streamcopy.Plan) error {
+	p := t.plan
 	if len(p.groups) == 0 {
 		return nil
 	}
-	p.begin("preparing groups")
-	for definition, state := range t.projections {
-		if state == perhaps && t.hasLinks(ctx) {
-			t.projections[definition] = runs
+	p.Progress.Begin("preparing groups")
+	for definition, state := range t.Projections {
+		if state == streamcopy.PerhapsRunning && t.HasLinks(ctx) {
+			t.Projections[definition] = streamcopy.Running
 		}
 	}
 	if _, err := t.prepareGroups(ctx, p, false); err != nil {
 		return err
 	}
 	if !p.InUse && slices.ContainsFunc(p.groups, func(g *group) bool { return g.err != nil }) {
-		return ErrIncomplete // before the writers are stopped
+		return streamcopy.ErrIncomplete // before the writers are stopped
 	}
 	return nil
 }
@@ -52,7 +79,7 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 	if len(p.groups)+len(t.copies) == 0 {
 		return nil
 	}
-	step := p.begin("creating groups")
+	step := p.Progress.Begin("creating groups")
 	if err := t.inspectGroups(ctx, p, true); err != nil {
 		return err
 	}
@@ -76,14 +103,14 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 	})
 	for _, g := range p.groups {
 		if starts[g].redelivers && g.err == nil {
-			p.note(noteGroupRepeat, g.key())
+			p.Note(noteGroupRepeat, g.key())
 		}
 	}
 	if err != nil {
 		return err
 	}
 	leftovers := slices.DeleteFunc(t.leftovers(p), func(c *groupCopy) bool { return !t.removes(p, c) })
-	return eachIndex(ctx, len(leftovers), func(ctx context.Context, i int) error {
+	return streamcopy.EachIndex(ctx, len(leftovers), func(ctx context.Context, i int) error {
 		if err := t.deleteGroup(ctx, leftovers[i]); err != nil {
 			return fmt.Errorf("delete group %q of %q, which was deleted in the source: %w", leftovers[i].name, leftovers[i].stream, err)
 		}
@@ -93,7 +120,7 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 
 // eachGroup calls f side by side for the groups that have not failed. An error of f makes its group fail.
 func (t *serverSink) eachGroup(ctx context.Context, p *plan, f func(context.Context, *group, *groupCopy) error) error {
-	err := eachIndex(ctx, len(p.groups), func(ctx context.Context, i int) error {
+	err := streamcopy.EachIndex(ctx, len(p.groups), func(ctx context.Context, i int) error {
 		if g := p.groups[i]; g.err == nil {
 			g.fail(f(ctx, g, t.copies[g.key()]))
 		}
@@ -145,10 +172,10 @@ func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, tra
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 	defer cancel()
 	settings := g.forTarget()
-	return groupconfig.Send(ctx, t.Client, groupconfig.Change(command, &settings, start, where), conflict, t.calls())
+	return groupconfig.Send(ctx, t.Client, groupconfig.Change(command, &settings, start, where), conflict, t.CallOptions())
 }
 
 // startAt returns the start of a group as servers store it: Start, or at an event.
@@ -179,9 +206,9 @@ func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, transl
 // deleteGroup deletes a group with its checkpoint and its parked messages.
 func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 	if c.group != nil {
-		limited, cancel := context.WithTimeout(ctx, patience)
+		limited, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 		defer cancel()
-		if err := groupconfig.Send(limited, t.Client, groupconfig.Removal(c.stream, c.name), nil, t.calls()); err != nil {
+		if err := groupconfig.Send(limited, t.Client, groupconfig.Removal(c.stream, c.name), nil, t.CallOptions()); err != nil {
 			return err
 		}
 	} else if len(c.parked.messages) > 0 {
@@ -191,7 +218,7 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 	}
 	c.group = nil
 	// The reply does not wait for the deletes of the two streams.
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(streamcopy.Patience); ; {
 		if err := t.inspectGroup(ctx, c); err != nil || len(c.parked.messages) == 0 {
 			c.record.Starts = nil
 			return errors.Join(err, t.writeRecord(ctx, c))
@@ -199,15 +226,15 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 		if time.Now().After(deadline) {
 			return errors.New("the target deleted the group but not its parked messages")
 		}
-		if err := pause.For(ctx, followEvery/4); err != nil {
+		if err := pause.For(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
 	}
 }
 
 func (t *serverSink) deleteStream(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 	defer cancel()
-	_, err := t.Client.Delete(ctx, name, eventstore.Any, t.calls())
+	_, err := t.Client.Delete(ctx, name, eventstore.Any, t.CallOptions())
 	return err
 }

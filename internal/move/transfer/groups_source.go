@@ -9,21 +9,48 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
-// groupSource is what a server that is the source has of its groups. It takes checkpoints and parked messages from the same
-// part of the log as the events, or reads them before it, so that no group is ahead of the copy.
-type groupSource struct {
-	lists   map[string][]*listed     // the groups in each stream that stores groups
-	streams map[string]*sourceStream // the other streams of groups
-	twice   map[eventRef]repeat      // the events that $all has more than once
+// FromServer returns a [Source] that reads from a server. The user needs permission to read $all.
+func FromServer(s streamcopy.Server) Source {
+	return func(p *plan) streamcopy.Source {
+		f := &serverSource{
+			ServerSource: streamcopy.FromServer(s),
+			plan:         p,
+			lists:        make(map[string][]*listed),
+			streams:      make(map[string]*sourceStream),
+			twice:        make(map[eventRef]streamcopy.Repeat),
+		}
+		f.SawOfGroups = func(r *eventstore.ResolvedEvent) error { return f.sawOfGroups(p, r) }
+		return f
+	}
+}
+
+// serverSource is a server as the source, with its groups. It takes checkpoints and parked messages from the same part of the
+// log as the events, or reads them before it, so that no group is ahead of the copy.
+type serverSource struct {
+	*streamcopy.ServerSource
+
+	plan    *plan
+	lists   map[string][]*listed           // the groups in each stream that stores groups
+	streams map[string]*sourceStream       // the other streams of groups
+	twice   map[eventRef]streamcopy.Repeat // the events that $all has more than once
 
 	listsRead map[string]int64 // the last number of each list when the hidden streams were read
+}
+
+func (f *serverSource) Survey(ctx context.Context, streams *streamcopy.Plan) error {
+	if err := f.readHidden(ctx, f.plan); err != nil {
+		return err
+	}
+	if err := f.ServerSource.Survey(ctx, streams); err != nil {
+		return err
+	}
+	return f.surveyGroups(ctx, f.plan)
 }
 
 // listed is a group in the list of a server.
@@ -58,11 +85,8 @@ func isHidden(name string) bool {
 
 var listStreams = []string{groupconfig.Stream, groupconfig.StreamOfAll}
 
-func (f *groupSource) groupStream(name string) *sourceStream {
+func (f *serverSource) groupStream(name string) *sourceStream {
 	if f.streams[name] == nil {
-		if f.streams == nil {
-			f.streams = make(map[string]*sourceStream)
-		}
 		f.streams[strings.Clone(name)] = &sourceStream{parked: *newParked()}
 	}
 	return f.streams[name]
@@ -78,14 +102,14 @@ func (s *sourceStream) setCheckpoint(r *eventstore.ResolvedEvent) {
 // readHidden reads the checkpoints and the parked messages that are not in $all. It runs before a survey finds the end of
 // the log.
 func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
-	if !p.Groups || !p.Select.All() && !slices.ContainsFunc(append([]string{p.Select.Category}, p.Select.Streams...), func(name string) bool {
+	if !p.copiesGroups || !p.Select.All() && !slices.ContainsFunc(append([]string{p.Select.Category}, p.Select.Streams...), func(name string) bool {
 		return strings.HasPrefix(name, eventstore.AllStreams)
 	}) {
 		return nil
 	}
 	last := make([]eventstore.ResolvedEvent, len(listStreams))
-	err := eachIndex(ctx, len(last), func(ctx context.Context, i int) (err error) {
-		last[i], err = f.last(ctx, listStreams[i])
+	err := streamcopy.EachIndex(ctx, len(last), func(ctx context.Context, i int) (err error) {
+		last[i], err = f.Last(ctx, listStreams[i])
 		return err
 	})
 	if errors.Is(err, eventstore.ErrAccessDenied) { // surveyGroups reports it for the groups that it concerns
@@ -111,11 +135,11 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 		return err
 	}
 	f.listsRead = lists
-	return eachIndex(ctx, len(keys), func(ctx context.Context, i int) error {
+	return streamcopy.EachIndex(ctx, len(keys), func(ctx context.Context, i int) error {
 		// The checkpoint comes first, because it passes a message only after that is parked.
 		name := groupStream(keys[i], groupconfig.CheckpointSuffix)
 		s := f.streams[name]
-		last, err := f.last(ctx, name)
+		last, err := f.Last(ctx, name)
 		s.setCheckpoint(&last)
 		if name = groupStream(keys[i], groupconfig.ParkedSuffix); err == nil && p.wantsParked(name) {
 			err = f.streams[name].read(ctx, f.Server, name)
@@ -129,7 +153,7 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 
 // sawOfGroups records an event of a stream of the groups in $all.
 func (f *serverSource) sawOfGroups(p *plan, r *eventstore.ResolvedEvent) error {
-	name, isMetadata := streamOf(r.Event)
+	name, isMetadata := streamcopy.StreamOf(r.Event)
 	switch {
 	case slices.Contains(listStreams, r.Event.Stream):
 		return f.listGroups(p, r)
@@ -138,7 +162,7 @@ func (f *serverSource) sawOfGroups(p *plan, r *eventstore.ResolvedEvent) error {
 		f.groupStream(name).add(r.Event, isMetadata)
 	default:
 		s := f.groupStream(name)
-		if s.apply(r.Event, isMetadata); !isMetadata {
+		if s.Apply(r.Event, isMetadata); !isMetadata {
 			s.setCheckpoint(r)
 		}
 	}
@@ -160,16 +184,13 @@ func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 		c := before[groupKey(g.Stream, g.Name)]
 		if c == nil {
 			c = &creation{number: r.Event.Number, position: r.Position}
-			if s := p.byName[g.Stream]; s != nil {
-				c.next = s.from.last + 1
+			if s := p.ByName[g.Stream]; s != nil {
+				c.next = s.From.Last + 1
 			} else if scope.Renumbered(g.Stream) {
 				c.next = -1
 			}
 		}
 		list[i] = &listed{g, c}
-	}
-	if f.lists == nil {
-		f.lists = make(map[string][]*listed)
 	}
 	f.lists[strings.Clone(r.Event.Stream)] = list
 	return nil
@@ -191,11 +212,11 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.streams)) {
-		if s := f.streams[name]; !owned[name] && !isHidden(name) && s.firstByRules() <= s.last {
+		if s := f.streams[name]; !owned[name] && !isHidden(name) && s.FirstByRules() <= s.Last {
 			p.noteOrphan(name)
 		}
 	}
-	err := eachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
+	err := streamcopy.EachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
 		if g := p.groups[i]; g.err == nil {
 			return g.tolerate(errors.Join(f.locate(ctx, p, g, stored[i]), f.checkReplayed(ctx, g)))
 		}
@@ -209,12 +230,12 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 
 // checkReplayed refuses a group whose replayed messages wait, because a copy would not have them.
 func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
-	if g.parked == nil || g.parked.firstByRules() <= 0 {
+	if g.parked == nil || g.parked.FirstByRules() <= 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 	defer cancel()
-	err := groupconfig.CheckReplayed(ctx, f.Client, &g.Settings, f.calls())
+	err := groupconfig.CheckReplayed(ctx, f.Client, &g.Settings, f.CallOptions())
 	if !errors.Is(err, groupconfig.ErrReplayed) {
 		return err
 	}
@@ -222,7 +243,7 @@ func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 		g.mayHaveReplayed = true
 		return nil
 	}
-	current, infoErr := groupconfig.Current(ctx, f.Client, g.Stream, g.Name, f.calls())
+	current, infoErr := groupconfig.Current(ctx, f.Client, g.Stream, g.Name, f.CallOptions())
 	if current != nil && current.Unfinished > 0 {
 		g.fail(fmt.Errorf("%w, so a copy would lose them; let a worker finish them on the source, and rerun the command", err))
 	}
@@ -249,7 +270,7 @@ func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
 	if parked := groupStream(g.key(), groupconfig.ParkedSuffix); f.streams[parked] != nil && p.wantsParked(parked) {
 		g.parked = &f.streams[parked].parked
 	}
-	if s == nil || s.checkpoint == "" || !isHidden(name) && s.firstByRules() > s.last {
+	if s == nil || s.checkpoint == "" || !isHidden(name) && s.FirstByRules() > s.Last {
 		return g
 	}
 	at, err := storedCheckpoint(s.checkpoint)
@@ -258,12 +279,12 @@ func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
 	}
 	if position, inLog := at.Position(); err == nil && inLog {
 		// A group with a filter can store the position of a hidden event, which may follow the last one of $all.
-		end := max(p.upTo.Commit, s.position.Commit)
+		end := max(p.UpTo.Commit, s.position.Commit)
 		if s.position.Commit == 0 {
 			end += hiddenTail
 		}
 		if position.Commit > end {
-			err = checkEnd(g.Stream, at, eventstore.AfterPosition(p.upTo))
+			err = checkEnd(g.Stream, at, eventstore.AfterPosition(p.UpTo))
 		}
 	}
 	g.fail(badCheckpoint(g, err))
@@ -300,8 +321,8 @@ func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed)
 	case !scope.Renumbered(g.Stream):
 		if g.Next = number; g.at.IsEnd() {
 			g.Next = l.next
-		} else if s := p.byName[g.Stream]; s != nil && s.from.hard && number >= math.MaxInt32 { // it has handled the delete
-			g.Next = s.from.last + 1
+		} else if s := p.ByName[g.Stream]; s != nil && s.From.Hard && number >= math.MaxInt32 { // it has handled the delete
+			g.Next = s.From.Last + 1
 		} else if g.at.Exclusive() && number < math.MaxInt64 {
 			g.Next++
 		}
@@ -352,30 +373,24 @@ func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eve
 }
 
 // keepRepeats remembers the events of the round that $all has more than once.
-func (f *groupSource) keepRepeats(p *plan) {
-	for _, s := range p.round {
-		for number, twice := range s.repeats {
-			if f.twice == nil {
-				f.twice = make(map[eventRef]repeat)
-			}
-			f.twice[eventRef{kind: refEvent, stream: s.name, number: number}] = *twice
+func (f *serverSource) keepRepeats(p *plan) {
+	for _, s := range p.Round {
+		for number, twice := range s.Repeats {
+			f.twice[eventRef{kind: refEvent, stream: s.Name, number: number}] = *twice
 		}
 	}
 }
 
 // isCut reports whether an event of $all, or the event of a link, is the rest of a cut append. A copy does not have it.
-func (f *groupSource) isCut(p *plan, e *entry, ref eventRef) bool {
-	s := p.byName[ref.stream]
-	if ref.kind != refEvent || s == nil || !s.known || s.from.hard {
+func (f *serverSource) isCut(p *plan, e *entry, ref eventRef) bool {
+	s := p.ByName[ref.stream]
+	if ref.kind != refEvent || s == nil || !s.Known || s.From.Hard {
 		return false
 	}
 	twice, repeated := f.twice[ref]
 	if !repeated {
-		return ref.number > s.from.last
+		return ref.number > s.From.Last
 	}
 	o := originOf(&e.ResolvedEvent)
-	if twice.shown == uuid.Nil || twice.shown == twice.id {
-		return o.position != twice.position
-	}
-	return o.id != twice.shown
+	return !twice.IsShown(o.id, o.position)
 }

@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
 // waitForProjection repeats f while it returns errBehind. While following, a projection that is known to run may catch up in a
 // later round.
 func (t *serverSink) waitForProjection(ctx context.Context, p *plan, stream string, last bool, f func() error) error {
 	wait := projectionWait{target: t.Server, stream: stream, inUse: p.InUse}
-	if last || t.projections[projectionOf(stream)] != runs {
+	if last || t.Projections[projectionOf(stream)] != streamcopy.Running {
 		return wait.retry(ctx, projectionPatience, f)
 	}
 	if err := wait.retry(ctx, time.Second, f); !errors.Is(err, errBehind) {
@@ -36,7 +37,7 @@ func (t *serverSink) needsTranslation(p *plan, g *group, last bool) bool {
 		return false
 	}
 	// It may save its first checkpoint during the downtime, so the translator keeps up if it can.
-	return g.Stream == eventstore.AllStreams || t.projections[projectionOf(g.Stream)] == runs
+	return g.Stream == eventstore.AllStreams || t.Projections[projectionOf(g.Stream)] == streamcopy.Running
 }
 
 // findStarts translates the checkpoints of the groups. It reads each stream once for all of its groups.
@@ -60,7 +61,7 @@ func (t *serverSink) findStarts(ctx context.Context, p *plan, last bool) map[*gr
 	}
 	var mu sync.Mutex
 	starts := make(map[*group]groupStart)
-	_ = eachIndex(ctx, len(lists), func(ctx context.Context, i int) error { // eachGroup reports the end of ctx
+	_ = streamcopy.EachIndex(ctx, len(lists), func(ctx context.Context, i int) error { // eachGroup reports the end of ctx
 		found, err := find(ctx, p, lists[i], last)
 		mu.Lock()
 		defer mu.Unlock()
@@ -136,12 +137,12 @@ func (t *serverSink) translateLinks(ctx context.Context, p *plan, last bool) {
 	for _, l := range p.rawLinks(func(l *rawLink) bool { return l.to != nil && l.copied == nil }) {
 		if links[l.stream] == nil {
 			streams = append(streams, l.stream)
-			t.runsProjection(ctx, p, projectionOf(l.stream))
+			t.RunsProjection(ctx, p.Plan, projectionOf(l.stream))
 		}
 		links[l.stream] = append(links[l.stream], l)
 	}
 	failed := make([]error, len(streams))
-	_ = eachIndex(ctx, len(streams), func(ctx context.Context, i int) error { // eachGroup reports the end of ctx
+	_ = streamcopy.EachIndex(ctx, len(streams), func(ctx context.Context, i int) error { // eachGroup reports the end of ctx
 		failed[i] = t.waitForProjection(ctx, p, streams[i], last, func() error { return t.findLinks(ctx, p, streams[i], links[streams[i]]) })
 		return nil
 	})

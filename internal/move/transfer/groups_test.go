@@ -15,7 +15,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/persistent"
 )
@@ -52,7 +53,7 @@ func (s side) consume(stream, name string) (got []string) {
 // records is an export file.
 type records []transfer.Record
 
-func (file *records) read(_ context.Context, _ *transfer.Step, f func(*transfer.Record) error) error {
+func (file *records) read(_ context.Context, _ *streamcopy.Step, f func(*transfer.Record) error) error {
 	for _, r := range *file {
 		if err := f(&r); err != nil {
 			return err
@@ -72,20 +73,20 @@ func exported(t *testing.T, from side) (file records) {
 func (file records) source() transfer.Source { return transfer.FromFile(file.read) }
 
 // throughFile copies with an export and an import.
-func throughFile(t *testing.T, to, from side) transfer.Report {
+func throughFile(t *testing.T, to, from side) streamcopy.Report {
 	t.Helper()
 	j := job(to, from)
 	j.From = exported(t, from).source()
 	return run(t, j)
 }
 
-type mover func(t *testing.T, to, from side) transfer.Report
+type mover func(t *testing.T, to, from side) streamcopy.Report
 
 // eachWay runs a test in virtual time, with a copy and with a file.
 func eachWay(t *testing.T, test func(t *testing.T, move mover)) {
 	t.Helper()
 	for name, move := range map[string]mover{
-		"file": throughFile, "copy": func(t *testing.T, to, from side) transfer.Report { return run(t, job(to, from)) },
+		"file": throughFile, "copy": func(t *testing.T, to, from side) streamcopy.Report { return run(t, job(to, from)) },
 	} {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, move) }) })
 	}
@@ -114,8 +115,8 @@ func TestALargeGroupContinuesOnFurtherLines(t *testing.T) {
 }
 
 func TestGroupsContinueWhereTheyWere(t *testing.T) {
-	for _, move := range []func(t *testing.T, to, from side) transfer.Report{
-		throughFile, func(t *testing.T, to, from side) transfer.Report { return run(t, job(to, from)) },
+	for _, move := range []func(t *testing.T, to, from side) streamcopy.Report{
+		throughFile, func(t *testing.T, to, from side) streamcopy.Report { return run(t, job(to, from)) },
 	} {
 		withTwo(t, func(t *testing.T, to, from side) {
 			from = from.overGRPC()
@@ -177,7 +178,7 @@ func TestEachFilteredGroupIsNamed(t *testing.T) {
 		}
 		dry := job(to, from)
 		dry.DryRun = true
-		for _, r := range []transfer.Report{run(t, dry), throughFile(t, to, from)} {
+		for _, r := range []streamcopy.Report{run(t, dry), throughFile(t, to, from)} {
 			require.GreaterOrEqual(t, len(r.Notes), len(names))
 			for i, name := range names {
 				require.Contains(t, r.Notes[i], fmt.Sprintf(`group %q of $all has a server-side filter (type prefix "added")`, name))
@@ -194,7 +195,7 @@ func TestAGroupOnAllNeedsGRPC(t *testing.T) {
 		grpc.add("a-1")
 		grpc.createGroup(eventstore.AllStreams, "g", eventstore.Start)
 		r, err := transfer.Run(t.Context(), job(tcp, grpc))
-		require.ErrorIs(t, err, transfer.ErrRefused)
+		require.ErrorIs(t, err, streamcopy.ErrRefused)
 		require.ErrorContains(t, errors.Join(r.Errors...), "requires gRPC")
 	})
 }

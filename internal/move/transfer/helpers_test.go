@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -47,14 +48,16 @@ func withTwo(t *testing.T, test func(t *testing.T, to, from side)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newSide(t, "23.10").overGRPC(), newSide(t, "4.1")) })
 }
 
-func (s side) end() transfer.Server { return transfer.Server{Client: s.Client} }
+func (s side) end() streamcopy.Server { return streamcopy.Server{Client: s.Client} }
 
 // job accepts that the newer server of withTwo does not protect events behind links. requireRefused does not.
 func job(to, from side) transfer.Job {
-	return transfer.Job{From: transfer.FromServer(from.end()), To: transfer.ToServer(to.end()), Groups: true, AcceptAccess: true}
+	j := transfer.Job{From: transfer.FromServer(from.end()), To: transfer.ToServer(to.end()), Groups: true}
+	j.AcceptAccess = true
+	return j
 }
 
-func run(t *testing.T, j transfer.Job) transfer.Report {
+func run(t *testing.T, j transfer.Job) streamcopy.Report {
 	t.Helper()
 	r, err := transfer.Run(t.Context(), j)
 	require.NoError(t, err, "%v", r.Errors)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
 // rawMetadata returns the data of the last metadata event of a stream.
@@ -19,21 +19,21 @@ func (s side) rawMetadata(stream string) string {
 	return string(e.Event.Data)
 }
 
-func directly(t *testing.T, to, from side) transfer.Report {
+func directly(t *testing.T, to, from side) streamcopy.Report {
 	t.Helper()
 	return run(t, job(to, from))
 }
 
 // eachMove is eachWay with the servers of withTwo.
-func eachMove(t *testing.T, test func(t *testing.T, to, from side, move func() transfer.Report)) {
+func eachMove(t *testing.T, test func(t *testing.T, to, from side, move func() streamcopy.Report)) {
 	t.Helper()
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := newSide(t, "23.10").overGRPC(), newSide(t, "4.1")
-		test(t, to, from, func() transfer.Report { return move(t, to, from) })
+		test(t, to, from, func() streamcopy.Report { return move(t, to, from) })
 	})
 }
 
-func notes(r transfer.Report) string { return strings.Join(r.Notes, "\n") }
+func notes(r streamcopy.Report) string { return strings.Join(r.Notes, "\n") }
 
 func TestMetadataKeepTheirBytesUnlessTheyWouldHarm(t *testing.T) {
 	cases := map[string]struct {
@@ -51,7 +51,7 @@ func TestMetadataKeepTheirBytesUnlessTheyWouldHarm(t *testing.T) {
 		"comment":  {`{"$tb":2/**/}`, `{"ignoredMetadata":"{\"$tb\":2/**/}"}`, 3},
 		"cut":      {`{"$tb":`, `{"ignoredMetadata":"{\"$tb\":"}`, 3},
 	}
-	eachMove(t, func(t *testing.T, to, from side, move func() transfer.Report) {
+	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
 		for name, c := range cases {
 			from.add(name, name, name)
 			from.setMetadata(name, c.source)
@@ -73,7 +73,7 @@ func TestMetadataKeepTheirBytesUnlessTheyWouldHarm(t *testing.T) {
 }
 
 func TestMetadataThatAreNotMarkedAsJSONHideNothing(t *testing.T) {
-	eachMove(t, func(t *testing.T, to, from side, move func() transfer.Report) {
+	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
 		from.add("a-1", "a-1")
 		from.must(from.AppendOne(t.Context(), "$$a-1", eventstore.Any, eventstore.EventData{Type: "$metadata", Data: []byte(`{"$tb":1}`)}))
 		require.Contains(t, notes(move()), "ignores the metadata")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -18,7 +19,7 @@ func requireOutOfOrder(t *testing.T, j transfer.Job, want error, says string) {
 	t.Helper()
 	r, err := transfer.Run(t.Context(), j)
 	require.ErrorIs(t, err, want)
-	require.ErrorIs(t, errors.Join(r.Errors...), transfer.ErrOrder)
+	require.ErrorIs(t, errors.Join(r.Errors...), streamcopy.ErrOrder)
 	require.ErrorContains(t, errors.Join(r.Errors...), says)
 }
 
@@ -38,12 +39,12 @@ func TestARunFindsAnotherOrderBeforeItWrites(t *testing.T) {
 		for _, dryRun := range []bool{true, false} {
 			j := job(to, from)
 			j.DryRun = dryRun
-			requireOutOfOrder(t, j, transfer.ErrRefused, `the target has "1@a-1" but is missing "0@b-1", which comes before it`)
+			requireOutOfOrder(t, j, streamcopy.ErrRefused, `the target has "1@a-1" but is missing "0@b-1", which comes before it`)
 		}
 		require.Equal(t, before, to.position())
 
 		copyOnly(t, to, from, "b-1")
-		requireOutOfOrder(t, job(to, from), transfer.ErrRefused, `the target has "1@a-1" before "0@b-1"`)
+		requireOutOfOrder(t, job(to, from), streamcopy.ErrRefused, `the target has "1@a-1" before "0@b-1"`)
 
 		from.add("b-1", "a-1")
 		for _, change := range []func(*transfer.Job){func(j *transfer.Job) { j.AcceptOrder = true }, func(j *transfer.Job) { j.InUse = true }} {
@@ -65,8 +66,8 @@ func TestARunFindsAnotherOrderAfterItHasWritten(t *testing.T) {
 		run(t, job(to, from))
 		from.add("a-1", "b-1")
 		j := job(to, from)
-		j.OnPlan = func(transfer.Report) { copyOnly(t, to, from, "b-1") }
-		requireOutOfOrder(t, j, transfer.ErrIncomplete, `the target has "0@b-1" before "1@a-1"`)
+		j.OnPlan = func(streamcopy.Report) { copyOnly(t, to, from, "b-1") }
+		requireOutOfOrder(t, j, streamcopy.ErrIncomplete, `the target has "0@b-1" before "1@a-1"`)
 	})
 }
 
@@ -86,7 +87,7 @@ func TestHiddenEventsAreNotOutOfOrder(t *testing.T) {
 				to.scavengeNow()
 			}
 			j := job(to, from)
-			j.OnPlan = func(transfer.Report) { from.add("hot-1", "hot-1") }
+			j.OnPlan = func(streamcopy.Report) { from.add("hot-1", "hot-1") }
 			require.Empty(t, run(t, j).Notes, round)
 			from.add("hot-1")
 		}
@@ -113,7 +114,7 @@ func TestAnEventThatTheTargetHasTwiceInAllCountsOnce(t *testing.T) {
 			return eventstoretest.Replace(f.Command, bytes.ReplaceAll(f.Body, []byte("a-X"), []byte("a-1")))
 		})
 		j, e := job(to, from), first.Event
-		j.OnPlan = func(transfer.Report) {
+		j.OnPlan = func(streamcopy.Report) {
 			to.must(to.AppendOne(t.Context(), "a-X", eventstore.NoStream, eventstore.EventData{ID: e.ID, Type: e.Type, JSON: true, Data: e.Data}))
 		}
 		run(t, j)

@@ -9,7 +9,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -23,7 +24,7 @@ func importJob(t *testing.T, to, from side) transfer.Job {
 }
 
 func TestEachStreamIsCopiedRebuiltOrNamed(t *testing.T) {
-	eachMove(t, func(t *testing.T, to, from side, move func() transfer.Report) {
+	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
 		names := []string{"a-1", "$keys-1", "$of-a-future-server", "$stats-127.0.0.1:2113", "$scavenges-1", "$policies"}
 		for i := range 5 {
 			names = append(names, fmt.Sprint("$connectors/", i))
@@ -95,7 +96,7 @@ func TestAnExcludedNameThatMatchesNothingIsNamed(t *testing.T) {
 }
 
 func TestDeletesKeepTheirPlace(t *testing.T) {
-	eachMove(t, func(t *testing.T, to, from side, move func() transfer.Report) {
+	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
 		from.add("soft-1", "hard-1", "a-1")
 		from.must(from.Delete(t.Context(), "soft-1", eventstore.Any))
 		from.add("a-1")

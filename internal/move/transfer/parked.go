@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
 // parked is what one side has of the stream with the parked messages of a group.
 type parked struct {
-	state
+	streamcopy.State
 
 	messages []*message // those that a replay would deliver
 	changes  int        // counts the changes of the messages and the metadata
@@ -46,18 +47,18 @@ type ParkedLink struct {
 	Metadata string `json:"metadata,omitempty"`
 }
 
-func newParked() *parked { return &parked{state: noStream} }
+func newParked() *parked { return &parked{State: streamcopy.NoStream} }
 
 // add records the next event of the stream or of its metadata.
 func (k *parked) add(e *eventstore.Event, isMetadata bool) {
-	if k.changes++; !isMetadata && !isTombstone(e) {
+	if k.changes++; !isMetadata && !streamcopy.IsTombstone(e) {
 		k.messages = k.messages[:k.find(e.Number)] // $all can have the rest of a cut append
 		if e.Type != scope.FillerType {
 			k.messages = append(k.messages, newMessage(e))
 		}
 	}
-	k.apply(e, isMetadata)
-	k.hide(k.firstByRules())
+	k.Apply(e, isMetadata)
+	k.hide(k.FirstByRules())
 }
 
 func newMessage(e *eventstore.Event) *message {
@@ -86,12 +87,12 @@ func (k *parked) hide(number int64) {
 
 // expire drops the messages that are older than $maxAge.
 func (k *parked) expire() {
-	if age := rulesOf(k.metadata).MaxAge; age > 0 {
+	if age := streamcopy.RulesOf(k.Metadata).MaxAge; age > 0 {
 		oldest := time.Unix(time.Now().Unix()-age, 0)
 		if i := slices.IndexFunc(k.messages, func(m *message) bool { return !m.created.Before(oldest) }); i >= 0 {
 			k.hide(k.messages[i].number)
 		} else {
-			k.hide(k.last + 1)
+			k.hide(k.Last + 1)
 		}
 	}
 }
@@ -101,35 +102,35 @@ func (k *parked) firstNumber() int64 {
 	if len(k.messages) > 0 {
 		return k.messages[0].number
 	}
-	return k.last + 1
+	return k.Last + 1
 }
 
 // metadataBefore returns the metadata for a copy of the stream whose first message has a number.
 func (k *parked) metadataBefore(first int64) []byte {
-	if rulesOf(k.metadata).TruncateBefore == first {
-		return k.metadata
+	if streamcopy.RulesOf(k.Metadata).TruncateBefore == first {
+		return k.Metadata
 	}
-	return streammeta.WithTruncateBefore(k.metadata, first)
+	return streammeta.WithTruncateBefore(k.Metadata, first)
 }
 
 // read adds what a server has stored since the last call.
-func (k *parked) read(ctx context.Context, s Server, name string) error {
-	metadata, err := s.last(ctx, streammeta.Prefix+name)
+func (k *parked) read(ctx context.Context, s streamcopy.Server, name string) error {
+	metadata, err := s.Last(ctx, streammeta.Prefix+name)
 	if err != nil {
 		return err
 	}
-	if e := metadata.Event; e != nil && e.Version() != k.version {
-		k.soft = false // the last event is the truth
+	if e := metadata.Event; e != nil && e.Version() != k.Version {
+		k.Soft = false // the last event is the truth
 		k.add(e, true)
 	}
-	_, err = newCursor(s, name, eventstore.At(k.last+1)).each(ctx, func(e *entry) bool {
+	_, err = newCursor(s, name, eventstore.At(k.Last+1)).each(ctx, func(e *entry) bool {
 		k.add(e.Event, false)
 		return true
 	})
-	if truncated := rulesOf(k.metadata).TruncateBefore; err == nil && !k.soft && truncated > k.last+1 {
+	if truncated := streamcopy.RulesOf(k.Metadata).TruncateBefore; err == nil && !k.Soft && truncated > k.Last+1 {
 		var page eventstore.Page
-		page, err = s.page(ctx, name, eventstore.End, 1, eventstore.Backward())
-		k.last = max(k.last, min(page.Last, truncated-1))
+		page, err = s.Page(ctx, name, eventstore.End, 1, eventstore.Backward())
+		k.Last = max(k.Last, min(page.Last, truncated-1))
 	}
 	return err
 }

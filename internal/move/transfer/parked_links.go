@@ -8,7 +8,8 @@ import (
 	"slices"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
 // nowhere is an event number that no stream has.
@@ -32,14 +33,14 @@ func (p *plan) rawLinks(lacks func(*rawLink) bool) (links []*rawLink) {
 // readLinks reads what the parked links into streams of projections point to.
 func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 	links := p.rawLinks(func(l *rawLink) bool { return l.to == nil })
-	return eachIndex(ctx, len(links), func(ctx context.Context, i int) error {
+	return streamcopy.EachIndex(ctx, len(links), func(ctx context.Context, i int) error {
 		l := links[i]
-		page, err := f.page(ctx, l.stream, eventstore.At(max(l.number, 0)), 1)
+		page, err := f.Page(ctx, l.stream, eventstore.At(max(l.number, 0)), 1)
 		if err != nil {
 			return fmt.Errorf("read parked event %d@%s: %w", l.number, l.stream, err)
 		}
 		if l.to = new(ParkedLink); len(page.Events) > 0 {
-			if e := page.Events[0].Event; e.Number == l.number && e.Type == linkType {
+			if e := page.Events[0].Event; e.Number == l.number && e.Type == streamcopy.LinkType {
 				l.to.Data, l.to.Metadata = string(e.Data), string(e.Metadata)
 			}
 		}
@@ -51,7 +52,9 @@ func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 // a parked message points to the event itself, as it does for a group that resolves links.
 func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, links []*rawLink) error {
 	refs := newRefTracker(&p.Select)
-	refOf := func(l *rawLink) eventRef { return refs.refOfLink(linkType, []byte(l.to.Data), []byte(l.to.Metadata)) }
+	refOf := func(l *rawLink) eventRef {
+		return refs.refOfLink(streamcopy.LinkType, []byte(l.to.Data), []byte(l.to.Metadata))
+	}
 	wanted := make(map[eventRef][]*rawLink)
 	for _, l := range links {
 		ref := refOf(l)
@@ -84,7 +87,7 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 		}
 		switch {
 		case l.copied != nil:
-		case p.copies(ref) && scope.Renumbered(stream) && stream != metadataLinks && t.projections[projectionOf(stream)] != stopped && !p.categoriesDiffer():
+		case p.copies(ref) && scope.Renumbered(stream) && stream != metadataLinks && t.Projections[projectionOf(stream)] != streamcopy.Stopped && !p.CategoriesDiffer():
 			return behind(stream, ref)
 		case l.to.Data == "":
 			l.copied = fmt.Appendf(nil, "%d@%s", nowhere, stream)

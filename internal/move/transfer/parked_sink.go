@@ -10,7 +10,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -43,19 +44,19 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 	name, to := admin.ParkedStream(c.stream, c.name), c.parked
 	kept := common(to.messages, source.messages)
 	lacking := source.messages[kept:]
-	if len(lacking) > 0 && (to.soft || rulesOf(to.metadata).TruncateBefore > to.last+1) {
+	if len(lacking) > 0 && (to.Soft || streamcopy.RulesOf(to.Metadata).TruncateBefore > to.Last+1) {
 		if err := t.findLast(ctx, name, to); err != nil {
 			return err
 		}
 	}
-	first := max(to.last+1, source.firstNumber())
+	first := max(to.Last+1, source.firstNumber())
 	if kept > 0 {
 		first = to.messages[len(to.messages)-kept].number
 	}
 	metadata := source.metadataBefore(first)
-	unused := len(source.messages)+len(to.messages) == 0 && (source.soft || to.soft || sameRules(metadata, to.metadata) && first == to.last+1)
-	if !unused && (len(lacking) > 0 || first > to.last+1 || !streammeta.Same(metadata, to.metadata)) {
-		c.record.FirstParked, c.record.LastParked = first, max(first-1, to.last)+int64(len(lacking))
+	unused := len(source.messages)+len(to.messages) == 0 && (source.Soft || to.Soft || streamcopy.SameRules(metadata, to.Metadata) && first == to.Last+1)
+	if !unused && (len(lacking) > 0 || first > to.Last+1 || !streammeta.Same(metadata, to.Metadata)) {
+		c.record.FirstParked, c.record.LastParked = first, max(first-1, to.Last)+int64(len(lacking))
 		if len(source.messages) > 0 {
 			c.record.LastParkedID = source.messages[len(source.messages)-1].ID
 		}
@@ -66,7 +67,7 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 			return err
 		}
 		if source.expire(); len(to.messages) != len(source.messages) || common(to.messages, source.messages) != len(source.messages) {
-			if rulesOf(metadata).MaxAge == 0 {
+			if streamcopy.RulesOf(metadata).MaxAge == 0 {
 				return errors.New("its parked messages changed on the target during the copy; rerun the command")
 			}
 		}
@@ -77,10 +78,10 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 
 // findLast finds the last number of a stream that shows no event. Not every server tells it, so findLast appends a filler.
 func (t *serverSink) findLast(ctx context.Context, name string, to *parked) error {
-	limited, cancel := context.WithTimeout(ctx, patience)
+	limited, cancel := context.WithTimeout(ctx, streamcopy.Patience)
 	defer cancel()
 	filler := eventstore.EventData{ID: uuid.New(), Type: scope.FillerType}
-	written, err := t.Client.AppendOne(limited, name, eventstore.Any, filler, t.calls())
+	written, err := t.Client.AppendOne(limited, name, eventstore.Any, filler, t.CallOptions())
 	if err == nil {
 		to.add(&eventstore.Event{Number: int64(written.Last), ID: filler.ID, Type: filler.Type}, false)
 	}
@@ -89,19 +90,13 @@ func (t *serverSink) findLast(ctx context.Context, name string, to *parked) erro
 
 // writeParked writes the metadata, the fillers before first, and then some messages. It reads them back into to.
 func (t *serverSink) writeParked(ctx context.Context, p *plan, name string, to *parked, first int64, metadata []byte, messages []*message) error {
-	s := &stream{name: name, from: noStream, to: to.state, first: first}
-	s.from.metadata = metadata
-	exact := &plan{Job: &Job{Progress: p.Progress}} // InUse does not apply to a group that no consumer has used
-	if err := t.prepare(ctx, exact, s); err != nil {
-		return err
-	}
 	events := make([]eventstore.EventData, len(messages))
 	for i, m := range messages {
 		events[i] = m.copy()
 	}
-	if err := t.appendAll(ctx, exact, name, max(first, to.last+1), events); err != nil {
+	if err := t.WriteStream(ctx, p.Progress, name, to.State, metadata, first, events); err != nil {
 		return err
 	}
-	to.last = max(to.last, first-1)
+	to.Last = max(to.Last, first-1)
 	return to.read(ctx, t.Server, name)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/server"
@@ -74,9 +75,9 @@ func BenchmarkOrderedCopy(b *testing.B) {
 		for _, latency := range []time.Duration{0, 20 * time.Millisecond} {
 			for _, protocol := range []string{"TCP", "gRPC"} {
 				b.Run(fmt.Sprintf("streams=%d/deleteEvery=%d/%v/%s", shape.streams, shape.deleteEvery, latency, protocol), func(b *testing.B) {
-					source := transfer.Server{Client: connect(b, from, protocol, latency)}
+					source := streamcopy.Server{Client: connect(b, from, protocol, latency)}
 					for b.Loop() {
-						target := transfer.Server{Client: connect(b, start(b), protocol, latency)}
+						target := streamcopy.Server{Client: connect(b, start(b), protocol, latency)}
 						_, err := transfer.Run(b.Context(), transfer.Job{From: transfer.FromServer(source), To: transfer.ToServer(target)})
 						require.NoError(b, err)
 					}

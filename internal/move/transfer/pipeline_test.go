@@ -20,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
@@ -157,7 +158,7 @@ func TestTheOrderSurvivesKillsAndLostConnections(t *testing.T) {
 					ctx, kill := context.WithCancel(t.Context())
 					j := job(side{Client: dialed(t, to.url(protocol), faultnet.Distance{Inner: network, RoundTrip: roundTrip}.Dial)}, from)
 					if after := time.Duration(random.IntN(1500)) * time.Millisecond; runs < 3 {
-						j.OnPlan = func(transfer.Report) { time.AfterFunc(after, kill) }
+						j.OnPlan = func(streamcopy.Report) { time.AfterFunc(after, kill) }
 					}
 					r, err := transfer.Run(ctx, j)
 					killed := ctx.Err() != nil
@@ -212,7 +213,7 @@ func TestTheOrderSurvivesElections(t *testing.T) {
 				to, from := side{Client: dialed(t, target, slow.Dial), t: t}, plainSide(t, "4.1")
 				interleave(t, from.Client, 100, 20, 7)
 				j, done := job(to, from), make(chan error, 1)
-				j.Progress = new(transfer.Progress)
+				j.Progress = new(streamcopy.Progress)
 				go func() {
 					r, err := transfer.Run(t.Context(), j)
 					done <- errors.Join(append(r.Errors, err)...)
@@ -271,7 +272,7 @@ func TestTheOrderSurvivesAProxyThatEndsCalls(t *testing.T) {
 		}
 		var calls atomic.Int64
 		j := job(to, from)
-		j.OnPlan = func(transfer.Report) {
+		j.OnPlan = func(streamcopy.Report) {
 			proxy.OnCall(func(c *grpcproxy.Call) {
 				if c.Method == "Streams/BatchAppend" && calls.Add(1)%3 == 0 {
 					c.Silence()
@@ -304,8 +305,8 @@ func TestAnAppendThatIsOvertakenStopsTheCopy(t *testing.T) {
 				return eventstoretest.Pass
 			})
 			to = to.far("TCP")
-			requireOutOfOrder(t, job(to, from), transfer.ErrIncomplete, `the target stored "0@a-21" before "0@a-20"`)
-			requireOutOfOrder(t, job(to, from), transfer.ErrRefused, `the target has "0@a-21" before "0@a-20"`)
+			requireOutOfOrder(t, job(to, from), streamcopy.ErrIncomplete, `the target stored "0@a-21" before "0@a-20"`)
+			requireOutOfOrder(t, job(to, from), streamcopy.ErrRefused, `the target has "0@a-21" before "0@a-20"`)
 
 			from.add("a-1")
 			j := job(to, from)
@@ -323,14 +324,14 @@ func TestARefusedAppendNamesTheEventsThatHaveOvertakenIt(t *testing.T) {
 			from.numbered()
 			j := job(to.far(protocol), from)
 			j.InUse = inUse
-			j.OnPlan = func(transfer.Report) { to.must(to.HardDelete(t.Context(), "a-20", eventstore.Any)) }
+			j.OnPlan = func(streamcopy.Report) { to.must(to.HardDelete(t.Context(), "a-20", eventstore.Any)) }
 			if !inUse {
-				requireOutOfOrder(t, j, transfer.ErrIncomplete,
+				requireOutOfOrder(t, j, streamcopy.ErrIncomplete,
 					`the target rejected "0@a-20" but stored 19 events that come after it, from "0@a-21" to "0@a-39"`)
 				return
 			}
 			r, err := transfer.Run(t.Context(), j)
-			require.ErrorIs(t, err, transfer.ErrIncomplete)
+			require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 			require.Len(t, r.Errors, 1)
 			require.ErrorIs(t, r.Errors[0], eventstore.ErrStreamDeleted)
 			require.Equal(t, slices.Delete(from.sequence(), 20, 21), to.sequence()[1:], "the other streams are copied")
@@ -349,7 +350,7 @@ func TestAServerThatChangesTheOrderGetsOneAppendAtATime(t *testing.T) {
 			require.NoError(t, s.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
 			interleave(t, from.Client, 20, 3, 0)
 			j := job(to, from)
-			j.To, j.Groups = transfer.ToServer(transfer.Server{Client: to.far(protocol).Client, Calls: eventstore.As("app", "secret")}), false
+			j.To, j.Groups = transfer.ToServer(streamcopy.Server{Client: to.far(protocol).Client, Calls: eventstore.As("app", "secret")}), false
 			notes := strings.Join(run(t, j).Notes, "\n")
 			require.Equal(t, protocol == "TCP", strings.Contains(notes, "can reorder pipelined appends"), notes)
 			require.Equal(t, from.sequence(), to.sequence())

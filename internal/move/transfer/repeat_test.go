@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -51,10 +52,10 @@ func TestAStreamThatTheUserMayNotReadDoesNotStopACategory(t *testing.T) {
 		from.setMetadata("a-1", `{"$acl":{"$r":"bank"},"$maxAge":60}`)
 		from.add("a-1", "a-2")
 		j := job(to, from)
-		j.From = transfer.FromServer(transfer.Server{Client: from.Client, Calls: eventstore.As("app", "secret")})
+		j.From = transfer.FromServer(streamcopy.Server{Client: from.Client, Calls: eventstore.As("app", "secret")})
 		j.Select.Category, j.InUse = "a", true
 		r, err := transfer.Run(t.Context(), j)
-		require.ErrorIs(t, err, transfer.ErrIncomplete)
+		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 		require.ErrorIs(t, errors.Join(r.Errors...), eventstore.ErrAccessDenied)
 		require.Equal(t, from.shown("a-2"), to.shown("a-2"))
 	})
@@ -66,7 +67,7 @@ func TestALongFirstRoundHasNotCaughtUp(t *testing.T) {
 		j, stop := job(to, from), make(chan struct{})
 		var rounds []bool
 		j.Stop = stop
-		j.OnPlan = func(transfer.Report) { time.Sleep(time.Minute) }
+		j.OnPlan = func(streamcopy.Report) { time.Sleep(time.Minute) }
 		j.OnRound = func(caughtUp bool) {
 			if rounds = append(rounds, caughtUp); caughtUp {
 				close(stop)
@@ -83,7 +84,7 @@ func TestAServerIsRecognizedOverAnotherProtocol(t *testing.T) {
 		from.add("a-1")
 		time.Sleep(time.Second)
 		run(t, job(to, from))
-		require.False(t, transfer.Same(t.Context(), to.end(), from.end()))
-		require.True(t, transfer.Same(t.Context(), from.overGRPC().end(), from.end()))
+		require.False(t, streamcopy.Same(t.Context(), to.end(), from.end()))
+		require.True(t, streamcopy.Same(t.Context(), from.overGRPC().end(), from.end()))
 	})
 }

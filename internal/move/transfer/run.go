@@ -2,308 +2,40 @@ package transfer
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"hash/maphash"
-	"iter"
-	"slices"
-	"strings"
-	"sync/atomic"
-	"time"
 
-	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
-// Source is the origin of a copy, as returned by [FromServer] or [FromFile]. It can be used for only one run.
-type Source interface {
-	// survey adds the streams to the round that have changed since its last call, and sets the groups of the plan.
-	survey(ctx context.Context, p *plan) error
-	// events calls f for the events of the streams of the round, in their order. An event is valid during the call. For a
-	// stream that is deleted, it calls f with nil at the place of the delete, if it knows that place.
-	events(ctx context.Context, p *plan, f func(*stream, *eventstore.Event) error) error
-}
+// Source is the origin of a copy, as returned by [FromServer] or [FromFile].
+type Source func(*plan) streamcopy.Source
 
-// Sink is the destination of a copy, as returned by [ToServer] or [ToFile]. It can be used for only one run.
-type Sink interface {
-	// inspect finds out what the sink has of the streams of the round.
-	inspect(ctx context.Context, p *plan) error
-	// check finds out what the sink would refuse of the round. It stores nothing.
-	check(ctx context.Context, p *plan) error
-	// store stores the round. It calls events once, which calls write and remove.
-	store(ctx context.Context, p *plan, events func() error) error
-	// write takes the next event that the sink lacks.
-	write(ctx context.Context, p *plan, s *stream, e *eventstore.Event) error
-	// remove takes the delete of a stream.
-	remove(ctx context.Context, p *plan, s *stream) error
-	// verify reads what the round has stored. Afterwards, the fields to and got of its streams are up to date.
-	verify(ctx context.Context, p *plan) error
-	// followGroups does the work for the groups that need not wait for the last round. It is called after each other one.
-	followGroups(ctx context.Context, p *plan) error
-	// finish stores the groups and the rest of the plan, after the last round.
-	finish(ctx context.Context, p *plan) error
-}
+// Sink is the destination of a copy, as returned by [ToServer] or [ToFile].
+type Sink func(*plan) streamcopy.Sink
 
 // Job specifies what [Run] copies.
 type Job struct {
+	streamcopy.Options
+
 	From   Source
 	To     Sink
 	ToHTTP *admin.Admin // the sink's HTTP API, used to check whether its projections are running; may be nil
-	Select scope.Selection
-	Groups bool // copy the groups on the selected streams too, with their parked messages
-
-	// Unordered writes streams concurrently. By default, events have the same order in $all as in the source.
-	Unordered bool
-	// AcceptOrder continues an ordered copy even if the sink has some events in a different order.
-	AcceptOrder bool
-	// AcceptAccess continues even if users could read more in the sink than in the source.
-	AcceptAccess bool
-	// DryRun ends the run before the first write.
-	DryRun bool
-	// InUse indicates that applications may already be writing to the sink, as they do with eventsrc.Join. The sink's
-	// streams may then have additional events, and they keep their own metadata. A stream that has been copied completely
-	// is never deleted or truncated, and a stream that cannot be copied does not stop the others.
-	InUse bool
-	// Stop, if not nil, makes Run follow the source server. When the channel is closed, Run copies what is new one last
-	// time and returns.
-	Stop <-chan struct{}
-
-	// Verify, if not nil, is called after each round has been stored, and in the last round after the groups have been
-	// created. An error ends the run.
-	Verify func(context.Context, Round) error
-	// OnPlan, if not nil, is called before the first write.
-	OnPlan func(Report)
-	// OnRound, if not nil, is called after each round while following. Because a round copies what was written during the
-	// previous one, the copy has caught up once a round takes less than a second or rounds stop getting shorter.
-	OnRound  func(caughtUp bool)
-	Progress *Progress // may be nil
+	Groups bool         // copy the groups on the selected streams too, with their parked messages
 }
 
-// Round describes a round that has been stored.
-type Round struct {
-	UpTo eventstore.Position // the source's log has been copied up to this position
-	Last bool                // the sink has the groups too
-	Step *Step               // for the progress of the verification
+// plan is the state of a run. The sources and sinks of this package keep it, and ignore the part of it that their methods get.
+type plan struct {
+	*streamcopy.Plan
+
+	toHTTP       *admin.Admin
+	copiesGroups bool
+	groups       []*group
+	names        nameIndex // of their handled events
 }
 
-// Report describes what a run will copy or has copied.
-type Report struct {
-	Streams int   // streams in the sink after the run, including deleted ones
-	Deleted int   // how many of these streams are deleted
-	Events  int64 // events that the run writes
-	Present int64 // events that the sink had before
-	Fillers int64 // fillers that the run writes
-	Groups  int
-	Failed  int     // streams that cannot be copied
-	Refused int     // problems that block the whole run
-	Errors  []error // one for each stream and group that cannot be copied, and for each problem in Refused
-	Notes   []string
-
-	streams []*stream
-}
-
-// Each yields the name of each selected stream, with an error if it cannot be copied.
-func (r *Report) Each() iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		for _, s := range r.streams {
-			if !yield(s.name, s.err) {
-				return
-			}
-		}
-	}
-}
-
-var (
-	// ErrNothing means that the source has no selected stream or group, or no stream of the selected category.
-	ErrNothing = errors.New("there is nothing to copy")
-	// ErrIncomplete means that some streams or groups were not copied. Report.Errors has the reasons.
-	ErrIncomplete = errors.New("the copy is not complete")
-	// ErrRefused means that nothing was written, because the copy would not be complete. Report.Errors has the reasons.
-	ErrRefused = errors.New("nothing was copied")
-)
-
-// Progress tracks how far a run has come. It is safe to read from another goroutine during the run.
-type Progress struct{ step atomic.Pointer[Step] }
-
-// Step is one pass over events.
-type Step struct {
-	Name        string
-	Began       time.Time
-	Events      atomic.Int64
-	Done, Total atomic.Int64 // in any unit. Total is 0 if it is not known
-}
-
-// Step returns the current step, or nil before the first one.
-func (p *Progress) Step() *Step { return p.step.Load() }
-
-// Begin starts the next step.
-func (p *Progress) Begin(name string) *Step {
-	s := &Step{Name: name, Began: time.Now()}
-	p.step.Store(s)
-	return s
-}
-
-func (p *plan) begin(name string) *Step { return p.Progress.Begin(name) }
-
-// followEvery is the pause between two rounds.
-const followEvery = 200 * time.Millisecond
-
-// Run copies the selected streams. If it returns nil, the sink has all of them as they were in the source at some point
-// during the run. After an error or a crash, another run resumes where this one stopped.
-func Run(ctx context.Context, job Job) (Report, error) {
-	if job.Progress == nil {
-		job.Progress = new(Progress)
-	}
-	p := &plan{Job: &job, byName: make(map[string]*stream), others: make(others), seed: maphash.MakeSeed()}
-	p.unmatched = slices.Clone(job.Select.Exclude)
-	p.sawName(eventstore.AllStreams)
-	var r Report
-	err := p.run(ctx, &r)
-	p.summarize(&r)
-	if err == nil && len(r.Errors) > 0 {
-		err = ErrIncomplete
-	}
-	return r, err
-}
-
-func (p *plan) run(ctx context.Context, r *Report) error {
-	var took time.Duration
-	for first, last := true, p.Stop == nil; ; first = false {
-		began, before := time.Now(), took
-		if err := p.prepare(ctx); err != nil {
-			return err
-		}
-		p.count(r)
-		if first {
-			if err := p.announce(r); err != nil || p.DryRun {
-				return err
-			}
-		}
-		if err := p.copy(ctx); err != nil {
-			return err
-		}
-		if last {
-			break
-		}
-		if err := p.To.followGroups(ctx, p); err != nil {
-			return err
-		}
-		if err := p.verifyRound(ctx, false); err != nil {
-			return err
-		}
-		if took = time.Since(began); p.OnRound != nil {
-			p.OnRound(took < time.Second || !first && took >= before)
-		}
-		for _, s := range p.round {
-			s.inRound, s.agreed = false, s.from.last
-		}
-		p.round = nil
-		p.begin("")
-		select {
-		case <-ctx.Done():
-			return pause.ContextError(ctx, nil)
-		case <-p.Stop:
-			last = true
-		case <-time.After(followEvery):
-		}
-	}
-	if err := p.To.finish(ctx, p); err != nil {
-		return err
-	}
-	if p.summarize(r); len(r.Errors) > 0 {
-		return nil
-	}
-	return p.verifyRound(ctx, true)
-}
-
-func (p *plan) verifyRound(ctx context.Context, last bool) error {
-	if p.Verify == nil {
-		return nil
-	}
-	return p.Verify(ctx, Round{UpTo: p.upTo, Last: last, Step: p.begin("comparing both servers")})
-}
-
-// announce reports the plan of the first round, and returns an error if the run must not begin.
-func (p *plan) announce(r *Report) error {
-	for _, name := range p.Select.Streams {
-		if s := p.byName[name]; s == nil || !s.inRound {
-			p.changed(name).fail("the stream does not exist in the source")
-		}
-	}
-	inCategory := func(s *stream) bool { return strings.HasPrefix(s.name, p.Select.Category+"-") }
-	if len(p.streams) == 0 && len(p.groups) == 0 || p.Select.Category != "" && !slices.ContainsFunc(p.streams, inCategory) {
-		return ErrNothing
-	}
-	for _, pattern := range p.unmatched {
-		p.noteEach(noteUnmatched, pattern)
-	}
-	if p.summarize(r); p.OnPlan != nil {
-		p.OnPlan(*r)
-	}
-	if len(r.Errors) > 0 && !p.InUse || r.Refused > 0 {
-		return ErrRefused
-	}
-	return nil
-}
-
-// prepare reads both sides, and finds the streams of the round that cannot be copied.
-func (p *plan) prepare(ctx context.Context) error {
-	if err := p.From.survey(ctx, p); err != nil {
-		return fmt.Errorf("read the source: %w", err)
-	}
-	for _, s := range p.round {
-		s.start = max(s.first, s.agreed+1)
-	}
-	if err := p.To.inspect(ctx, p); err != nil {
-		return fmt.Errorf("read the target: %w", err)
-	}
-	if err := p.compare(ctx); err != nil {
-		return fmt.Errorf("read the source: %w", err)
-	}
-	if err := p.To.check(ctx, p); err != nil {
-		return fmt.Errorf("check the target: %w", err)
-	}
-	p.account()
-	return nil
-}
-
-// stopped reports whether the run must not write any further.
-func (p *plan) stopped() bool {
-	for _, s := range p.round {
-		if s.err != nil {
-			return !p.InUse || len(p.refusals) > 0
-		}
-	}
-	return len(p.refusals) > 0
-}
-
-// count adds the events of the round to the report.
-func (p *plan) count(r *Report) {
-	for _, s := range p.round {
-		if s.err == nil {
-			fillers, events := s.missing()
-			r.Fillers, r.Events = r.Fillers+p.written(fillers), r.Events+events
-			r.Present += max(s.from.last+1-s.start-events, 0)
-		}
-	}
-}
-
-func (p *plan) summarize(r *Report) {
-	*r = Report{Events: r.Events, Present: r.Present, Fillers: r.Fillers, streams: p.streams}
-	r.Refused, r.Errors = len(p.refusals), slices.Clone(p.refusals)
-	for _, s := range p.streams {
-		if s.err != nil {
-			r.Failed, r.Errors = r.Failed+1, append(r.Errors, s.err)
-			continue
-		}
-		if r.Streams++; s.from.soft || s.from.hard {
-			r.Deleted++
-		}
-	}
-	p.summarizeGroups(r)
-	for _, n := range p.notes {
-		r.Notes = append(r.Notes, n.String())
-	}
+// Run is [streamcopy.Plan.Run] with groups.
+func Run(ctx context.Context, job Job) (streamcopy.Report, error) {
+	p := &plan{Plan: streamcopy.NewPlan(job.Options), toHTTP: job.ToHTTP, copiesGroups: job.Groups, names: make(nameIndex)}
+	p.SummarizeGroups = p.summarizeGroups
+	return p.Run(ctx, job.From(p), job.To(p))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -125,7 +126,7 @@ func TestARunThatCannotBeCompleteWritesNothing(t *testing.T) {
 			from.add("b-1")
 			before := to.position()
 			r, err := transfer.Run(t.Context(), job(to, from))
-			require.ErrorIs(t, err, transfer.ErrRefused, reason)
+			require.ErrorIs(t, err, streamcopy.ErrRefused, reason)
 			require.Len(t, r.Errors, 1)
 			require.ErrorContains(t, r.Errors[0], reason)
 			require.Equal(t, before, to.position(), reason)
@@ -146,11 +147,11 @@ func TestVerificationFindsAChangedEvent(t *testing.T) {
 		e, err := from.LastEvent(t.Context(), "a-1")
 		require.NoError(t, err)
 		j := job(to, from)
-		j.OnPlan = func(transfer.Report) {
+		j.OnPlan = func(streamcopy.Report) {
 			to.must(to.AppendOne(t.Context(), "a-1", eventstore.NoStream, eventstore.EventData{ID: e.Event.ID, Type: "added", JSON: true, Data: []byte("2")}))
 		}
 		r, err := transfer.Run(t.Context(), j)
-		require.ErrorIs(t, err, transfer.ErrIncomplete)
+		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 		require.ErrorContains(t, errors.Join(r.Errors...), "differs")
 	})
 }
@@ -162,7 +163,7 @@ func TestEventsThatArriveDuringARunAreStoredOnce(t *testing.T) {
 		first, err := from.ReadEvent(t.Context(), "a-1", eventstore.Start)
 		require.NoError(t, err)
 		j := job(to, from)
-		j.OnPlan = func(transfer.Report) {
+		j.OnPlan = func(streamcopy.Report) {
 			e := first.Event
 			to.must(to.AppendOne(t.Context(), "a-1", eventstore.NoStream, eventstore.EventData{ID: e.ID, Type: e.Type, JSON: true, Data: e.Data}))
 		}
@@ -175,13 +176,13 @@ func TestAScavengeDuringARunIsAnError(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from.add("a-1", "a-1", "a-1")
 		j := job(to, from)
-		j.OnPlan = func(transfer.Report) {
+		j.OnPlan = func(streamcopy.Report) {
 			from.setMetadata("a-1", `{"$tb":2}`)
 			_, err := from.Scavenge(t.Context())
 			require.NoError(t, err)
 		}
 		r, err := transfer.Run(t.Context(), j)
-		require.ErrorIs(t, err, transfer.ErrIncomplete)
+		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 		require.ErrorContains(t, errors.Join(r.Errors...), "event 0 was removed")
 		run(t, job(to, from))
 		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
@@ -209,7 +210,7 @@ func TestAnEventThatAllLacksIsAnError(t *testing.T) {
 				return eventstoretest.Replace(f.Command, body)
 			})
 			r, err := transfer.Run(t.Context(), job(to, from))
-			require.ErrorIs(t, err, transfer.ErrRefused)
+			require.ErrorIs(t, err, streamcopy.ErrRefused)
 			require.ErrorContains(t, errors.Join(r.Errors...), fmt.Sprint("event ", number, " is missing"))
 		})
 	}
@@ -242,7 +243,7 @@ func TestAStreamThatHasMovedIsNotDeleted(t *testing.T) {
 		for range 2 {
 			for _, user := range []eventstore.CallOption{eventstore.As("app", "secret"), nil} { // app may not read $all
 				j := job(to, from)
-				j.To, j.Select.Category, j.InUse = transfer.ToServer(transfer.Server{Client: to.Client, Calls: user}), "a", true
+				j.To, j.Select.Category, j.InUse = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: user}), "a", true
 				require.Equal(t, 4, run(t, j).Streams)
 			}
 			if want == nil {
@@ -260,7 +261,7 @@ func TestAStreamThatHasMovedIsNotDeleted(t *testing.T) {
 func TestTheStreamsOfTheServerAreLeftOutWithANote(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		_, err := transfer.Run(t.Context(), job(to, from))
-		require.ErrorIs(t, err, transfer.ErrNothing)
+		require.ErrorIs(t, err, streamcopy.ErrNothing)
 		require.NoError(t, from.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
 		require.NoError(t, from.SetSystemSettings(t.Context(), eventstore.SystemSettings{UserStreams: &eventstore.ACL{Read: []string{"app"}}}))
 		from.add("a-1")

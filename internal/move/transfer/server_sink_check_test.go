@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
@@ -49,7 +50,7 @@ func TestWhatAnOrdinaryUserMayNotWriteIsRefusedFirst(t *testing.T) {
 				user := to.addUser("app")
 				newJob := func() transfer.Job {
 					j := job(to, from)
-					j.To = transfer.ToServer(transfer.Server{Client: to.Client, Calls: user})
+					j.To = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: user})
 					return j
 				}
 				from.add("a-1")

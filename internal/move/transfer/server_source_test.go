@@ -13,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -59,7 +60,7 @@ func TestTheRestOfACutAppendIsNotCopied(t *testing.T) {
 		"never repeated":    {first: someEvents(2)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachMove(t, func(t *testing.T, to, from side, move func() transfer.Report) {
+			eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
 				from.must(from.Append(t.Context(), "a-X", eventstore.NoStream, c.first))
 				from.add("b-1")
 				from.must(from.Append(t.Context(), "a-1", eventstore.NoStream, c.second))
@@ -165,7 +166,7 @@ func TestAStreamThatTheSourceCannotReadIsNamed(t *testing.T) {
 		from.add("a-1", "b-1")
 		from.setMetadata("a-1", `{"$maxAge":922337203685}`) // it reaches before the year 1
 		r, err := transfer.Run(t.Context(), job(to, from))
-		require.ErrorIs(t, err, transfer.ErrRefused)
+		require.ErrorIs(t, err, streamcopy.ErrRefused)
 		require.ErrorContains(t, errors.Join(r.Errors...), `"a-1": the source cannot read the stream`)
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/move/verify"
 	"github.com/goeventstore/eventstore/messages"
@@ -243,16 +244,17 @@ func (s side) during(command messages.Command, f func()) {
 
 // follow copies until stop is closed, and verifies each round.
 func follow(t *testing.T, p pair, v *verify.Verifier, stop chan struct{}) error {
-	r, err := transfer.Run(t.Context(), transfer.Job{
-		From: transfer.FromServer(transfer.Server{Client: p.from.Client}), To: transfer.ToServer(transfer.Server{Client: p.to.Client}),
-		Groups: true, Unordered: v.Unordered, Stop: stop,
-		Verify: func(ctx context.Context, round transfer.Round) error {
+	options := streamcopy.Options{
+		Unordered: v.Unordered, Stop: stop,
+		Verify: func(ctx context.Context, round streamcopy.Round) error {
 			r, err := v.After(ctx, verify.Round{UpTo: round.UpTo, Last: round.Last})
 			if err != nil {
 				return fmt.Errorf("%w: %q", err, r.Problems)
 			}
 			return nil
 		},
-	})
+	}
+	from, to := streamcopy.Server{Client: p.from.Client}, streamcopy.Server{Client: p.to.Client}
+	r, err := transfer.Run(t.Context(), transfer.Job{Options: options, From: transfer.FromServer(from), To: transfer.ToServer(to), Groups: true})
 	return errors.Join(append(r.Errors, err)...)
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
 const linkType = "$>"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/move/verify"
 	"github.com/goeventstore/eventstore/internal/testkit/restore"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"

@@ -151,18 +151,21 @@ var table = []row{
 		".", "typed", "internal/client/paging", "internal/app/history", "internal/base/pause", "internal/base/erasure",
 		"internal/base/panics",
 	}},
-	{pkg: "internal/move/scope", imports: []string{".", "internal/protocol/access", "internal/app/groupconfig", "internal/protocol/streammeta"}},
+	{pkg: "internal/app/streamcopy/scope", imports: []string{".", "internal/protocol/access", "internal/app/groupconfig", "internal/protocol/streammeta"}},
+	{pkg: "internal/app/streamcopy", imports: []string{
+		".", "messages", "internal/protocol/access", "internal/app/engine", "internal/protocol/index", "internal/base/pause",
+		"internal/app/streamcopy/scope", "internal/protocol/streammeta", "internal/client/transport", "internal/app/history",
+	}},
 	{
 		pkg: "internal/move/transfer", tests: []string{"typed"},
 		imports: []string{
-			".", "admin", "messages", "persistent", "internal/protocol/access", "internal/app/engine", "internal/app/groupconfig",
-			"internal/protocol/index", "internal/base/pause", "internal/move/scope", "internal/protocol/streammeta",
-			"internal/client/transport", "internal/app/ordering", "internal/app/history",
+			".", "admin", "messages", "persistent", "internal/app/groupconfig", "internal/base/pause", "internal/app/streamcopy",
+			"internal/app/streamcopy/scope", "internal/protocol/streammeta", "internal/app/ordering",
 		},
 	},
 	{
-		pkg: "internal/move/verify", imports: []string{".", "internal/protocol/access", "internal/app/groupconfig", "internal/base/pause", "internal/move/scope", "internal/protocol/streammeta"},
-		tests: []string{"admin", "persistent", "internal/move/transfer"},
+		pkg: "internal/move/verify", imports: []string{".", "internal/protocol/access", "internal/app/groupconfig", "internal/base/pause", "internal/app/streamcopy/scope", "internal/protocol/streammeta"},
+		tests: []string{"admin", "persistent", "internal/app/streamcopy", "internal/move/transfer"},
 	},
 	{
 		pkg:     "atomicstore",
@@ -173,7 +176,7 @@ var table = []row{
 	{
 		pkg: "eventsrc", imports: []string{
 			".", "subscription", "listener", "typed", "internal/app/bookkeeping", "internal/base/pause", "internal/base/quickjson", "internal/base/jsonshape",
-			"internal/client/transport", "internal/app/engine", "internal/base/erasure", "internal/move/scope", "internal/move/transfer",
+			"internal/client/transport", "internal/app/engine", "internal/base/erasure", "internal/app/streamcopy/scope", "internal/app/streamcopy",
 			"internal/app/history",
 		},
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
@@ -369,28 +372,8 @@ func TestImportsGoDownTheTable(t *testing.T) {
 		pkgs = append(pkgs, list(t, dir, "./...")...)
 	}
 	require.NotEmpty(t, pkgs)
-	for _, problem := range check(table, pkgs) {
+	for _, problem := range slices.Concat(check(table, pkgs), checkLayers(pkgs)) {
 		t.Error(problem)
-	}
-}
-
-// layers lists the folders of internal from the bottom up. The root package sits between client and app.
-var layers = []string{"internal/base/...", "internal/protocol/...", "internal/client/...", ".", "internal/app/...", "internal/move/...", "internal/cli/..."}
-
-func TestInternalPackagesImportNoHigherLayer(t *testing.T) {
-	layer := func(pkg string) int {
-		return slices.IndexFunc(layers, func(pattern string) bool { return match(pattern, pkg) })
-	}
-	for _, r := range table {
-		own := layer(r.pkg)
-		if own < 0 {
-			outside := !match("internal/...", r.pkg) || matchAny([]string{"internal/testkit/...", "internal/tools/..."}, r.pkg)
-			require.True(t, outside, "move %s into one of %v", r.pkg, layers)
-			continue
-		}
-		for _, imp := range r.imports {
-			require.LessOrEqual(t, layer(imp), own, "%s imports %s, which is in a higher layer", r.pkg, imp)
-		}
 	}
 }
 

@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"cmp"
@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 )
 
@@ -36,20 +36,20 @@ func gained(before, after []string) string {
 	return ""
 }
 
-func (o others) defaults() *access.Settings {
+func (o Others) defaults() *access.Settings {
 	return access.ParseSettings([]byte(o[access.SettingsStream].Data))
 }
 
 // readTarget reads the streams of the server that decide who may read the copy.
-func (t *serverSink) readTarget(ctx context.Context, p *plan) error {
+func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 	names := []string{access.SettingsStream, "$$" + eventstore.AllStreams, policySettings, "$policies"}
 	names = append(names, systemProjections...)
 	last := make([]eventstore.ResolvedEvent, len(names))
-	err := eachIndex(ctx, len(names), func(ctx context.Context, i int) (err error) {
-		last[i], err = t.last(ctx, names[i])
+	err := EachIndex(ctx, len(names), func(ctx context.Context, i int) (err error) {
+		last[i], err = t.Last(ctx, names[i])
 		return err
 	})
-	p.target = make(others)
+	p.target = make(Others)
 	for i := range last {
 		if last[i].Event != nil {
 			p.target.add(last[i].Event)
@@ -57,7 +57,7 @@ func (t *serverSink) readTarget(ctx context.Context, p *plan) error {
 	}
 	// If only administrators may read the streams of the server, the user is one.
 	t.unknown = errors.Is(err, eventstore.ErrAccessDenied)
-	t.admin = err == nil && gained(nil, p.target.defaults().Of(access.SettingsStream)[access.Read]) == ""
+	t.IsAdmin = err == nil && gained(nil, p.target.defaults().Of(access.SettingsStream)[access.Read]) == ""
 	if t.unknown {
 		return nil
 	}
@@ -65,16 +65,16 @@ func (t *serverSink) readTarget(ctx context.Context, p *plan) error {
 }
 
 // checkAccess refuses a round that would let a user read more than before.
-func (t *serverSink) checkAccess(ctx context.Context, p *plan) error {
-	streams := p.round
-	if rules := fmt.Sprint(p.others[access.SettingsStream], p.target); rules != t.checkedRules {
+func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
+	streams := p.Round
+	if rules := fmt.Sprint(p.Others[access.SettingsStream], p.target); rules != t.checkedRules {
 		t.checkedRules, streams = rules, p.streams
 	}
-	reasons, protected := p.openedByDefaults(streams)
+	reasons, protected := p.OpenedByDefaults(streams)
 	if t.unknown && reasons != nil {
 		reasons = []string{"the source has default ACLs, and this user is not allowed to read those of the target; connect as an admin"}
 	}
-	if policies := p.others[policySettings]; policies.Data != "" && !p.target.has(policies) {
+	if policies := p.Others[policySettings]; policies.Data != "" && !p.target.has(policies) {
 		reasons = append(reasons, "the source has authorization policies that are missing or different on the target; set them there first")
 	}
 	if t.protected = cmp.Or(t.protected, protected); t.protected != "" && len(streams) > 0 {
@@ -85,7 +85,7 @@ func (t *serverSink) checkAccess(ctx context.Context, p *plan) error {
 		reasons = append(reasons, found...)
 	}
 	for _, o := range p.protections() {
-		if p.categoriesDiffer() && strings.HasPrefix(o.Stream, scope.CategoryPrefix) {
+		if p.CategoriesDiffer() && strings.HasPrefix(o.Stream, scope.CategoryPrefix) {
 			reasons = append(reasons, fmt.Sprintf("%s has its own ACL, but $by_category has a different rule on the target; "+
 				"change the rule first", o.Stream))
 			break
@@ -93,7 +93,7 @@ func (t *serverSink) checkAccess(ctx context.Context, p *plan) error {
 	}
 	for _, reason := range reasons {
 		if p.AcceptAccess {
-			p.noteWith(fmt.Sprintf("%v: %s", ErrMoreReadable, reason))
+			p.NoteWith(fmt.Sprintf("%v: %s", ErrMoreReadable, reason))
 		} else {
 			p.refuse(fmt.Errorf("%w: %s", ErrMoreReadable, reason))
 		}
@@ -101,30 +101,30 @@ func (t *serverSink) checkAccess(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// openedByDefaults compares who may read $all and some streams under the default access lists of both sides. It also
+// OpenedByDefaults compares who may read $all and some streams under the default access lists of both sides. It also
 // returns one of the streams that not everybody may read.
-func (p *plan) openedByDefaults(streams []*stream) (reasons []string, protected string) {
-	from, to := p.others.defaults(), p.target.defaults()
-	ofAll := func(o others, defaults *access.Settings) []string {
-		own := rulesOf([]byte(o[eventstore.AllStreams].Metadata)).ACL
+func (p *Plan) OpenedByDefaults(streams []*Stream) (reasons []string, protected string) {
+	from, to := p.Others.defaults(), p.target.defaults()
+	ofAll := func(o Others, defaults *access.Settings) []string {
+		own := RulesOf([]byte(o[eventstore.AllStreams].Metadata)).ACL
 		return readers(defaults, eventstore.AllStreams, &own, access.Read)
 	}
-	if role := gained(ofAll(p.others, from), ofAll(p.target, to)); role != "" && p.othersKnown {
+	if role := gained(ofAll(p.Others, from), ofAll(p.target, to)); role != "" && p.OthersKnown {
 		reasons = append(reasons, fmt.Sprintf("role %q can read $all, and therefore every event, on the target but not in the source; "+
 			"remove that permission", role))
 	}
 	for _, s := range streams {
-		if s.err != nil || s.from.hard {
+		if s.Err != nil || s.From.Hard {
 			continue
 		}
-		own := rulesOf(s.from.metadata).ACL
-		if !slices.Contains(readers(from, s.name, &own, access.Read), eventstore.RoleAll) {
-			protected = s.name
+		own := RulesOf(s.From.Metadata).ACL
+		if !slices.Contains(readers(from, s.Name, &own, access.Read), eventstore.RoleAll) {
+			protected = s.Name
 		}
 		for _, right := range []access.Right{access.Read, access.MetaRead} {
-			if role := gained(readers(from, s.name, &own, right), readers(to, s.name, &own, right)); role != "" {
+			if role := gained(readers(from, s.Name, &own, right), readers(to, s.Name, &own, right)); role != "" {
 				return append(reasons, fmt.Sprintf("the target's default ACLs let role %q read %q or its metadata, but the source's do not; "+
-					"append the last event of $settings to the target first", role, s.name)), s.name
+					"append the last event of $settings to the target first", role, s.Name)), s.Name
 			}
 		}
 	}
@@ -134,28 +134,28 @@ func (p *plan) openedByDefaults(streams []*stream) (reasons []string, protected 
 // checksLinks reports whether the server checks the access list of an event that is read through a link. Servers from 20.6
 // on do not.
 func (s Server) checksLinks(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	since20, err := s.Client.Transport().KnowsFilters(ctx)
 	return !since20, err
 }
 
 // openedByLinks finds the links through which everybody could read a protected stream, but only in the sink.
-func (t *serverSink) openedByLinks(ctx context.Context, p *plan, protected string) (reasons []string, err error) {
+func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	if checks, err := t.checksLinks(ctx); checks || err != nil {
 		return nil, err
 	}
 	var running, added []string
 	for _, definition := range linkingProjections {
-		if name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.runsProjection(ctx, p, definition) == runs {
-			if running = append(running, name); p.othersKnown && !p.others.projection(definition).Enabled {
+		if name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.RunsProjection(ctx, p, definition) == Running {
+			if running = append(running, name); p.OthersKnown && !p.Others.projection(definition).Enabled {
 				added = append(added, name)
 			}
 		}
 	}
 	const unchecked = "unlike the source, the target does not check the ACL of an event that is read through a link"
 	switch {
-	case p.checksLinks && len(running) > 0:
+	case p.ChecksLinks && len(running) > 0:
 		reasons = append(reasons, fmt.Sprintf("%s, so everyone could read %q through the streams of %s; disable these projections, "+
 			"or protect their streams with eventstore streams acl after the copy", unchecked, protected, strings.Join(running, ", ")))
 	case len(added) > 0:
@@ -163,19 +163,19 @@ func (t *serverSink) openedByLinks(ctx context.Context, p *plan, protected strin
 			"disable these projections on the target",
 			strings.Join(added, ", "), protected))
 	}
-	defaults := p.others.defaults()
+	defaults := p.Others.defaults()
 	for _, s := range p.linked {
-		own, other := rulesOf(s.from.metadata).ACL, rulesOf(s.linkedBy.from.metadata).ACL
-		if p.checksLinks && gained(readers(defaults, s.name, &own, access.Read), readers(defaults, s.linkedBy.name, &other, access.Read)) != "" {
+		own, other := RulesOf(s.From.Metadata).ACL, RulesOf(s.linkedBy.From.Metadata).ACL
+		if p.ChecksLinks && gained(readers(defaults, s.Name, &own, access.Read), readers(defaults, s.linkedBy.Name, &other, access.Read)) != "" {
 			return append(reasons, fmt.Sprintf("%s, so readers of %q could read %q; "+
-				"protect the first of these streams in the source", unchecked, s.linkedBy.name, s.name)), nil
+				"protect the first of these streams in the source", unchecked, s.linkedBy.Name, s.Name)), nil
 		}
 	}
 	return reasons, nil
 }
 
 // openedByServer finds the features of the target that bypass the access list of a stream.
-func (t *serverSink) openedByServer(ctx context.Context, p *plan, protected string) (reasons []string, err error) {
+func (t *ServerSink) openedByServer(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	if reasons, err = t.openedByLinks(ctx, p, protected); err != nil {
 		return nil, err
 	}
@@ -184,7 +184,10 @@ func (t *serverSink) openedByServer(ctx context.Context, p *plan, protected stri
 	}
 	t.checkedLogins = true
 	open, err := t.acceptsAnybody(ctx)
-	if source, isServer := p.From.(*serverSource); open && isServer {
+	source, isServer := p.From.(interface {
+		acceptsAnybody(context.Context) (bool, error)
+	})
+	if open && isServer {
 		var before bool
 		before, err = source.acceptsAnybody(ctx)
 		open = !before
@@ -199,7 +202,7 @@ func (t *serverSink) openedByServer(ctx context.Context, p *plan, protected stri
 // acceptsAnybody reports whether the server runs without authentication. It reads with a login that does not exist.
 func (s Server) acceptsAnybody(ctx context.Context) (bool, error) {
 	s.Calls = eventstore.As("eventstore-copy-"+uuid.NewString(), "probe")
-	_, err := s.last(ctx, access.SettingsStream)
+	_, err := s.Last(ctx, access.SettingsStream)
 	if errors.Is(err, eventstore.ErrNotAuthenticated) || errors.Is(err, eventstore.ErrAccessDenied) {
 		return false, nil
 	}

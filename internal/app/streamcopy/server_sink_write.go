@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"bytes"
@@ -40,12 +40,12 @@ type writer struct {
 	pipeline
 	deletion
 
-	waiting []*stream // those with events to write
+	waiting []*Stream // those with events to write
 	size    int       // of these events
 }
 
 // writeAll stores what events passes to write and remove, and then the deletes that the source has no place for.
-func (t *serverSink) writeAll(ctx context.Context, p *plan, events func() error) error {
+func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error) error {
 	t.chain, t.confirmed, t.latest = nil, queue{}, nil
 	if err := t.findDeletedTB(ctx, p); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (t *serverSink) writeAll(ctx context.Context, p *plan, events func() error)
 	if err := t.drain(ctx, p); err != nil {
 		return err
 	}
-	return each(ctx, p.round, func(ctx context.Context, s *stream) error {
+	return each(ctx, p.Round, func(ctx context.Context, s *Stream) error {
 		if s.failed() || !s.deletes {
 			return nil
 		}
@@ -67,7 +67,7 @@ func (t *serverSink) writeAll(ctx context.Context, p *plan, events func() error)
 	})
 }
 
-func (t *serverSink) write(ctx context.Context, p *plan, s *stream, e *eventstore.Event) error {
+func (t *ServerSink) Write(ctx context.Context, p *Plan, s *Stream, e *eventstore.Event) error {
 	if len(s.waiting) == 0 && !p.Unordered {
 		if err := t.writeWaiting(ctx, p); err != nil {
 			return err
@@ -85,19 +85,19 @@ func (t *serverSink) write(ctx context.Context, p *plan, s *stream, e *eventstor
 	return t.writeWaiting(ctx, p)
 }
 
-func (t *serverSink) writeWaiting(ctx context.Context, p *plan) error {
+func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	streams := t.waiting
 	t.waiting, t.size = t.waiting[:0], 0
-	return each(ctx, streams, func(ctx context.Context, s *stream) error {
-		events, first := s.waiting, s.stored+1-int64(len(s.waiting))
+	return each(ctx, streams, func(ctx context.Context, s *Stream) error {
+		events, first := s.waiting, s.Stored+1-int64(len(s.waiting))
 		if s.waiting = nil; t.keepsOrder { // then only one stream waits
 			return t.pipeAll(ctx, p, s, first, events)
 		}
-		return p.tolerate(s, t.appendAll(ctx, p, s.name, first, events))
+		return p.tolerate(s, t.appendAll(ctx, p, s.Name, first, events))
 	})
 }
 
-func (t *serverSink) remove(ctx context.Context, p *plan, s *stream) error {
+func (t *ServerSink) Remove(ctx context.Context, p *Plan, s *Stream) error {
 	if s.deletes = p.Unordered; s.deletes { // writeAll does it
 		return nil
 	}
@@ -108,7 +108,7 @@ func (t *serverSink) remove(ctx context.Context, p *plan, s *stream) error {
 }
 
 // appendAll stores events with the numbers from first on.
-func (t *serverSink) appendAll(ctx context.Context, p *plan, name string, first int64, events []eventstore.EventData) error {
+func (t *ServerSink) appendAll(ctx context.Context, p *Plan, name string, first int64, events []eventstore.EventData) error {
 	for step := p.Progress.Step(); len(events) > 0; {
 		batch := batch(events, t.appendSize)
 		if err := t.append(ctx, name, first, batch); err != nil {
@@ -123,9 +123,9 @@ func (t *serverSink) appendAll(ctx context.Context, p *plan, name string, first 
 
 // append stores a batch. Another run or a program may have stored its first events since the sink was read. A server
 // accepts a repeated append only if it has all of its events, so after a conflict append sends each half on its own.
-func (t *serverSink) append(ctx context.Context, name string, first int64, events []eventstore.EventData) error {
-	limited, cancel := context.WithTimeout(ctx, patience)
-	_, err := t.Client.Append(limited, name, eventstore.ExpectedVersion(first-1), events, t.calls())
+func (t *ServerSink) append(ctx context.Context, name string, first int64, events []eventstore.EventData) error {
+	limited, cancel := context.WithTimeout(ctx, Patience)
+	_, err := t.Client.Append(limited, name, eventstore.ExpectedVersion(first-1), events, t.CallOptions())
 	cancel()
 	if !errors.Is(err, eventstore.ErrWrongExpectedVersion) || len(events) == 1 {
 		return err

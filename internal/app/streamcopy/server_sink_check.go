@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"cmp"
@@ -20,14 +20,14 @@ import (
 // version that no stream has. A server checks permissions and sizes first, and then refuses the version.
 const wrongVersion = math.MaxInt32 - 1
 
-// check finds what the server would refuse later, and what it would expose.
-func (t *serverSink) check(ctx context.Context, p *plan) error {
+// Check finds what the server would refuse later, and what it would expose.
+func (t *ServerSink) Check(ctx context.Context, p *Plan) error {
 	if t.Client.Transport().ReadOnly() {
 		p.refuse(fmt.Errorf("%w; remove readOnly from the target's connection string", eventstore.ErrReadOnly))
 		return nil
 	}
 	t.checkProjections(ctx, p, p.DryRun)
-	for _, check := range []func(context.Context, *plan) error{t.checkPermissions, t.checkSizes, t.checkProtections, t.checkAccess, t.checkGroups, t.checkPipeline} {
+	for _, check := range []func(context.Context, *Plan) error{t.checkPermissions, t.checkSizes, t.checkProtections, t.checkAccess, t.checkPipeline} {
 		if err := check(ctx, p); err != nil {
 			return err
 		}
@@ -35,12 +35,12 @@ func (t *serverSink) check(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// probe returns the reason why the server would refuse an event of a size, or nil.
-func (t *serverSink) probe(ctx context.Context, stream string, of size) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// Probe returns the reason why the server would refuse an event of a size, or nil.
+func (t *ServerSink) Probe(ctx context.Context, stream string, of Size) error {
+	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	e := eventstore.EventData{Type: strings.Repeat("x", max(int(of.eventType), 1)), Data: make([]byte, of.data), Metadata: make([]byte, of.metadata)}
-	_, err := t.Client.AppendOne(ctx, stream, wrongVersion, e, t.calls())
+	_, err := t.Client.AppendOne(ctx, stream, wrongVersion, e, t.CallOptions())
 	return unlessConflict(err)
 }
 
@@ -52,32 +52,32 @@ func unlessConflict(err error) error {
 }
 
 // checkPermissions finds the streams that a user who is not an administrator cannot copy.
-func (t *serverSink) checkPermissions(ctx context.Context, p *plan) error {
-	if t.admin || p.InUse { // with InUse, such a stream fails on its own
+func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
+	if t.IsAdmin || p.InUse { // with InUse, such a stream fails on its own
 		return nil
 	}
-	return each(ctx, p.round, func(ctx context.Context, s *stream) (err error) {
+	return each(ctx, p.Round, func(ctx context.Context, s *Stream) (err error) {
 		if s.failed() {
 			return nil
 		}
-		metadata := p.metadataFor(s, &s.to)
-		changes := !s.from.hard && !streammeta.Same(metadata, s.to.metadata)
+		metadata := p.MetadataFor(s, &s.To)
+		changes := !s.From.Hard && !streammeta.Same(metadata, s.To.Metadata)
 		if fillers, events := s.missing(); fillers+events > 0 {
-			err = t.probe(ctx, s.name, size{})
+			err = t.Probe(ctx, s.Name, Size{})
 		}
-		if err == nil && (changes || s.from.soft && s.deletes) {
-			err = t.probe(ctx, streammeta.Prefix+s.name, size{})
+		if err == nil && (changes || s.From.Soft && s.deletes) {
+			err = t.Probe(ctx, streammeta.Prefix+s.Name, Size{})
 		}
 		if err == nil && s.deletes {
-			limited, cancel := context.WithTimeout(ctx, patience)
+			limited, cancel := context.WithTimeout(ctx, Patience)
 			defer cancel()
-			_, err = t.Client.Delete(limited, s.name, wrongVersion, t.calls())
+			_, err = t.Client.Delete(limited, s.Name, wrongVersion, t.CallOptions())
 		}
 		if err = unlessConflict(err); errors.Is(err, eventstore.ErrAccessDenied) {
 			s.fail("%w; connect to the target as an admin", err)
 			return nil
 		}
-		if acl := rulesOf(metadata).ACL; changes && excludesSomebody(&acl) {
+		if acl := RulesOf(metadata).ACL; changes && excludesSomebody(&acl) {
 			s.fail("its ACL is written first and may lock this user out; connect to the target as an admin")
 		}
 		return err
@@ -89,44 +89,44 @@ func excludesSomebody(acl *access.List) bool {
 }
 
 // measures are what servers count against their limit for an append: the data alone, or the whole event.
-var measures = [2]func(size) int{func(s size) int { return int(s.data) }, size.total}
+var measures = [2]func(Size) int{func(s Size) int { return int(s.data) }, Size.total}
 
 // leastAppendSize is the smallest limit for an append that a run looks for.
 const leastAppendSize = 2000
 
 // checkSizes lowers the size of appends to what the server accepts, and finds the streams with an event that is too large.
-func (t *serverSink) checkSizes(ctx context.Context, p *plan) error {
-	lacking := slices.DeleteFunc(slices.Clone(p.round), func(s *stream) bool {
+func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
+	lacking := slices.DeleteFunc(slices.Clone(p.Round), func(s *Stream) bool {
 		fillers, events := s.missing()
-		return s.err != nil || fillers+events == 0
+		return s.Err != nil || fillers+events == 0
 	})
 	if len(lacking) == 0 {
 		return nil
 	}
-	tooLarge := func(s *stream, of size) bool { return errors.Is(t.probe(ctx, s.name, of), eventstore.ErrTooLarge) }
+	tooLarge := func(s *Stream, of Size) bool { return errors.Is(t.Probe(ctx, s.Name, of), eventstore.ErrTooLarge) }
 	if !t.sized && t.Client.Transport().Protocol().LimitsAppends { // over TCP, only the size of a frame is limited
-		for t.sized = true; t.appendSize > leastAppendSize && tooLarge(lacking[0], size{data: int32(t.appendSize)}); { // #nosec G115 -- at most maxAppendSize
+		for t.sized = true; t.appendSize > leastAppendSize && tooLarge(lacking[0], Size{data: int32(t.appendSize)}); { // #nosec G115 -- at most maxAppendSize
 			t.appendSize /= 2
 		}
 	}
-	large := slices.DeleteFunc(lacking, func(s *stream) bool { return s.largest[1].total() <= t.appendSize })
+	large := slices.DeleteFunc(lacking, func(s *Stream) bool { return s.largest[1].total() <= t.appendSize })
 	if len(large) == 0 {
 		return nil
 	}
 	for _, s := range large { // the largest event may be one that is not copied
-		s.largest = [2]size{}
+		s.largest = [2]Size{}
 	}
-	err := p.From.events(ctx, p, func(s *stream, e *eventstore.Event) error {
-		if e != nil && s.compares(e.Number) && e.Number > s.to.last {
+	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
+		if e != nil && s.compares(e.Number) && e.Number > s.To.Last {
 			s.measure(e)
 		}
 		return nil
 	})
 	for i, measure := range measures {
-		slices.SortFunc(large, func(a, b *stream) int { return cmp.Compare(measure(a.largest[i]), measure(b.largest[i])) })
+		slices.SortFunc(large, func(a, b *Stream) int { return cmp.Compare(measure(a.largest[i]), measure(b.largest[i])) })
 		fit := sort.Search(len(large), func(j int) bool { return tooLarge(large[j], large[j].largest[i]) })
 		for _, s := range large[fit:] {
-			if s.err == nil && tooLarge(s, s.largest[i]) { // the server may count in the other way
+			if s.Err == nil && tooLarge(s, s.largest[i]) { // the server may count in the other way
 				s.fail("%w: the target rejects one of its events, which has %d bytes; raise MaxAppendSize on the target, or write over TCP",
 					eventstore.ErrTooLarge, s.largest[i].bytes())
 			}

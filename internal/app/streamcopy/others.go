@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"cmp"
@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -20,17 +20,17 @@ type Other struct {
 	Metadata string `json:"metadata,omitempty"` // for $all and the streams of system projections
 }
 
-// others has what a server has of such streams, by their names.
-type others map[string]Other
+// Others has what a server has of such streams, by their names.
+type Others map[string]Other
 
-func (o others) sorted() []Other {
+func (o Others) Sorted() []Other {
 	return slices.SortedFunc(maps.Values(o), func(a, b Other) int { return strings.Compare(a.Stream, b.Stream) })
 }
 
 const (
 	policySettings = "$authorization-policy-settings"
-	byCategory     = scope.ProjectionPrefix + "$by_category"
-	byEventType    = scope.ProjectionPrefix + "$by_event_type"
+	ByCategory     = scope.ProjectionPrefix + "$by_category"
+	ByEventType    = scope.ProjectionPrefix + "$by_event_type"
 
 	// projectedMetadata is what a system projection writes when it creates a stream, whatever the stream had before.
 	projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
@@ -38,14 +38,14 @@ const (
 
 // The streams with the definitions of the system projections that write links to events, and of all of them.
 var (
-	linkingProjections = []string{byCategory, byEventType, scope.ProjectionPrefix + "$by_correlation_id", scope.ProjectionPrefix + "$streams"}
+	linkingProjections = []string{ByCategory, ByEventType, scope.ProjectionPrefix + "$by_correlation_id", scope.ProjectionPrefix + "$streams"}
 	systemProjections  = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
 )
 
 // assumeEnabled records that the system projections run, unless the server has their definitions. The embedded server stores
 // none, and starts all of them together.
-func (o others) assumeEnabled() {
-	if o[byCategory].Data != "" {
+func (o Others) assumeEnabled() {
+	if o[ByCategory].Data != "" {
 		return
 	}
 	for _, name := range systemProjections {
@@ -54,16 +54,16 @@ func (o others) assumeEnabled() {
 }
 
 // add records an event of a stream whose events are not copied.
-func (o others) add(e *eventstore.Event) {
-	name, isMetadata := streamOf(e)
+func (o Others) add(e *eventstore.Event) {
+	name, isMetadata := StreamOf(e)
 	other, kind := Other{Stream: name}, scope.KindOf(name)
 	if kind.Fate == scope.Projected && (!isMetadata || string(e.Data) == projectedMetadata) {
 		o.assumeEnabled()
 	}
 	switch {
 	case isMetadata && (kind.Fate == scope.Projected || name == eventstore.AllStreams):
-		metadata, _ := harmless(e.Data, e.JSON)
-		if other.Metadata = string(streammeta.WithTruncateBefore(metadata, 0)); kind.Fate == scope.Projected && sameRules(metadata, []byte(projectedMetadata)) {
+		metadata, _ := Harmless(e.Data, e.JSON)
+		if other.Metadata = string(streammeta.WithTruncateBefore(metadata, 0)); kind.Fate == scope.Projected && SameRules(metadata, []byte(projectedMetadata)) {
 			delete(o, name)
 			return
 		}
@@ -86,52 +86,52 @@ type projection struct {
 	Enabled bool
 }
 
-func (o others) projection(stream string) (p projection) {
+func (o Others) projection(stream string) (p projection) {
 	_ = json.Unmarshal([]byte(o[stream].Data), &p) // a server without projections has no definitions
 	return p
 }
 
-// categoryRule returns how $by_category finds the category in the name of a stream.
-func (o others) categoryRule() string {
-	if rule := strings.Join(strings.Fields(o.projection(byCategory).Query), " "); rule != "" {
+// CategoryRule returns how $by_category finds the category in the name of a stream.
+func (o Others) CategoryRule() string {
+	if rule := strings.Join(strings.Fields(o.projection(ByCategory).Query), " "); rule != "" {
 		return rule
 	}
 	return "first -"
 }
 
 // account names what the source has, and the sink will not have.
-func (p *plan) account() {
-	for _, o := range p.others.sorted() {
+func (p *Plan) account() {
+	for _, o := range p.Others.Sorted() {
 		switch kind := scope.KindOf(o.Stream); {
 		case kind == scope.Users:
-			p.noteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.UserPrefix))
+			p.NoteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.UserPrefix))
 		case kind == scope.Definitions:
-			p.noteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.ProjectionPrefix))
+			p.NoteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.ProjectionPrefix))
 		case o.Stream == eventstore.AllStreams && !p.target.has(o):
-			p.noteWith("the ACL of $all is not copied; set it on the target with eventstore streams acl '$all'")
+			p.NoteWith("the ACL of $all is not copied; set it on the target with eventstore streams acl '$all'")
 		case kind.Fate == scope.LeftBehind && !p.target.has(o):
-			p.noteEach(kind.Note, o.Stream)
+			p.NoteEach(kind.Note, o.Stream)
 		}
 	}
-	if p.categoriesDiffer() {
-		p.noteEach("the rule of $by_category is not copied, so $ce- streams will have different events on the target; "+
-			"set the source's rule on the target and reset the projection", p.others.categoryRule())
+	if p.CategoriesDiffer() {
+		p.NoteEach("the rule of $by_category is not copied, so $ce- streams will have different events on the target; "+
+			"set the source's rule on the target and reset the projection", p.Others.CategoryRule())
 	}
 }
 
 // has reports whether a server has the same of a stream as another one.
-func (o others) has(other Other) bool {
+func (o Others) has(other Other) bool {
 	own, found := o[other.Stream]
 	return found && own.Data+own.Metadata != "" &&
 		streammeta.Same([]byte(own.Data), []byte(other.Data)) && streammeta.Same([]byte(own.Metadata), []byte(other.Metadata))
 }
 
-// categoriesDiffer reports whether $by_category puts a stream into another category on the sink than in the source.
-func (p *plan) categoriesDiffer() bool {
-	return p.others[byCategory].Data != "" && p.others.categoryRule() != p.target.categoryRule()
+// CategoriesDiffer reports whether $by_category puts a stream into another category on the sink than in the source.
+func (p *Plan) CategoriesDiffer() bool {
+	return p.Others[ByCategory].Data != "" && p.Others.CategoryRule() != p.target.CategoryRule()
 }
 
-// sawName records which excluded names the source has.
-func (p *plan) sawName(name string) {
+// SawName records which excluded names the source has.
+func (p *Plan) SawName(name string) {
 	p.unmatched = slices.DeleteFunc(p.unmatched, func(pattern string) bool { return scope.Matches([]string{pattern}, name) })
 }

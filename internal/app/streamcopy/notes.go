@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ const (
 	noteKept    = "the target keeps its own metadata, or events that are deleted in the source, because applications may already be using it"
 	noteRemoved = "events that are deleted on the target are still readable in the source; if they must be removed, delete them in the source too"
 	noteOthers  = "streams that exist only on the target are left unchanged"
-	noteExpired = "events that have expired since the export are skipped"
+	NoteExpired = "events that have expired since the export are skipped"
 	noteIgnored = "the source ignores the metadata of these streams, and it would break the target's projections; " +
 		`the copy stores it under the key "ignoredMetadata"`
 	noteErased    = "a key was erased after it was copied; scavenge the target too, or the key will remain in its $all"
@@ -32,19 +32,19 @@ type note struct {
 // examples is how many names a note has, unless the user has to act on each.
 const examples = 3
 
-// note adds a name to a note that gives examples.
-func (p *plan) note(text, name string) {
-	if n := p.noteWith(text); len(n.names) < examples {
+// Note adds a name to a note that gives examples.
+func (p *Plan) Note(text, name string) {
+	if n := p.NoteWith(text); len(n.names) < examples {
 		n.add(name)
 	} else if !n.named[name] {
 		n.more = true
 	}
 }
 
-// noteEach adds a name to a note that lists all of them.
-func (p *plan) noteEach(text, name string) { p.noteWith(text).add(name) }
+// NoteEach adds a name to a note that lists all of them.
+func (p *Plan) NoteEach(text, name string) { p.NoteWith(text).add(name) }
 
-func (p *plan) noteWith(text string) *note {
+func (p *Plan) NoteWith(text string) *note {
 	i := slices.IndexFunc(p.notes, func(n *note) bool { return n.text == text })
 	if i < 0 {
 		i, p.notes = len(p.notes), append(p.notes, &note{text: text, named: make(map[string]bool)})

@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"bytes"
@@ -7,11 +7,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// harmless returns the data of a metadata event in the form that a copy gets, and whether servers ignore the original.
+// Harmless returns the data of a metadata event in the form that a copy gets, and whether servers ignore the original.
 //
 // The system projections of a server skip events after metadata that they cannot parse (KurrentDB issue 4273). So metadata
 // that servers ignore are quoted, and a byte-order mark, which only the projections reject, is removed.
-func harmless(data []byte, isJSON bool) (metadata []byte, ignored bool) {
+func Harmless(data []byte, isJSON bool) (metadata []byte, ignored bool) {
 	if len(data) == 0 {
 		return nil, false
 	}
@@ -27,7 +27,7 @@ func withoutRetention(metadata []byte) []byte {
 	return streammeta.Join(append(acl, streammeta.Members(streammeta.Quote(metadata))...))
 }
 
-func rulesOf(metadata []byte) streammeta.Rules {
+func RulesOf(metadata []byte) streammeta.Rules {
 	if len(metadata) == 0 {
 		return streammeta.Rules{}
 	}
@@ -42,39 +42,39 @@ func merged(own, other []byte) []byte {
 	return streammeta.Join(append(streammeta.Members(own), rest...))
 }
 
-// sameRules reports whether metadata differ only in $tb.
-func sameRules(a, b []byte) bool {
+// SameRules reports whether metadata differ only in $tb.
+func SameRules(a, b []byte) bool {
 	return bytes.Equal(a, b) || streammeta.Same(streammeta.WithTruncateBefore(a, 0), streammeta.WithTruncateBefore(b, 0))
 }
 
 // truncation returns the least $tb that the copy of a stream needs. It hides the fillers, also after a program has raised
 // $maxCount. It also hides events that the source hides for a reason that the sink does not have, such as their age.
-func (p *plan) truncation(s *stream) int64 {
-	if fillers, _ := s.missing(); fillers > 0 || p.blind || s.from.firstByRules() < s.first {
-		return s.first
+func (p *Plan) truncation(s *Stream) int64 {
+	if fillers, _ := s.missing(); fillers > 0 || p.blind || s.From.FirstByRules() < s.First {
+		return s.First
 	}
-	return s.to.filler + 1
+	return s.To.filler + 1
 }
 
-// metadataFor returns the metadata that the sink needs before it gets fillers and events. to is its present state. They
+// MetadataFor returns the metadata that the sink needs before it gets fillers and events. to is its present state. They
 // are those of the source byte for byte, unless their $tb is too low or programs use the sink already.
-func (p *plan) metadataFor(s *stream, to *state) []byte {
-	metadata := s.from.metadata
-	if s.from.soft {
-		metadata = streammeta.WithTruncateBefore(metadata, s.first)
-	} else if rulesOf(metadata).TruncateBefore < s.truncation {
+func (p *Plan) MetadataFor(s *Stream, to *State) []byte {
+	metadata := s.From.Metadata
+	if s.From.Soft {
+		metadata = streammeta.WithTruncateBefore(metadata, s.First)
+	} else if RulesOf(metadata).TruncateBefore < s.truncation {
 		metadata = streammeta.WithTruncateBefore(metadata, s.truncation)
 	}
 	switch {
-	case !p.InUse, to.soft && !p.moved(s), to.last < 0 && to.version == noStream.version:
+	case !p.InUse, to.Soft && !p.Moved(s), to.Last < 0 && to.Version == NoStream.Version:
 		return metadata
-	case to.last >= 0 && to.version != noStream.version:
-		metadata = to.metadata // a key that it lacks was removed on purpose
+	case to.Last >= 0 && to.Version != NoStream.Version:
+		metadata = to.Metadata // a key that it lacks was removed on purpose
 	default:
-		metadata = merged(to.metadata, streammeta.WithTruncateBefore(metadata, 0))
+		metadata = merged(to.Metadata, streammeta.WithTruncateBefore(metadata, 0))
 	}
-	if !p.moved(s) && rulesOf(metadata).TruncateBefore < s.first {
-		return streammeta.WithTruncateBefore(metadata, s.first)
+	if !p.Moved(s) && RulesOf(metadata).TruncateBefore < s.First {
+		return streammeta.WithTruncateBefore(metadata, s.First)
 	}
 	return metadata
 }

@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"context"
@@ -11,12 +11,12 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
-	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// patience is how long one call may take. The client repeats it during this time, so a server can be started again.
-const patience = time.Minute
+// Patience is how long one call may take. The client repeats it during this time, so a server can be started again.
+const Patience = time.Minute
 
 // Server is a client with the options for each of its calls.
 type Server struct {
@@ -24,24 +24,24 @@ type Server struct {
 	Calls  eventstore.CallOption // may be nil
 }
 
-// calls returns the options of a call. Reads go to the leader, because a follower can miss the last events.
-func (s Server) calls() eventstore.CallOption {
+// CallOptions returns the options of a call. Reads go to the leader, because a follower can miss the last events.
+func (s Server) CallOptions() eventstore.CallOption {
 	if s.Calls == nil {
 		return eventstore.RequireLeader(true)
 	}
 	return eventstore.Options(eventstore.RequireLeader(true), s.Calls)
 }
 
-// page reads a page without resolving links. A stream that does not exist or is soft-deleted has an empty one.
-func (s Server) page(ctx context.Context, stream string, from eventstore.Checkpoint, count int, opts ...eventstore.ReadOption) (eventstore.Page, error) {
+// Page reads a page without resolving links. A stream that does not exist or is soft-deleted has an empty one.
+func (s Server) Page(ctx context.Context, stream string, from eventstore.Checkpoint, count int, opts ...eventstore.ReadOption) (eventstore.Page, error) {
 	return patiently(ctx, func(ctx context.Context) (eventstore.Page, error) {
-		return s.Client.ReadPage(ctx, stream, from, count, append(opts, s.calls(), eventstore.RawLinks())...)
+		return s.Client.ReadPage(ctx, stream, from, count, append(opts, s.CallOptions(), eventstore.RawLinks())...)
 	})
 }
 
 // patiently reads a page with a time limit.
 func patiently(ctx context.Context, read func(context.Context) (eventstore.Page, error)) (eventstore.Page, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	page, err := read(ctx)
 	if errors.Is(err, eventstore.ErrStreamNotFound) {
@@ -50,10 +50,10 @@ func patiently(ctx context.Context, read func(context.Context) (eventstore.Page,
 	return page, err
 }
 
-// last returns the last event of a stream. Its field Event is nil if there is none.
-func (s Server) last(ctx context.Context, stream string) (eventstore.ResolvedEvent, error) {
+// Last returns the last event of a stream. Its field Event is nil if there is none.
+func (s Server) Last(ctx context.Context, stream string) (eventstore.ResolvedEvent, error) {
 	for from := eventstore.End; ; {
-		page, err := s.page(ctx, stream, from, 1, eventstore.Backward())
+		page, err := s.Page(ctx, stream, from, 1, eventstore.Backward())
 		if len(page.Events) > 0 {
 			return page.Events[0], err
 		}
@@ -69,18 +69,18 @@ func (s Server) last(ctx context.Context, stream string) (eventstore.ResolvedEve
 // $all.
 func Same(ctx context.Context, to, from Server) bool {
 	has := func(at eventstore.Checkpoint, want *eventstore.ResolvedEvent) bool {
-		page, _ := to.page(ctx, eventstore.AllStreams, at, 1)
+		page, _ := to.Page(ctx, eventstore.AllStreams, at, 1)
 		if len(page.Events) == 0 || want.Event == nil {
 			return false
 		}
 		got := &page.Events[0]
 		return got.Position == want.Position && got.Event.ID == want.Event.ID && got.Event.Created.Sub(want.Event.Created).Abs() < time.Millisecond
 	}
-	first, _ := from.page(ctx, eventstore.AllStreams, eventstore.Start, 1)
+	first, _ := from.Page(ctx, eventstore.AllStreams, eventstore.Start, 1)
 	if len(first.Events) == 0 || !has(eventstore.Start, &first.Events[0]) { // then positions of one are not valid in the other
 		return false
 	}
-	last, _ := from.last(ctx, eventstore.AllStreams)
+	last, _ := from.Last(ctx, eventstore.AllStreams)
 	return has(eventstore.AtPosition(last.Position), &last)
 }
 
@@ -91,7 +91,7 @@ var errEnough = errors.New("enough")
 func (s Server) read(
 	ctx context.Context, stream string, from eventstore.Checkpoint, f func(*eventstore.ResolvedEvent) error, opts ...eventstore.ReadOption,
 ) error {
-	pages := s.Client.Pager(stream, 0, append(opts, s.calls(), eventstore.RawLinks())...)
+	pages := s.Client.Pager(stream, 0, append(opts, s.CallOptions(), eventstore.RawLinks())...)
 	defer pages.Close()
 	for {
 		page, err := patiently(ctx, func(ctx context.Context) (eventstore.Page, error) { return pages.Read(ctx, from) })
@@ -123,7 +123,7 @@ func (s Server) next(ctx context.Context, before span) (span, error) {
 	if before.any {
 		next.from = eventstore.AfterPosition(before.end)
 	}
-	last, err := s.last(ctx, eventstore.AllStreams)
+	last, err := s.Last(ctx, eventstore.AllStreams)
 	if err != nil || last.Event == nil {
 		return next, err
 	}
@@ -131,8 +131,8 @@ func (s Server) next(ctx context.Context, before span) (span, error) {
 		return next, fmt.Errorf("%w: the server has lost events: its log ends at %v, but reached %v earlier",
 			eventstore.ErrHistoryChanged, last.Position, before.end)
 	}
-	log := history.Stream{Client: s.Client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{s.calls()}}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	log := history.Stream{Client: s.Client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{s.CallOptions()}}
+	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	if _, err := log.Check(ctx, before.mark); err != nil {
 		return next, err
@@ -163,8 +163,8 @@ func (s Server) scan(ctx context.Context, part span, selection *scope.Selection,
 	}, selection.Filter())
 }
 
-// streamOf returns the stream that an event belongs to, and whether the event is its metadata.
-func streamOf(e *eventstore.Event) (name string, isMetadata bool) {
+// StreamOf returns the stream that an event belongs to, and whether the event is its metadata.
+func StreamOf(e *eventstore.Event) (name string, isMetadata bool) {
 	return strings.CutPrefix(e.Stream, streammeta.Prefix)
 }
 
@@ -172,12 +172,12 @@ func streamOf(e *eventstore.Event) (name string, isMetadata bool) {
 const workers = 256
 
 // each calls f for the streams side by side, until a call fails.
-func each(ctx context.Context, streams []*stream, f func(context.Context, *stream) error) error {
-	return eachIndex(ctx, len(streams), func(ctx context.Context, i int) error { return f(ctx, streams[i]) })
+func each(ctx context.Context, streams []*Stream, f func(context.Context, *Stream) error) error {
+	return EachIndex(ctx, len(streams), func(ctx context.Context, i int) error { return f(ctx, streams[i]) })
 }
 
-// eachIndex is each for the numbers from 0 to n-1.
-func eachIndex(ctx context.Context, n int, f func(context.Context, int) error) error {
+// EachIndex is each for the numbers from 0 to n-1.
+func EachIndex(ctx context.Context, n int, f func(context.Context, int) error) error {
 	if n == 1 {
 		return f(ctx, 0)
 	}

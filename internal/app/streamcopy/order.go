@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"context"
@@ -24,7 +24,7 @@ const noteOrder = "the target has some events in a different order than the sour
 type sequences struct{ inSource, inSink uint64 }
 
 // follow adds an event of a stream to the hash of a sequence.
-func (p *plan) follow(hash *uint64, s *stream, number int64) {
+func (p *Plan) follow(hash *uint64, s *Stream, number int64) {
 	if p.checksOrder() {
 		const odd = 0x9e3779b97f4a7c15
 		for _, n := range [...]int64{int64(s.index), number} {
@@ -34,19 +34,18 @@ func (p *plan) follow(hash *uint64, s *stream, number int64) {
 	}
 }
 
-func (p *plan) checksOrder() bool {
-	_, isServer := p.To.(*serverSink)
-	return isServer && !p.Unordered && !p.blind
+func (p *Plan) checksOrder() bool {
+	return p.toServer != nil && !p.Unordered && !p.blind
 }
 
-func eventName(s *stream, number int64) string {
-	return fmt.Sprintf("%q", fmt.Sprint(number, "@", s.name))
+func eventName(s *Stream, number int64) string {
+	return fmt.Sprintf("%q", fmt.Sprint(number, "@", s.Name))
 }
 
 // outOfOrder records that the sink has an event of a stream in the wrong place. It returns an error if the run must stop.
-func (p *plan) outOfOrder(s *stream, what string) error {
+func (p *Plan) outOfOrder(s *Stream, what string) error {
 	if p.AcceptOrder || p.InUse {
-		p.note(noteOrder, s.name)
+		p.Note(noteOrder, s.Name)
 		return nil
 	}
 	p.refuse(fmt.Errorf("%w: %s; copy to an empty target, or continue with --accept order", ErrOrder, what))
@@ -55,20 +54,20 @@ func (p *plan) outOfOrder(s *stream, what string) error {
 
 // checkOrder compares the events that the sink was last seen to get with those of the source. suspect says that they may
 // differ although the hashes do not. had has the last event of each stream of the round before them, or is nil.
-func (p *plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
+func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
 	suspect = suspect || p.inSource != p.inSink
 	if p.sequences = (sequences{}); !suspect || !p.checksOrder() {
 		return nil
 	}
-	counts := func(s *stream, number int64) bool {
-		return s != nil && s.err == nil && s.compares(number) && (had == nil || number > had[s.index])
+	counts := func(s *Stream, number int64) bool {
+		return s != nil && s.Err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
-	t := p.To.(*serverSink)
+	t := p.toServer
 	var failed error
-	next, stop := iter.Pull2(func(yield func(*stream, int64) bool) {
-		seen := make([]int64, len(p.round)) // the number after the last event
-		failed = t.scan(ctx, t.part, &p.Select, p.begin("comparing the order"), func(r *eventstore.ResolvedEvent) error {
-			if s, number := p.byName[r.Event.Stream], r.Event.Number; counts(s, number) && number >= seen[s.index] {
+	next, stop := iter.Pull2(func(yield func(*Stream, int64) bool) {
+		seen := make([]int64, len(p.Round)) // the number after the last event
+		failed = t.scan(ctx, t.part, &p.Select, p.Progress.Begin("comparing the order"), func(r *eventstore.ResolvedEvent) error {
+			if s, number := p.ByName[r.Event.Stream], r.Event.Number; counts(s, number) && number >= seen[s.index] {
 				if seen[s.index] = number + 1; !yield(s, number) {
 					return errEnough
 				}
@@ -77,7 +76,7 @@ func (p *plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		})
 	})
 	defer stop()
-	err := p.From.events(ctx, p, func(s *stream, e *eventstore.Event) error {
+	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
 		if e == nil || !counts(s, e.Number) {
 			return nil
 		}
@@ -85,7 +84,7 @@ func (p *plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		case !ok:
 		case other == s && number == e.Number:
 			return nil
-		case e.Number > s.to.last:
+		case e.Number > s.To.Last:
 			_ = p.outOfOrder(other, fmt.Sprintf("the target has %s but is missing %s, "+
 				"which comes before it", eventName(other, number), eventName(s, e.Number)))
 		default:

@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"context"
@@ -25,47 +25,52 @@ type answer struct {
 	next    int64 // the lowest number of such an event, or -1
 }
 
-// repeat is an event number that $all has more than once. A cluster before 23.10 can keep the first events of an append when
+// Repeat is an event number that $all has more than once. A cluster before 23.10 can keep the first events of an append when
 // its leader fails. They are in $all, but not in the stream, so the next append gets the same numbers.
-type repeat struct {
+type Repeat struct {
 	position eventstore.Position // of the last event with this number
 	id       uuid.UUID           // of that event
 	shown    uuid.UUID           // of the event that the stream has, or Nil if it is hidden
 }
 
-func (s *stream) addRepeat(r *eventstore.ResolvedEvent) {
-	if s.repeats == nil {
-		s.repeats = make(map[int64]*repeat)
+func (s *Stream) addRepeat(r *eventstore.ResolvedEvent) {
+	if s.Repeats == nil {
+		s.Repeats = make(map[int64]*Repeat)
 	}
-	if s.repeats[r.Event.Number] = (&repeat{position: r.Position, id: r.Event.ID}); r.Event.Number == s.from.last {
-		s.from.lastID = r.Event.ID
+	if s.Repeats[r.Event.Number] = (&Repeat{position: r.Position, id: r.Event.ID}); r.Event.Number == s.From.Last {
+		s.From.LastID = r.Event.ID
 	}
 }
 
 // has reports whether an event of $all is the one that the stream has under its number.
-func (s *stream) has(r *eventstore.ResolvedEvent) bool {
-	switch twice := s.repeats[r.Event.Number]; {
-	case twice == nil:
-		return r.Event.Number <= s.from.last
-	case twice.shown == uuid.Nil, twice.shown == twice.id:
-		return r.Position == twice.position
-	default:
-		return r.Event.ID == twice.shown
+func (s *Stream) has(r *eventstore.ResolvedEvent) bool {
+	twice := s.Repeats[r.Event.Number]
+	if twice == nil {
+		return r.Event.Number <= s.From.Last
 	}
+	return twice.IsShown(r.Event.ID, r.Position)
+}
+
+// IsShown reports whether one of the events with this number is the one that the stream has.
+func (r *Repeat) IsShown(id uuid.UUID, position eventstore.Position) bool {
+	if r.shown == uuid.Nil || r.shown == r.id {
+		return position == r.position
+	}
+	return id == r.shown
 }
 
 // askAll sets the first and the last event of each stream of the round to those that the source shows.
-func (f *serverSource) askAll(ctx context.Context, p *plan) error {
-	if len(p.round) == 0 {
+func (f *ServerSource) askAll(ctx context.Context, p *Plan) error {
+	if len(p.Round) == 0 {
 		return nil
 	}
-	step := p.begin("reading the streams of the source")
-	step.Total.Store(int64(len(p.round)))
-	answers := make([]answer, len(p.round))
-	err := eachIndex(ctx, len(p.round), func(ctx context.Context, i int) error {
+	step := p.Progress.Begin("reading the streams of the source")
+	step.Total.Store(int64(len(p.Round)))
+	answers := make([]answer, len(p.Round))
+	err := EachIndex(ctx, len(p.Round), func(ctx context.Context, i int) error {
 		defer step.Done.Add(1)
 		step.Events.Add(1)
-		return f.ask(ctx, p.round[i], &answers[i])
+		return f.ask(ctx, p.Round[i], &answers[i])
 	})
 	if err != nil {
 		return err
@@ -76,8 +81,8 @@ func (f *serverSource) askAll(ctx context.Context, p *plan) error {
 		return err
 	}
 	err = f.scan(ctx, later, &p.Select, nil, func(r *eventstore.ResolvedEvent) error {
-		name, isMetadata := streamOf(r.Event)
-		if s := p.byName[name]; s != nil && s.inRound {
+		name, isMetadata := StreamOf(r.Event)
+		if s := p.ByName[name]; s != nil && s.InRound {
 			a := &answers[s.index]
 			if a.changed = true; !isMetadata && (a.next < 0 || r.Event.Number < a.next) {
 				a.next = r.Event.Number
@@ -85,22 +90,22 @@ func (f *serverSource) askAll(ctx context.Context, p *plan) error {
 		}
 		return nil
 	})
-	for i, s := range p.round {
+	for i, s := range p.Round {
 		s.settleEnd(&answers[i])
 		s.settleFirst(&answers[i])
 	}
 	return err
 }
 
-func (f *serverSource) ask(ctx context.Context, s *stream, a *answer) error {
-	if *a = (answer{first: s.from.last + 1, last: -1, next: -1}); s.from.hard {
+func (f *ServerSource) ask(ctx context.Context, s *Stream, a *answer) error {
+	if *a = (answer{first: s.From.Last + 1, last: -1, next: -1}); s.From.Hard {
 		return nil
 	}
 	err := f.readEnds(ctx, s, a)
 	var refused *eventstore.ServerError
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
-	case transport.IsDeniedByNode(err) && rulesOf(s.from.metadata).MaxAge == 0: // $all has the rest
+	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0: // $all has the rest
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		s.fail("%w", err)
 	case errors.As(err, &refused):
@@ -112,10 +117,10 @@ func (f *serverSource) ask(ctx context.Context, s *stream, a *answer) error {
 	return nil
 }
 
-func (f *serverSource) readEnds(ctx context.Context, s *stream, a *answer) error {
+func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *answer) error {
 	read := func(from eventstore.Checkpoint, opts ...eventstore.ReadOption) (eventstore.Page, error) {
 		return patiently(ctx, func(ctx context.Context) (eventstore.Page, error) {
-			page, err := f.Client.ReadPage(ctx, s.name, from, 1, append(opts, f.calls(), eventstore.RawLinks())...)
+			page, err := f.Client.ReadPage(ctx, s.Name, from, 1, append(opts, f.CallOptions(), eventstore.RawLinks())...)
 			a.found = a.found || err == nil
 			return page, err
 		})
@@ -124,12 +129,12 @@ func (f *serverSource) readEnds(ctx context.Context, s *stream, a *answer) error
 	if a.last = end.Last; err != nil || len(end.Events) == 0 { // events are hidden from the first one on
 		return err
 	}
-	if a.lastID, a.first = end.Events[0].Event.ID, 0; s.from.version != eventstore.NoStream || s.from.run > 0 {
+	if a.lastID, a.first = end.Events[0].Event.ID, 0; s.From.Version != eventstore.NoStream || s.From.RunStart > 0 {
 		begin, err := read(eventstore.Start)
-		if a.first = s.from.last + 1; len(begin.Events) > 0 {
+		if a.first = s.From.Last + 1; len(begin.Events) > 0 {
 			a.first = begin.Events[0].Event.Number
 		} else if err == nil && !begin.End {
-			err = f.read(ctx, s.name, begin.Next, func(r *eventstore.ResolvedEvent) error {
+			err = f.read(ctx, s.Name, begin.Next, func(r *eventstore.ResolvedEvent) error {
 				a.first = r.Event.Number
 				return errEnough
 			})
@@ -138,7 +143,7 @@ func (f *serverSource) readEnds(ctx context.Context, s *stream, a *answer) error
 			return err
 		}
 	}
-	for number, twice := range s.repeats {
+	for number, twice := range s.Repeats {
 		page, err := read(eventstore.At(number))
 		if err != nil {
 			return err
@@ -151,39 +156,39 @@ func (f *serverSource) readEnds(ctx context.Context, s *stream, a *answer) error
 }
 
 // settleEnd corrects the last event of a stream.
-func (s *stream) settleEnd(a *answer) {
-	from := &s.from
+func (s *Stream) settleEnd(a *answer) {
+	from := &s.From
 	switch {
-	case a.next >= 0 && a.next <= from.last: // the events from there on were the rest of an append that was cut
-		from.last, from.lastID = a.next-1, uuid.Nil
-	case !a.known, !a.found && (from.soft || a.changed), a.last < 0 && a.found:
-	case a.last > from.last && a.next != from.last+1:
+	case a.next >= 0 && a.next <= from.Last: // the events from there on were the rest of an append that was cut
+		from.Last, from.LastID = a.next-1, uuid.Nil
+	case !a.known, !a.found && (from.Soft || a.changed), a.last < 0 && a.found:
+	case a.last > from.Last && a.next != from.Last+1:
 		// See docs/maintainers/protocol.md, "Faults that lose events".
-		s.fail("event %d is missing from the source's $all; if a rerun reports the same, upgrade the server", from.last+1)
-	case a.last < from.last, a.last == from.last && a.lastID != uuid.Nil:
-		from.last, from.lastID = a.last, a.lastID
+		s.fail("event %d is missing from the source's $all; if a rerun reports the same, upgrade the server", from.Last+1)
+	case a.last < from.Last, a.last == from.Last && a.lastID != uuid.Nil:
+		from.Last, from.LastID = a.last, a.lastID
 	}
-	from.run = min(from.run, from.last+1)
+	from.RunStart = min(from.RunStart, from.Last+1)
 }
 
 // settleFirst sets the first event of a stream that can be read.
-func (s *stream) settleFirst(a *answer) {
-	from := &s.from
-	byRules, expires := from.first(), rulesOf(from.metadata).MaxAge > 0
-	switch s.first = min(a.first, from.last+1); {
-	case !a.known && !expires, a.changed && from.soft:
-		s.first = byRules
+func (s *Stream) settleFirst(a *answer) {
+	from := &s.From
+	byRules, expires := from.first(), RulesOf(from.Metadata).MaxAge > 0
+	switch s.First = min(a.first, from.Last+1); {
+	case !a.known && !expires, a.changed && from.Soft:
+		s.First = byRules
 	case a.changed && !expires: // then the answer can hide more than the survey
-		s.first = min(s.first, byRules)
-	case a.changed, !a.known, from.last < 0:
-	case s.first < from.firstByRules(): // for example, a server before 4.0 ignores numbers of more than 32 bits
-		from.soft, from.ignored, from.metadata = false, true, withoutRetention(from.metadata)
-	case from.soft && a.found && rulesOf(from.metadata).TruncateBefore == streammeta.Deleted32:
+		s.First = min(s.First, byRules)
+	case a.changed, !a.known, from.Last < 0:
+	case s.First < from.FirstByRules(): // for example, a server before 4.0 ignores numbers of more than 32 bits
+		from.Soft, from.Ignored, from.Metadata = false, true, withoutRetention(from.Metadata)
+	case from.Soft && a.found && RulesOf(from.Metadata).TruncateBefore == streammeta.Deleted32:
 		// From 4.0 on, this number is only a large $tb. The next one cannot be taken for a delete.
-		from.soft, from.metadata = false, streammeta.WithTruncateBefore(from.metadata, streammeta.Deleted32+1)
+		from.Soft, from.Metadata = false, streammeta.WithTruncateBefore(from.Metadata, streammeta.Deleted32+1)
 	}
-	if s.first < from.run {
+	if s.First < from.RunStart {
 		s.fail("event %d is missing from the source's $all, but earlier events are present; if a scavenge removed it, truncate the stream before %d",
-			from.run-1, from.run)
+			from.RunStart-1, from.RunStart)
 	}
 }

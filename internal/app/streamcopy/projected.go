@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"context"
@@ -12,16 +12,16 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/move/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
 // protections returns the metadata that users have set on the selected streams of system projections, such as the access
 // list of $ce-salary. They have no $tb, because the links get other numbers.
-func (p *plan) protections() []Other {
-	return slices.DeleteFunc(p.others.sorted(), func(o Other) bool {
+func (p *Plan) protections() []Other {
+	return slices.DeleteFunc(p.Others.Sorted(), func(o Other) bool {
 		return scope.KindOf(o.Stream).Fate != scope.Projected || !p.Select.HasGroupsOf(o.Stream)
 	})
 }
@@ -34,7 +34,7 @@ type protection struct {
 }
 
 // checkProtections finds the streams of projections whose metadata the sink cannot take.
-func (t *serverSink) checkProtections(ctx context.Context, p *plan) error {
+func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	before := t.protections
 	t.protections = make(map[string]*protection)
 	var changed []*protection
@@ -45,13 +45,13 @@ func (t *serverSink) checkProtections(ctx context.Context, p *plan) error {
 		}
 	}
 	failed := make([]error, len(changed))
-	err := eachIndex(ctx, len(changed), func(ctx context.Context, i int) error {
-		to := noStream
+	err := EachIndex(ctx, len(changed), func(ctx context.Context, i int) error {
+		to := NoStream
 		err := t.readMetadata(ctx, changed[i].Stream, &to)
 		if errors.Is(err, eventstore.ErrAccessDenied) {
 			failed[i], err = err, nil
-		} else if err == nil && !to.copied && to.metadata != nil && !sameRules(to.metadata, []byte(projectedMetadata)) &&
-			!sameRules(to.metadata, []byte(changed[i].Metadata)) {
+		} else if err == nil && !to.Copied && to.Metadata != nil && !SameRules(to.Metadata, []byte(projectedMetadata)) &&
+			!SameRules(to.Metadata, []byte(changed[i].Metadata)) {
 			failed[i] = errors.New("the copy would overwrite different metadata on the target; set the same metadata on both sides")
 		}
 		return err
@@ -67,24 +67,24 @@ func (t *serverSink) checkProtections(ctx context.Context, p *plan) error {
 
 // checkProjections names the system projections of the source whose streams the sink will not rebuild.
 // An empty server may not show which ones it runs, so a run that writes asks again at its end.
-func (t *serverSink) checkProjections(ctx context.Context, p *plan, final bool) {
+func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, final bool) {
 	if final {
-		maps.DeleteFunc(t.projections, func(_ string, state projecting) bool { return state == perhaps })
+		maps.DeleteFunc(t.Projections, func(_ string, state ProjectionState) bool { return state == PerhapsRunning })
 	}
 	for _, definition := range systemProjections {
-		if p.InUse || !p.others.projection(definition).Enabled {
+		if p.InUse || !p.Others.projection(definition).Enabled {
 			continue
 		}
-		switch name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.runsProjection(ctx, p, definition) {
-		case stopped:
-			p.noteEach("these system projections run only in the source; "+
+		switch name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.RunsProjection(ctx, p, definition) {
+		case Stopped:
+			p.NoteEach("these system projections run only in the source; "+
 				"enable them on the target if your applications read streams such as $ce-", name)
-		case perhaps:
+		case PerhapsRunning:
 			if final {
-				p.noteEach("the target does not report whether these system projections are running; "+
+				p.NoteEach("the target does not report whether these system projections are running; "+
 					"check that they are if your applications read streams such as $ce-", name)
 			}
-		case runs:
+		case Running:
 		}
 	}
 }
@@ -94,7 +94,7 @@ const protectEvery = 250 * time.Millisecond
 
 // protecting calls f. A projection replaces the metadata of a stream when it writes the first link, and lets everybody
 // read it. So protecting writes the metadata before f, and again and again until the stream exists.
-func (t *serverSink) protecting(ctx context.Context, f func() error) error {
+func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if err := t.protect(ctx); err != nil {
 		return err
 	}
@@ -113,9 +113,9 @@ func (t *serverSink) protecting(ctx context.Context, f func() error) error {
 }
 
 // settleProtections waits for the projections of the sink to create the protected streams, and names those that they have not.
-func (t *serverSink) settleProtections(ctx context.Context, p *plan, since time.Time) error {
+func (t *ServerSink) settleProtections(ctx context.Context, p *Plan, since time.Time) error {
 	waits := func(o *protection) bool {
-		return t.runsProjection(ctx, p, scope.ProjectionPrefix+index.ProjectionOf(o.Stream)) != stopped
+		return t.RunsProjection(ctx, p, scope.ProjectionPrefix+index.ProjectionOf(o.Stream)) != Stopped
 	}
 	for {
 		if err := t.protect(ctx); err != nil {
@@ -129,7 +129,7 @@ func (t *serverSink) settleProtections(ctx context.Context, p *plan, since time.
 		}
 	}
 	for _, o := range t.unsettled() {
-		p.noteEach("a projection makes its stream readable by everyone when it writes the first link; "+
+		p.NoteEach("a projection makes its stream readable by everyone when it writes the first link; "+
 			"rerun the command once these streams exist on the target, to restore their ACLs", o.Stream)
 	}
 	return nil
@@ -138,7 +138,7 @@ func (t *serverSink) settleProtections(ctx context.Context, p *plan, since time.
 // settlePatience is short, because the writers are stopped, and a stream may never get a link.
 const settlePatience = 2 * time.Second
 
-func (t *serverSink) unsettled() (list []*protection) {
+func (t *ServerSink) unsettled() (list []*protection) {
 	for _, o := range t.protections {
 		if !o.settled {
 			list = append(list, o)
@@ -147,16 +147,16 @@ func (t *serverSink) unsettled() (list []*protection) {
 	return list
 }
 
-func (t *serverSink) protect(ctx context.Context) error {
+func (t *ServerSink) protect(ctx context.Context) error {
 	list := t.unsettled()
-	return eachIndex(ctx, len(list), func(ctx context.Context, i int) error {
-		o, to := list[i], noStream
-		link, err := t.last(ctx, o.Stream) // the projection writes its metadata before the first link
+	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {
+		o, to := list[i], NoStream
+		link, err := t.Last(ctx, o.Stream) // the projection writes its metadata before the first link
 		if err == nil {
 			err = t.readMetadata(ctx, o.Stream, &to)
 		}
-		if err == nil && (to.metadata == nil || !sameRules(to.metadata, []byte(o.Metadata))) {
-			_, err = t.setMetadata(ctx, o.Stream, to.version, streammeta.WithTruncateBefore([]byte(o.Metadata), rulesOf(to.metadata).TruncateBefore))
+		if err == nil && (to.Metadata == nil || !SameRules(to.Metadata, []byte(o.Metadata))) {
+			_, err = t.setMetadata(ctx, o.Stream, to.Version, streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore))
 		}
 		if o.settled = err == nil && link.Event != nil; err != nil && !engine.IsConflict(err) {
 			return fmt.Errorf("copy the metadata of %q: %w", o.Stream, err)

@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"context"
@@ -66,7 +66,7 @@ func (q *queue) isFull() bool { return len(q.appends) >= pipelineAppends || q.by
 
 // piped is an append of the pipeline.
 type piped struct {
-	s        *stream
+	s        *Stream
 	stream   string // that of s, or of its metadata for a soft delete
 	number   int64
 	event    eventstore.EventData
@@ -75,24 +75,24 @@ type piped struct {
 	repeated bool            // it has been confirmed before
 }
 
-func (a *piped) isDelete() bool { return a.stream != a.s.name }
+func (a *piped) isDelete() bool { return a.stream != a.s.Name }
 func (a *piped) isStored() bool { return a.link != nil && a.link.Stored }
 func (a *piped) waits() bool    { return a.link != nil && !a.link.Done() }
 
 func (a *piped) String() string {
 	if a.isDelete() {
-		return fmt.Sprintf("the delete of %q", a.s.name)
+		return fmt.Sprintf("the delete of %q", a.s.Name)
 	}
 	return eventName(a.s, a.number)
 }
 
 // checkPipeline finds out whether the server keeps the order of appends in flight.
-func (t *serverSink) checkPipeline(ctx context.Context, p *plan) (err error) {
+func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	if t.probed || p.Unordered {
 		return nil
 	}
 	var streams, writes int64
-	for _, s := range p.round {
+	for _, s := range p.Round {
 		if _, events := s.missing(); events > 0 || s.deletes {
 			streams, writes = streams+1, writes+max(events, 1)
 		}
@@ -100,27 +100,27 @@ func (t *serverSink) checkPipeline(ctx context.Context, p *plan) (err error) {
 	if p.Stop == nil && (streams < 2 || writes < worthProbing) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	t.probed = true
-	if t.keepsOrder, err = t.Client.Transport(t.calls()).KeepsOrder(ctx, t.admin); err == nil && !t.keepsOrder {
-		p.noteWith(noteNoPipeline)
+	if t.keepsOrder, err = t.Client.Transport(t.CallOptions()).KeepsOrder(ctx, t.IsAdmin); err == nil && !t.keepsOrder {
+		p.NoteWith(noteNoPipeline)
 	}
 	return err
 }
 
 // pipeAll stores events with the numbers from first on, after all appends in flight.
-func (t *serverSink) pipeAll(ctx context.Context, p *plan, s *stream, first int64, events []eventstore.EventData) (err error) {
+func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int64, events []eventstore.EventData) (err error) {
 	whole := len(events) >= longRun && t.Client.Transport().Batches() // otherwise a cluster could cut the append
-	for len(events) > 0 && err == nil && s.err == nil {
+	for len(events) > 0 && err == nil && s.Err == nil {
 		part := batch(events, t.appendSize)
 		if whole && len(part) >= longRun {
-			if err = t.drain(ctx, p); err == nil && s.err == nil {
-				err = p.tolerate(s, t.appendAll(ctx, p, s.name, first, part))
+			if err = t.drain(ctx, p); err == nil && s.Err == nil {
+				err = p.tolerate(s, t.appendAll(ctx, p, s.Name, first, part))
 			}
 		} else {
-			for i := 0; i < len(part) && err == nil && s.err == nil; i++ {
-				err = t.pipe(ctx, p, &piped{s: s, stream: s.name, number: first + int64(i), event: part[i]})
+			for i := 0; i < len(part) && err == nil && s.Err == nil; i++ {
+				err = t.pipe(ctx, p, &piped{s: s, stream: s.Name, number: first + int64(i), event: part[i]})
 			}
 		}
 		first, events = first+int64(len(part)), events[len(part):]
@@ -129,7 +129,7 @@ func (t *serverSink) pipeAll(ctx context.Context, p *plan, s *stream, first int6
 }
 
 // pipe sends an append, and waits while too many are in flight.
-func (t *serverSink) pipe(ctx context.Context, p *plan, a *piped) error {
+func (t *ServerSink) pipe(ctx context.Context, p *Plan, a *piped) error {
 	t.inFlight.push(a)
 	t.send(a)
 	for q := &t.inFlight; len(q.appends) > 0 && (q.isFull() || a.link == nil || !q.appends[0].waits()); {
@@ -141,7 +141,7 @@ func (t *serverSink) pipe(ctx context.Context, p *plan, a *piped) error {
 }
 
 // send adds an append to the chain. One that a server may refuse for its form stays unsent, and pipe waits for it.
-func (t *serverSink) send(a *piped) {
+func (t *ServerSink) send(a *piped) {
 	e := &a.event
 	if a.link = nil; t.chain == nil || e.ID == uuid.Nil || e.Type == "" || weight(e) > t.appendSize {
 		return
@@ -154,7 +154,7 @@ func (t *serverSink) send(a *piped) {
 }
 
 // drain waits until no append is in flight.
-func (t *serverSink) drain(ctx context.Context, p *plan) error {
+func (t *ServerSink) drain(ctx context.Context, p *Plan) error {
 	for len(t.inFlight.appends) > 0 {
 		if err := t.confirm(ctx, p); err != nil {
 			return err
@@ -164,17 +164,17 @@ func (t *serverSink) drain(ctx context.Context, p *plan) error {
 }
 
 // confirm waits until the first append in flight is stored, or until its stream has failed.
-func (t *serverSink) confirm(ctx context.Context, p *plan) error {
+func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 	if err := wait(ctx, t.inFlight.appends[0]); err != nil {
 		return err
 	}
-	if first := t.inFlight.appends[0]; first.link != nil && !first.isStored() && first.s.err == nil {
+	if first := t.inFlight.appends[0]; first.link != nil && !first.isStored() && first.s.Err == nil {
 		t.rewind()
 	}
 	a := t.inFlight.pop()
 	if a.isStored() {
 		a.position = a.link.Position
-	} else if a.s.err == nil {
+	} else if a.s.Err == nil {
 		if err := t.restart(ctx, p, a); err != nil {
 			return err
 		}
@@ -200,7 +200,7 @@ func (t *serverSink) confirm(ctx context.Context, p *plan) error {
 }
 
 // rewind puts the last confirmed appends before those in flight.
-func (t *serverSink) rewind() {
+func (t *ServerSink) rewind() {
 	again := t.confirmed
 	if len(again.appends) == 0 {
 		return
@@ -224,11 +224,11 @@ func wait(ctx context.Context, appends ...*piped) error {
 }
 
 // restart stores an append alone, and then sends those behind it on a new chain.
-func (t *serverSink) restart(ctx context.Context, p *plan, a *piped) error {
+func (t *ServerSink) restart(ctx context.Context, p *Plan, a *piped) error {
 	if err := wait(ctx, t.inFlight.appends...); err != nil {
 		return err
 	}
-	t.chain = t.Client.Transport(t.calls()).Chain() // first, so that it breaks if the call needs another connection
+	t.chain = t.Client.Transport(t.CallOptions()).Chain() // first, so that it breaks if the call needs another connection
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*piped).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
 			_ = p.outOfOrder(a.s, fmt.Sprintf("the target rejected %v but stored %s", a, storedOf(t.inFlight.appends[i:])))
@@ -238,7 +238,7 @@ func (t *serverSink) restart(ctx context.Context, p *plan, a *piped) error {
 		}
 	}
 	for _, later := range t.inFlight.appends {
-		if !later.isStored() && later.s.err == nil {
+		if !later.isStored() && later.s.Err == nil {
 			t.send(later)
 		}
 	}
@@ -254,10 +254,10 @@ func storedOf(appends []*piped) string {
 	return fmt.Sprintf("%d events that come after it, from %v to %v", len(stored), stored[0], stored[len(stored)-1])
 }
 
-func (t *serverSink) storeAlone(ctx context.Context, a *piped) error {
-	limited, cancel := context.WithTimeout(ctx, patience)
+func (t *ServerSink) storeAlone(ctx context.Context, a *piped) error {
+	limited, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
-	written, err := t.Client.AppendOne(limited, a.stream, eventstore.ExpectedVersion(a.number-1), a.event, t.calls())
+	written, err := t.Client.AppendOne(limited, a.stream, eventstore.ExpectedVersion(a.number-1), a.event, t.CallOptions())
 	if a.position = written.Position.Commit; a.isDelete() && engine.IsConflict(err) { // another run has changed the metadata
 		return t.delete(ctx, a.s)
 	}

@@ -1,4 +1,4 @@
-package transfer
+package streamcopy
 
 import (
 	"context"
@@ -12,21 +12,21 @@ import (
 )
 
 // compare finds the streams of the round whose events in the sink are not the first events of the source.
-func (p *plan) compare(ctx context.Context) error {
+func (p *Plan) compare(ctx context.Context) error {
 	var lacks, skips bool // the sink lacks an event, and has a later one
-	if slices.ContainsFunc(p.round, func(s *stream) bool { return s.to.last > s.agreed }) {
-		step := p.begin("comparing")
-		for _, s := range p.round {
-			step.Total.Add(max(s.from.last+1-s.start, 0))
+	if slices.ContainsFunc(p.Round, func(s *Stream) bool { return s.To.Last > s.agreed }) {
+		step := p.Progress.Begin("comparing")
+		for _, s := range p.Round {
+			step.Total.Add(max(s.From.Last+1-s.start, 0))
 		}
-		err := p.From.events(ctx, p, func(s *stream, e *eventstore.Event) error {
+		err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
 			if e == nil {
 				return nil
 			}
 			step.Events.Add(1)
 			if s.compares(e.Number) {
-				if step.Done.Add(1); e.Number <= s.to.last {
-					s.want, skips = s.want+p.hash(e), skips || lacks
+				if step.Done.Add(1); e.Number <= s.To.Last {
+					s.want, skips = s.want+p.Hash(e), skips || lacks
 					p.follow(&p.inSource, s, e.Number)
 				} else {
 					lacks = true
@@ -39,9 +39,9 @@ func (p *plan) compare(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, s := range p.round {
-		if s.from.last >= 0 && s.from.lastID != uuid.Nil { // a file has this id also if it does not have the event
-			s.compareLast(s.from.last, s.from.lastID)
+	for _, s := range p.Round {
+		if s.From.Last >= 0 && s.From.LastID != uuid.Nil { // a file has this id also if it does not have the event
+			s.compareLast(s.From.Last, s.From.LastID)
 		}
 		p.check(s)
 		s.deletes = p.deletes(s)
@@ -51,34 +51,34 @@ func (p *plan) compare(ctx context.Context) error {
 
 // compareLast compares an event of the source with the last one of the sink, if they have the same number. So a stream
 // is recognized also by an event that is deleted.
-func (s *stream) compareLast(number int64, id uuid.UUID) {
-	if number != s.to.last || number == s.to.filler || s.to.lastID == uuid.Nil {
+func (s *Stream) compareLast(number int64, id uuid.UUID) {
+	if number != s.To.Last || number == s.To.filler || s.To.LastID == uuid.Nil {
 		return
 	}
-	if s.same = id == s.to.lastID; !s.same {
+	if s.same = id == s.To.LastID; !s.same {
 		s.fail(differs)
 	}
 }
 
 // found records an event of the sink.
-func (p *plan) found(s *stream, e *eventstore.Event, isMetadata bool) {
-	if !isMetadata && e.Number <= s.to.last && !isTombstone(e) { // a cluster has cut the append, and has got it again
+func (p *Plan) found(s *Stream, e *eventstore.Event, isMetadata bool) {
+	if !isMetadata && e.Number <= s.To.Last && !IsTombstone(e) { // a cluster has cut the append, and has got it again
 		return
 	}
 	if !isMetadata && s.compares(e.Number) {
-		if p.InUse && s.to.last < 0 { // programs may have removed the events before it
+		if p.InUse && s.To.Last < 0 { // programs may have removed the events before it
 			s.start = e.Number
 		}
-		s.got += p.hash(e)
+		s.Got += p.Hash(e)
 		p.follow(&p.inSink, s, e.Number)
-	} else if !isMetadata && p.InUse && s.to.last < 0 && e.Number > s.from.last {
-		s.start = s.from.last + 1
+	} else if !isMetadata && p.InUse && s.To.Last < 0 && e.Number > s.From.Last {
+		s.start = s.From.Last + 1
 	}
-	s.to.apply(e, isMetadata)
+	s.To.Apply(e, isMetadata)
 }
 
-// hash returns a hash of everything that a copy keeps of an event.
-func (p *plan) hash(e *eventstore.Event) uint64 {
+// Hash returns a hash of everything that a copy keeps of an event.
+func (p *Plan) Hash(e *eventstore.Event) uint64 {
 	var h maphash.Hash
 	h.SetSeed(p.seed)
 	var buffer [48]byte

@@ -1,0 +1,45 @@
+package streamcopy
+
+import (
+	"context"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+)
+
+// ProjectionState says whether a server runs a system projection.
+type ProjectionState int
+
+const (
+	PerhapsRunning ProjectionState = iota // without its HTTP API, an empty server that has no definitions of projections does not tell
+	Running
+	Stopped
+)
+
+// RunsProjection reports whether the server runs byCategory or byEventType. It needs p.target, and asks only once.
+func (t *ServerSink) RunsProjection(ctx context.Context, p *Plan, definition string) ProjectionState {
+	if state, known := t.Projections[definition]; known {
+		return state
+	}
+	state := PerhapsRunning
+	if t.AskProjection != nil {
+		state = t.AskProjection(ctx, strings.TrimPrefix(definition, scope.ProjectionPrefix))
+	}
+	switch {
+	case state != PerhapsRunning:
+	case p.target.projection(definition).Enabled:
+		state = Running
+	case p.target[definition].Data != "":
+		state = Stopped
+	case t.HasLinks(ctx): // the embedded server stores no definitions
+		state = Running
+	}
+	t.Projections[definition] = state
+	return state
+}
+
+// HasLinks reports whether the system projections of the server have written anything.
+func (s Server) HasLinks(ctx context.Context) bool {
+	link, _ := s.Last(ctx, "$streams") // an error leaves the question open
+	return link.Event != nil
+}

@@ -1,0 +1,170 @@
+package streamcopy
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+// ToServer returns a [Sink] that writes to a server. It is faster if the user is allowed to read $all.
+func ToServer(s Server) *ServerSink {
+	return &ServerSink{Server: s, appendSize: maxAppendSize, Projections: make(map[string]ProjectionState)}
+}
+
+// ServerSink is a server as a [Sink].
+type ServerSink struct {
+	Server
+	writer
+
+	// AskProjection, if not nil, asks the server's HTTP API whether the projection with a name is running.
+	AskProjection func(ctx context.Context, name string) ProjectionState
+	// Projections has the answers of RunsProjection so far.
+	Projections map[string]ProjectionState
+
+	part       span      // that was read last
+	appendSize int       // how many bytes an append may have
+	verifiedAt time.Time // the end of the last round
+	sized      bool      // the server has accepted this size
+
+	IsAdmin       bool   // the user is an administrator
+	unknown       bool   // the user may not read the default access lists
+	checkedRules  string // the default access lists of both sides at the last check
+	checkedLogins bool
+	protected     string // a stream that not everybody may read
+	protections   map[string]*protection
+}
+
+// tolerate returns an error that ends the run. With InUse, an error about one stream only makes this stream fail.
+func (p *Plan) tolerate(s *Stream, err error) error {
+	ofStream := errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) ||
+		errors.Is(err, eventstore.ErrTooLarge)
+	switch {
+	case engine.IsConflict(err):
+		s.fail("%s: %w", differs, err)
+	case ofStream:
+		s.fail("%w", err)
+	default:
+		return err
+	}
+	if p.InUse {
+		return nil
+	}
+	return ErrIncomplete
+}
+
+func (t *ServerSink) serverSink() *ServerSink { return t }
+
+// BetweenRounds implements [Sink].
+func (*ServerSink) BetweenRounds(context.Context, *Plan) error { return nil }
+
+func (t *ServerSink) Store(ctx context.Context, p *Plan, events func() error) error {
+	return t.protecting(ctx, func() error {
+		err := each(ctx, p.Round, func(ctx context.Context, s *Stream) error { return p.tolerate(s, t.prepare(ctx, p, s)) })
+		if err != nil {
+			return err
+		}
+		return t.writeAll(ctx, p, events)
+	})
+}
+
+func (t *ServerSink) Finish(ctx context.Context, p *Plan) error {
+	t.checkProjections(ctx, p, true)
+	return t.settleProtections(ctx, p, t.verifiedAt)
+}
+
+// fillersAtOnce is how many fillers are made at a time.
+const fillersAtOnce = 1000
+
+// FillerID returns the ID of a filler, by which a link to it is recognized too.
+func FillerID(stream string, number int64) uuid.UUID {
+	return uuid.NewSHA1(uuid.NameSpaceURL, []byte(scope.FillerType+"/"+strconv.FormatInt(number, 10)+"@"+stream))
+}
+
+// prepare writes the metadata of a stream, and then its fillers. So no reader sees a filler, or an event without its
+// access list. Neither has a place in the order of $all, so all streams of a round are prepared side by side.
+func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
+	if s.failed() || s.To.Hard || s.From.Hard || s.From.Soft && !s.deletes {
+		return nil
+	}
+	if err := t.writeMetadata(ctx, p, s); err != nil {
+		return err
+	}
+	for next := s.To.Last + 1; next < s.First; next += fillersAtOnce {
+		fillers := make([]eventstore.EventData, min(s.First-next, fillersAtOnce))
+		for i := range fillers { // each run makes the same ids
+			id := FillerID(s.Name, next+int64(i))
+			fillers[i] = eventstore.EventData{ID: id, Type: scope.FillerType}
+		}
+		if err := t.appendAll(ctx, p, s.Name, next, fillers); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// WriteStream writes a stream that is not part of the plan, whose present state is to: its metadata, the fillers before first,
+// and then some events. Options.InUse does not apply to it.
+func (t *ServerSink) WriteStream(
+	ctx context.Context, progress *Progress, name string, to State, metadata []byte, first int64, events []eventstore.EventData,
+) error {
+	s := &Stream{Name: name, From: NoStream, To: to, First: first}
+	s.From.Metadata = metadata
+	exact := &Plan{Options: Options{Progress: progress}}
+	if err := t.prepare(ctx, exact, s); err != nil {
+		return err
+	}
+	return t.appendAll(ctx, exact, name, max(first, to.Last+1), events)
+}
+
+func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) error {
+	for to, attempts := s.To, 1; ; attempts++ {
+		metadata := p.MetadataFor(s, &to)
+		if s.prepared = to.Version; hasMetadata(&to, metadata, p.InUse || s.From.Soft) {
+			return nil
+		}
+		if len(metadata) == 0 {
+			metadata = []byte("{}")
+		}
+		written, err := t.setMetadata(ctx, s.Name, to.Version, metadata)
+		switch s.prepared = written.Last; {
+		case err == nil && to.Soft: // the server restores the stream, and writes the metadata again with its own $tb
+			to.Soft, to.Copied, to.Version, to.Metadata = false, true, written.Last+1, streammeta.Restored(metadata, to.Last+1)
+			continue
+		case !engine.IsConflict(err) || attempts >= 10:
+			return err
+		}
+		if err := errors.Join(pause.For(ctx, 50*time.Millisecond), t.readMetadata(ctx, s.Name, &to)); err != nil {
+			return err
+		}
+	}
+}
+
+// hasMetadata reports whether a state has these metadata. Those that a run has written must have the same bytes, unless
+// the meaning is enough.
+func hasMetadata(to *State, metadata []byte, meaning bool) bool {
+	if !meaning && (to.Copied || to.Version == eventstore.NoStream) && len(metadata) > 0 {
+		return bytes.Equal(metadata, to.Metadata)
+	}
+	return streammeta.Same(metadata, to.Metadata)
+}
+
+// setMetadata is Client.SetRawMetadata with an id that ends with copiedMark.
+func (t *ServerSink) setMetadata(
+	ctx context.Context, name string, expected eventstore.ExpectedVersion, metadata []byte,
+) (eventstore.WriteResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	e := eventstore.EventData{ID: uuid.New(), Type: streammeta.EventType, JSON: true, Data: metadata}
+	copy(e.ID[len(e.ID)-len(copiedMark):], copiedMark)
+	return t.Client.AppendOne(ctx, streammeta.Prefix+name, expected, e, t.CallOptions())
+}

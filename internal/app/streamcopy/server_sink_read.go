@@ -1,0 +1,105 @@
+package streamcopy
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+func (t *ServerSink) Inspect(ctx context.Context, p *Plan) error {
+	if err := t.readOn(ctx, p, "reading the target"); err != nil {
+		return err
+	}
+	return t.readTarget(ctx, p)
+}
+
+func (t *ServerSink) Verify(ctx context.Context, p *Plan) error {
+	err := t.readOn(ctx, p, "verifying")
+	t.verifiedAt = time.Now()
+	return err
+}
+
+// readOn reads what was written to the server since the last call.
+func (t *ServerSink) readOn(ctx context.Context, p *Plan, name string) error {
+	if len(p.Round) == 0 {
+		return nil
+	}
+	step := p.Progress.Begin(name)
+	if !p.blind {
+		part, err := t.next(ctx, t.part)
+		p.blind = transport.IsDeniedByNode(err)
+		if !p.blind {
+			t.part = part
+			if err != nil {
+				return err
+			}
+			return t.scan(ctx, part, &p.Select, step, func(r *eventstore.ResolvedEvent) error {
+				if name, isMetadata := StreamOf(r.Event); p.Selects(name) {
+					s := p.Entry(name)
+					if !s.Known {
+						p.Note(noteOthers, name)
+					}
+					p.found(s, r.Event, isMetadata)
+				}
+				return nil
+			})
+		}
+	}
+	step.Total.Store(int64(len(p.Round)))
+	return each(ctx, p.Round, func(ctx context.Context, s *Stream) error {
+		defer step.Done.Add(1)
+		err := t.readStream(ctx, p, s)
+		if errors.Is(err, eventstore.ErrAccessDenied) {
+			s.fail("%w; connect to the target as an admin", err)
+			return nil
+		}
+		return err
+	})
+}
+
+// readStream is readOn for one stream, without $all. It cannot see events that the metadata hide.
+func (t *ServerSink) readStream(ctx context.Context, p *Plan, s *Stream) error {
+	page, err := t.Page(ctx, s.Name, eventstore.End, 1, eventstore.Backward())
+	if s.To.Hard = errors.Is(err, eventstore.ErrStreamDeleted); err != nil {
+		if s.To.Hard {
+			return nil
+		}
+		return err
+	}
+	if page.Last > s.To.Last {
+		err = t.read(ctx, s.Name, eventstore.At(s.To.Last+1), func(e *eventstore.ResolvedEvent) error {
+			p.found(s, e.Event, false)
+			return nil
+		})
+	}
+	if page.Last > s.To.Last {
+		if s.To.Last, s.To.LastID = page.Last, uuid.Nil; page.Last < s.First {
+			s.To.filler = page.Last // or another event that both sides have deleted
+		} else if p.InUse && s.Got == 0 {
+			s.start = page.Last + 1
+		}
+	}
+	if err != nil {
+		return err
+	}
+	err = t.readMetadata(ctx, s.Name, &s.To)
+	if transport.IsDeniedByNode(err) && len(s.From.Metadata) == 0 {
+		return nil // there are none to copy
+	}
+	return err
+}
+
+func (t *ServerSink) readMetadata(ctx context.Context, name string, to *State) error {
+	last, err := t.Last(ctx, streammeta.Prefix+name)
+	if last.Event != nil {
+		to.Soft = false // the last event is the truth
+		to.Apply(last.Event, true)
+	}
+	return err
+}

@@ -1,0 +1,79 @@
+package streamcopy
+
+import (
+	"context"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+)
+
+// FromServer returns a [Source] that reads from a server. The user needs permission to read $all.
+func FromServer(s Server) *ServerSource { return &ServerSource{Server: s} }
+
+// ServerSource is a server as a [Source].
+type ServerSource struct {
+	Server
+
+	// SawOfGroups, if not nil, gets the events of the streams that belong to groups during a survey.
+	SawOfGroups func(*eventstore.ResolvedEvent) error
+
+	part span // of the last survey
+}
+
+func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
+	if f.part, err = f.next(ctx, f.part); err != nil {
+		return err
+	}
+	if !p.OthersKnown {
+		if p.ChecksLinks, err = f.checksLinks(ctx); err != nil {
+			return err
+		}
+	}
+	p.OthersKnown, p.UpTo = true, f.part.end
+	err = f.scan(ctx, f.part, &p.Select, p.Progress.Begin("reading the source"), func(r *eventstore.ResolvedEvent) error {
+		name, isMetadata := StreamOf(r.Event)
+		if p.Selects(name) {
+			p.Changed(name).add(p, r, isMetadata)
+			return nil
+		}
+		p.SawName(name)
+		if scope.KindOf(name).Fate != scope.OfGroups {
+			p.Others.add(r.Event)
+		} else if f.SawOfGroups != nil {
+			return f.SawOfGroups(r)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return f.askAll(ctx, p)
+}
+
+// add records the next event of a stream or of its metadata in $all of the source.
+func (s *Stream) add(p *Plan, r *eventstore.ResolvedEvent, isMetadata bool) {
+	e := r.Event
+	if !isMetadata && !IsTombstone(e) {
+		if p.Saw(s, e); e.Number <= s.From.Last {
+			s.addRepeat(r)
+			return
+		}
+	}
+	if s.From.Apply(e, isMetadata); s.From.Soft || s.From.Hard {
+		s.deletedAt = r.Position
+	}
+}
+
+func (f *ServerSource) Events(ctx context.Context, p *Plan, yield func(*Stream, *eventstore.Event) error) error {
+	return f.scan(ctx, f.part, &p.Select, nil, func(r *eventstore.ResolvedEvent) error {
+		name, isMetadata := StreamOf(r.Event)
+		switch s := p.ByName[name]; {
+		case s == nil || !s.InRound:
+		case (s.From.Soft || s.From.Hard) && r.Position == s.deletedAt:
+			return yield(s, nil)
+		case !isMetadata && !IsTombstone(r.Event) && s.has(r):
+			return yield(s, r.Event)
+		}
+		return nil
+	})
+}

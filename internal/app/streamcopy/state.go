@@ -1,0 +1,104 @@
+package streamcopy
+
+import (
+	"bytes"
+	"math"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+const (
+	tombstoneType = "$streamDeleted"
+	LinkType      = "$>"
+
+	// The types of the events in a stream of typed.StreamKeys.
+	keyType, ErasedKeyType = "personal-key", "personal-key-erased"
+
+	// copiedMark is the end of the id of each metadata event that a run writes. So a later run can tell metadata that
+	// are out of date from those that somebody has set on the sink.
+	copiedMark = "copied"
+)
+
+// State is what one side has of a stream.
+type State struct {
+	Last      int64 // the number of the last event, -1 without events
+	LastID    uuid.UUID
+	RunStart  int64                      // all events from this number to last are in the log
+	beforeRun int64                      // the last event in the log before them, or -1
+	filler    int64                      // the number of the last filler, or -1
+	erased    int64                      // the number of the last event that erases a key, or 0
+	IsKey     bool                       // the stream has a key of package typed
+	Metadata  []byte                     // see harmless
+	Ignored   bool                       // the server ignores the original of the metadata
+	Version   eventstore.ExpectedVersion // of the metadata
+	Copied    bool                       // a run has written the metadata, and no program has changed them since
+	Soft      bool                       // the stream is soft-deleted
+	Hard      bool
+}
+
+var NoStream = State{Last: -1, beforeRun: -1, filler: -1, Version: eventstore.NoStream}
+
+// Apply changes the state for the next event in the log of a server. The event is in the stream or in its metadata.
+//
+// A write to a soft-deleted stream makes the server write new metadata a moment later. A round can end between the two,
+// so apply makes the same change at once.
+func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
+	switch {
+	case isMetadata:
+		restores := s.Soft && e.Number == int64(s.Version)+1
+		s.Copied = bytes.HasSuffix(e.ID[:], []byte(copiedMark)) || s.Copied && streammeta.Same(e.Data, s.Metadata)
+		s.Version = e.Version()
+		s.Metadata, s.Ignored = Harmless(e.Data, e.JSON)
+		m := RulesOf(s.Metadata)
+		if s.Soft = m.SoftDeleted(); restores && !s.Soft && m.TruncateBefore <= s.Last {
+			s.Metadata = streammeta.WithTruncateBefore(s.Metadata, s.Last+1)
+		}
+	case IsTombstone(e):
+		s.Soft, s.Hard = false, true
+	default:
+		if s.Soft {
+			s.Soft, s.Metadata = false, streammeta.WithTruncateBefore(s.Metadata, e.Number)
+		}
+		if e.Number != s.Last+1 {
+			s.RunStart, s.beforeRun = e.Number, s.Last
+		}
+		switch s.Last, s.LastID = e.Number, e.ID; e.Type {
+		case scope.FillerType:
+			s.filler = e.Number
+		case keyType:
+			s.IsKey = true
+		case ErasedKeyType:
+			s.IsKey, s.erased = true, e.Number
+		}
+	}
+}
+
+func IsTombstone(e *eventstore.Event) bool {
+	return e.Type == tombstoneType && e.Number >= math.MaxInt32
+}
+
+// FirstByRules returns the number of the first event that $tb and $maxCount leave readable, or last+1.
+func (s *State) FirstByRules() int64 {
+	if s.Soft || s.Hard {
+		return s.Last + 1
+	}
+	m := RulesOf(s.Metadata)
+	first := m.TruncateBefore
+	if m.MaxCount > 0 {
+		first = max(first, s.Last+1-m.MaxCount)
+	}
+	return min(first, s.Last+1)
+}
+
+// first is firstByRules without the events that a scavenge has removed. It does not know which events have expired.
+func (s *State) first() int64 {
+	first := s.FirstByRules()
+	if first > s.beforeRun {
+		first = max(first, s.RunStart)
+	}
+	return min(first, s.Last+1)
+}
