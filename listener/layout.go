@@ -22,7 +22,9 @@ import (
 type layout struct{ partitions, first, last int }
 
 const (
-	layoutTag = "partitions %d epochs %d-%d"
+	// Earlier releases quote the checkpoint in an error that advises to clear it.
+	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
+	roundTag  = ", reset %d" // follows layoutTag; see resetTo
 	epochTag  = "epoch %d"
 )
 
@@ -33,8 +35,18 @@ func layoutOf(stored eventstore.Checkpoint) (in layout) {
 }
 
 func withLayout(at eventstore.Checkpoint, in layout) eventstore.Checkpoint {
-	// Earlier releases quote the checkpoint in an error that advises to clear it.
-	return checkpoints.WithTag(at, fmt.Sprintf(layoutTag+" (in use: do not clear)", in.partitions, in.first, in.last))
+	return checkpoints.WithTag(at, fmt.Sprintf(layoutTag, in.partitions, in.first, in.last))
+}
+
+func roundOf(stored eventstore.Checkpoint) (round int) {
+	_, tag := checkpoints.SplitTag(stored)
+	_, _ = fmt.Sscanf(tag, layoutTag+roundTag, new(int), new(int), new(int), &round)
+	return round
+}
+
+func withRound(stored eventstore.Checkpoint, round int) eventstore.Checkpoint {
+	in := layoutOf(stored)
+	return checkpoints.WithTag(stored, fmt.Sprintf(layoutTag+roundTag, in.partitions, in.first, in.last, round))
 }
 
 // epochOf returns 0 for a checkpoint without an epoch.

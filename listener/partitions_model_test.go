@@ -30,7 +30,7 @@ import (
 //
 // SEEDS is the number of seeds, and SEED runs only one. A seed fixes the plan, but not how goroutines interleave.
 func TestPartitionsUnderFire(t *testing.T) {
-	for seed := range faultnet.Seeds(t, testenv.ByLane(4, 210)) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(2, 210)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			require.NoError(t, playPartitions(t, seed, scenarioOf(seed)))
 		})

@@ -55,34 +55,53 @@ func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.
 	return nil
 }
 
-// resetTo makes the changes of Reset; see layout.go.
+// resetTo makes the changes of Reset; see layout.go. A failover of the store can lose the last commits, and so let a partition
+// continue. So it counts its rounds in the listener's checkpoint, and deletes the data only if the store still has a round in which
+// all partitions were stopped from the beginning.
 func resetTo[T any](ctx context.Context, store TxStore[T], name string, from eventstore.Checkpoint, deleteData func(context.Context, T) error) error {
-	var stopped layout // whose partitions cannot commit any more
+	var found, stopped layout
+	var round, stoppedRound int
 	for {
-		found := stopped
+		isDone := false
 		err := store.InTx(ctx, name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-			found = layoutOf(at)
-			if found != stopped {
-				return at, nil
+			found, round = layoutOf(at), roundOf(at)
+			areStopped := found == stopped && round >= stoppedRound // another Reset may have added rounds
+			isDone = areStopped || found.partitions == 0
+			if isDone {
+				return from, deleteData(ctx, tx)
 			}
-			return from, deleteData(ctx, tx)
+			round++
+			return withRound(at, round), nil
 		})
-		if err == nil && found == stopped {
+		if err == nil && isDone {
 			return nil
 		}
-		stopped = found
-		for number := 0; number < stopped.partitions && err == nil; number++ {
-			err = store.InTx(ctx, inPartition(name, partitionName(number)), func(_ T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-				if epochOf(at) < stopped.first { // it is not valid, and must not become so if the reset fails
-					return at, nil
-				}
-				return withEpoch(at, max(epochOf(at), stopped.last+1)), nil
-			})
+		wereRunning := false
+		if err == nil {
+			wereRunning, err = stopPartitions(ctx, store, name, found)
 		}
 		if err != nil {
-			return errors.Join(err, continuePartitions(ctx, store, name, stopped))
+			return errors.Join(err, continuePartitions(ctx, store, name, found))
+		}
+		stopped, stoppedRound = found, round
+		if wereRunning {
+			stopped = layout{}
 		}
 	}
+}
+
+// stopPartitions raises the epochs of the partitions out of their layout. It leaves an earlier one, which must not become valid
+// if the reset fails.
+func stopPartitions[T any](ctx context.Context, store TxStore[T], name string, in layout) (wereRunning bool, err error) {
+	for number := 0; number < in.partitions && err == nil; number++ {
+		err = store.InTx(ctx, inPartition(name, partitionName(number)), func(_ T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			if in.check(at) == nil {
+				wereRunning, at = true, withEpoch(at, in.last+1)
+			}
+			return at, nil
+		})
+	}
+	return wereRunning, err
 }
 
 // continuePartitions lets the partitions continue after a reset has failed, also if ctx has ended.
