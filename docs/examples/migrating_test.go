@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// The code of how-to/migrate.md. The code with the other Go clients is in tests/official/clients and bench/gesclient.
+// The code of how-to/migrate.md. The code with the official client is in tests/official/clients.
 
 func fromTheOfficialClient(ctx context.Context, client *eventstore.Client, commit, prepare uint64, handle func(*eventstore.Event) error) error {
 	sub, err := subscription.Open(ctx, client, subscription.Config{

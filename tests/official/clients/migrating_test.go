@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// followOrders is the code with the official client in docs/how-to/migrate.md.
+// followOrders is the code with the official client that the example in docs/how-to/migrate.md replaces.
 func followOrders(ctx context.Context, client *kurrentdb.Client, commit, prepare uint64, handle func(*kurrentdb.RecordedEvent) error) error {
 	sub, err := client.SubscribeToAll(ctx, kurrentdb.SubscribeToAllOptions{
 		From:   kurrentdb.Position{Commit: commit, Prepare: prepare},

@@ -124,7 +124,7 @@ func namesIn(cell string) (names []string) {
 }
 
 func TestThePageMapsEachNameOfTheOfficialClient(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/client-mappings.md")
+	page, err := os.ReadFile("../../../docs/maintainers/client-mappings.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(page), namesHeading)
 	require.True(t, found)
@@ -162,7 +162,7 @@ func TestThePageMapsEachNameOfTheOfficialClient(t *testing.T) {
 		}
 	}
 	for _, name := range official {
-		assert.True(t, mapped[name], "docs/reference/client-mappings.md does not map %s", name)
+		assert.True(t, mapped[name], "docs/maintainers/client-mappings.md does not map %s", name)
 	}
 }
 
