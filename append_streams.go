@@ -34,13 +34,24 @@ type StreamAppend struct {
 // expected version. If checks fail, the Err field of the [*OpError] joins one *OpError per failed stream, each wrapping
 // a [*WrongExpectedVersionError] or [ErrStreamDeleted]. Servers before 26.0.3 report only one failed stream.
 //
-// The server re-encodes event metadata as a JSON object and adds the keys $schema.name and $schema.format. Metadata
-// that it would change in any other way is rejected with ErrArgument, as are links and stream names that differ only in
-// case. See docs/reference/appends.md, "Metadata and other restrictions".
+// A check without events requires permission to read the stream, and treats a hard-deleted stream as [NoStream]. For
+// [ErrAccessDenied], the message names the first stream that the user may not access.
 //
-// AppendStreams first waits for the client's earlier appends to the same streams to complete. When a reply is lost, it
-// looks for the events in the streams before it resends them. If that is inconclusive and resending could store them
-// twice, it fails with an error for which [MaybeApplied] reports true.
+// The server re-encodes event metadata as a JSON object and adds the keys $schema.name, which is the event type, and
+// $schema.format, which is "Json" or "Bytes". Input that it would change in any other way fails with ErrArgument:
+//
+//   - stream names that differ only in case, or two events with the same ID
+//   - an event type with characters other than letters, digits and _.$:- (which rules out links)
+//   - metadata that is not a JSON object, has a blank or duplicate key, or is nested more than 20 levels deep
+//   - a number in the metadata from 10^15 on, or with more digits than a float64 holds; write it as a string
+//   - a key that starts with "$schema.", unless it has the value that the server would add
+//
+// AppendStreams first waits for the client's earlier appends to the same streams to complete, and is always sent to the
+// leader. It counts as one call for [WithMaxInFlight], and hooks see the command AppendStreams without a stream name.
+//
+// When a reply is lost, it looks for the events in the streams before it resends them. If that is inconclusive and
+// resending could store them twice, it fails with an error for which [MaybeApplied] reports true. A call that mixes
+// stored events with new ones fails with [ErrWrongExpectedVersion], even with Any.
 func (c *Client) AppendStreams(ctx context.Context, appends []StreamAppend, opts ...CallOption) ([]WriteResult, error) {
 	a := &streamsAppend{c: c, failed: OpError{Op: "append to streams"}}
 	err := a.prepare(appends, opts)

@@ -78,7 +78,7 @@ type Event struct {
 	Created        time.Time // in UTC, with a precision of 100 ns
 }
 
-// Decode unmarshals the event's JSON data into v.
+// Decode unmarshals the event's data into v as JSON, even if the event is not marked as JSON.
 func (e *Event) Decode(v any) error {
 	if err := json.Unmarshal(e.Data, v); err != nil {
 		return fmt.Errorf("decode %s %d@%s: %w", e.Type, e.Number, e.Stream, err)

@@ -121,6 +121,7 @@ func WithName(name string) Option { return option(func(o *options) { o.Name = na
 // receives records of all levels, which never contain event data or passwords. To disable logging, pass
 // slog.New(slog.DiscardHandler). By default, warnings and errors go to [slog.Default], limited to 10 records per minute
 // for each message.
+// The next record after that reports in its attribute "dropped" how many were suppressed.
 func WithLogger(l *slog.Logger) Option { return option(func(o *options) { o.Logger = l }) }
 
 // WithTimeout sets how long one attempt of a call waits for its reply, and how long each step of connecting may take.
@@ -401,7 +402,8 @@ func As(user, password string) CallOption {
 // [WithTokenFunc] if it has to outlive the token.
 //
 // Tokens work only over gRPC. Over TCP, the call fails with [ErrArgument]. Without TLS they are sent only to loopback
-// addresses, and a call to any other address fails with [ErrNotAuthenticated].
+// addresses, and a call to any other address fails with [ErrNotAuthenticated]. Appends share a request only if they
+// have the same token.
 func AsToken(token string) CallOption {
 	token, err := secure.Token(token)
 	var b []byte

@@ -80,17 +80,6 @@ func appendADepositTwice(ctx context.Context, client *eventstore.Client) error {
 	return nil
 }
 
-func _(ctx context.Context, client *eventstore.Client, events []eventstore.EventData) error {
-	first := client.AppendAsync(ctx, "account-7", eventstore.Any, events)
-	second := client.AppendAsync(ctx, "account-8", eventstore.Any, events)
-	for _, pending := range []*eventstore.PendingWrite{first, second} {
-		if _, err := pending.Wait(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func appendReadings(ctx context.Context, client *eventstore.Client, readings []int) error {
 	pending := make([]*eventstore.PendingWrite, len(readings))
 	for i, reading := range readings {
@@ -115,25 +104,11 @@ func appendReadingsAfter(ctx context.Context, client *eventstore.Client, last ev
 	return pending
 }
 
-func _(ctx context.Context, connectionString string) (*eventstore.Client, error) {
-	client, err := eventstore.Connect(ctx, connectionString, eventstore.WithBatches(false))
-	return client, err
-}
-
 func _(ctx context.Context, client *eventstore.Client, withdrawn, deposited eventstore.EventData) ([]eventstore.WriteResult, error) {
 	results, err := client.AppendStreams(ctx, []eventstore.StreamAppend{
 		{Stream: "account-1", Expected: 7, Events: []eventstore.EventData{withdrawn}},
 		{Stream: "account-2", Expected: eventstore.StreamExists, Events: []eventstore.EventData{deposited}},
 		{Stream: "limits", Expected: 3}, // only checked
-	})
-	return results, err
-}
-
-func _(ctx context.Context, client *eventstore.Client, placed, reserved, confirmed eventstore.EventData) ([]eventstore.WriteResult, error) {
-	results, err := client.AppendStreams(ctx, []eventstore.StreamAppend{
-		{Stream: "order-1", Expected: 4, Events: []eventstore.EventData{placed}},
-		{Stream: "stock-7", Expected: eventstore.Any, Events: []eventstore.EventData{reserved}},
-		{Stream: "order-1", Expected: eventstore.Any, Events: []eventstore.EventData{confirmed}},
 	})
 	return results, err
 }

@@ -3,7 +3,6 @@ package examples_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,16 +28,6 @@ func _(ctx context.Context, client *eventstore.Client, store listener.Store, han
 		return err
 	}
 	return l.Run(ctx)
-}
-
-func _(ctx context.Context, client *eventstore.Client) error {
-	for e, err := range client.ReadAll(ctx, eventstore.Start, eventstore.StreamPrefix("$idx-et-opened")) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(e.Event.Stream, e.Position)
-	}
-	return nil
 }
 
 func convertCheckpoint(ctx context.Context, client *eventstore.Client, store listener.Store) error {

@@ -20,16 +20,6 @@ func _(ctx context.Context, client *eventstore.Client) error {
 }
 
 func _(ctx context.Context, client *eventstore.Client) error {
-	for e, err := range client.ReadStream(ctx, "account-7", eventstore.End, eventstore.Backward(), eventstore.Limit(10)) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(e.Event.Number, e.Event.Type)
-	}
-	return nil
-}
-
-func _(ctx context.Context, client *eventstore.Client) error {
 	for e, err := range client.ReadAll(ctx, eventstore.Start, eventstore.Category("account")) {
 		if err != nil {
 			return err

@@ -11,5 +11,55 @@
 // your handlers with [Telemetry.Handler] or [Telemetry.MessageHandler]. [Telemetry.Observe] and
 // [Telemetry.ObserveListener] export the statistics of a client and a listener.
 //
-// The spans, metrics and attributes are listed in docs/how-to/observability.md in the repository.
+// The metrics are listed in docs/how-to/observability.md in the repository.
+//
+// # Spans of calls
+//
+// A call is one request to the server and its reply. A read makes one call per page, and a call that is retried keeps
+// its span. The db.kurrentdb attributes match those of the official clients.
+//
+//	db.system.name                            eventstoredb
+//	db.operation.name                         the command, such as WriteEvents
+//	db.collection.name, db.kurrentdb.stream   the stream, if the command has one
+//	server.address, server.port               the server that the call was last sent to
+//	db.eventstoredb.attempts                  how many times the call was sent
+//	db.eventstoredb.request.size              in bytes; for an append, the data, metadata and types of its events
+//	db.eventstoredb.response.size             in bytes
+//	error.type                                the kind of error
+//
+// A call fails if it gets no reply, if the server rejects the credentials, or if the reply is BadRequest. Its span then
+// has the status Error and a span event with the message. error.type is derived from the name of the client's error,
+// such as connection_lost for ErrConnectionLost. It is canceled or deadline_exceeded if the context was done, and the
+// Go type name for any other error. Regular replies, including ErrAccessDenied, are not failures.
+//
+// There are no spans for calls that the client rejects before sending them, for waiting because of WithMaxInFlight, or
+// for live events. The timer-driven calls of listeners and read sides, such as renewing a lease, appear only in the
+// metrics, because each would start a trace of its own.
+//
+// The span of an AppendAsync ends when the reply arrives, but is exported only when Wait returns the outcome, and its
+// duration metric runs until then. A page that was read ahead is reported when the loop reaches it or exits, with
+// context.Canceled if it has not arrived by then.
+//
+// # Spans of handlers
+//
+// The span is named "process" and the event type, or only "process" for a batch. It has the status Error if the handler
+// returns an error, including a [persistent.NackError]. The span of a batch always uses links, even with
+// [WithRemoteParent], and the OpenTelemetry SDK keeps 128 of them unless you raise its limit.
+//
+//	messaging.system                                      eventstoredb
+//	messaging.operation.name, messaging.operation.type    process
+//	messaging.destination.name, db.kurrentdb.stream       the stream that was read; for a link, the link's stream
+//	messaging.message.id, db.kurrentdb.event.id           the event ID
+//	messaging.batch.message_count                         the number of events in a batch
+//	db.eventstoredb.event.type, db.kurrentdb.event.type   the event type
+//	db.eventstoredb.event.number                          the number of the event or link in that stream
+//	db.eventstoredb.message.retries                       earlier deliveries; only with MessageHandler
+//	db.eventstoredb.message.nack                          the action of a NackError
+//	error.type                                            as for calls, or panic
+//
+// # Trace context in metadata
+//
+// [Telemetry.Inject] replaces any older trace context. The propagators write the keys traceparent, tracestate and
+// baggage. Metadata that starts with a byte order mark does not count as a JSON object. [Telemetry.Extract] also
+// accepts the IDs of the Python client, which have a 0x prefix and no leading zeros.
 package eventstoreotel

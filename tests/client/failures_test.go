@@ -386,7 +386,7 @@ func describeOutcome(err error, again bool, looked int) string {
 }
 
 // Every operation meets every failure. The table in testdata/failures.md is made of the results, and this test fails
-// when they differ. UPDATE_DOCS=1 writes the table. docs/reference/errors.md has a summary of it: keep the two alike.
+// when they differ. UPDATE_DOCS=1 writes the table. docs/maintainers/client.md has a summary of it: keep the two alike.
 func TestFailures(t *testing.T) {
 	const file = "../../testdata/failures.md"
 	operations, places := failingOperations(), failurePlaces()

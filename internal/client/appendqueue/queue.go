@@ -90,7 +90,7 @@ func (a *Append[T]) hasSenderOf(b *Append[T]) bool {
 	return a.RequireLeader == b.RequireLeader && bytes.Equal(a.Login, b.Login)
 }
 
-// mayShare reports whether the append can be in one request with others. docs/reference/appends.md has the reasons.
+// mayShare reports whether the append can be in one request with others. docs/maintainers/client.md has the reasons.
 func (a *Append[T]) mayShare() bool {
 	return a.Events > 0 && !a.Metadata && a.Expected != noStream && (a.IDs == NewIDs || a.isExact())
 }
