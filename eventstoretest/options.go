@@ -78,7 +78,8 @@ func Clock(now func() time.Time) Option {
 }
 
 // IDs derives the IDs of events that the embedded server writes itself, such as those of soft deletes, from seed, so
-// that they are the same in every run. By default they are random. It implies [ForceEmbedded].
+// that they are the same in every run. By default they are random. To compare whole events, also set the ID of each
+// event that you append. It implies [ForceEmbedded].
 func IDs(seed uint64) Option {
 	return option(func(c *config) {
 		source := rand.NewPCG(seed, seed)
@@ -94,7 +95,7 @@ func IDs(seed uint64) Option {
 }
 
 // Dev configures the embedded server like "eventstore dev": it has the newest dialect, system projections and indexes,
-// and authorization is disabled. [Server.URL] and [Server.Client] use gRPC.
+// and authorization is disabled. [Server.URL] and [Server.Client] use gRPC, as do those of a [Cluster].
 //
 //	client := eventstoretest.Run(t, eventstoretest.Dev()).Client(t)
 //

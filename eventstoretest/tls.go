@@ -13,6 +13,7 @@ import (
 
 // TLS makes clients connect to the proxy over TLS. All faults still work. A certificate for 127.0.0.1, ::1 and
 // localhost is generated for the test and saved in a temporary file, which [Server.URL] names so that clients trust it.
+// Its private key is never written to disk.
 //
 // The embedded server also gets a TLS port with the same certificate, which [Server.DirectURL] returns. The option does
 // not affect how the proxy connects to a real server, which depends on the connection string in GOEVENTSTORE_TEST_TCP.

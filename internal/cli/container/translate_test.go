@@ -226,7 +226,7 @@ func TestEachSupportedSettingHasAnEffect(t *testing.T) {
 }
 
 func TestTheManualHasTheTable(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/how-to/container.md")
+	text, err := os.ReadFile("../../../docs/maintainers/container.md")
 	require.NoError(t, err)
 	effects := map[string]effect{"Supported": supported, "Ignored": ignored, "Refused": refused, "Refused with TLS": refusedIfSecure}
 	documented, want := make(map[string]effect), make(map[string]effect)
