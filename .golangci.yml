@@ -130,6 +130,9 @@ linters:
       - path: (^|/)tests/(compat|internal/samples|external/sqlformats)/
         linters: [staticcheck]
         text: SA1019
+      # persistent.Settings.Where is deprecated, but the tools must still create, show and copy groups that have a filter.
+      - linters: [staticcheck]
+        text: SA1019.*server-side filter can lose events
       # Listener.Status takes no context, and has its own time limit.
       - linters: [contextcheck]
         text: Status->refresh
