@@ -25,6 +25,8 @@ type Config struct {
 	// SaveEvery is the maximum number of events in a batch. It defaults to 100, or to Rate if that is lower. SaveAfter
 	// is how long a live event waits for a batch to fill, and defaults to 100 ms. OnInit, OnCaughtUp and OnNotice must
 	// be nil, and Parallel must not be set.
+	//
+	// If you change Stream, change Name too, because the checkpoints are not compatible. The feed then resends all documents.
 	Listener listener.Config
 	// Generation is the generation that should serve searches. If a different one is live, Run builds this one and
 	// switches to it. The number does not have to be higher than the old one. Default: 1.
@@ -139,8 +141,8 @@ type Status struct {
 	// Live is the generation that serves searches. Its Number is 0 until the first generation is complete, and while
 	// another instance holds the lease. In that case Live.Next names the instance.
 	Live GenerationStatus
-	// Next is the generation that is being built, and its Lag is the number of events left. Its Number is 0 if no build
-	// is in progress.
+	// Next is the generation that is being built, and its Lag is the number of events left. On $all that is unknown, so
+	// use Behind. Its Number is 0 if no build is in progress.
 	Next GenerationStatus
 }
 

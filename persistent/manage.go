@@ -17,6 +17,9 @@ import (
 //
 // Create, [Update] and [Delete] require an administrator or, since server 5.0, a member of $ops. They are not retried
 // when the reply is lost; see [eventstore.MaybeApplied].
+//
+// Over TCP, a call for a group on $all fails with [errors.ErrUnsupported]. The messages of such a group have the position
+// of their event, unless they are replays of parked messages. In a cluster, the leader hosts all groups.
 func Create(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
 	return managed("create group", stream, group, target{c, stream, group, opts}.create(ctx, s))
 }
@@ -27,6 +30,9 @@ func Create(ctx context.Context, c *eventstore.Client, stream, group string, s S
 //
 // If From is End, the group keeps its current starting point. A group on [eventstore.AllStreams] keeps its filter, and
 // the RawLinks that its filter or that of its workers needs. Over gRPC, Update cannot set [StrategyPinnedByCorrelation].
+//
+// To move a group that has no checkpoint yet, set From to an event number or a position. The first update of a group that
+// another client created at the end can skip events, and logs a warning.
 func Update(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
 	return managed("update group", stream, group, target{c, stream, group, opts}.update(ctx, s))
 }
