@@ -68,6 +68,9 @@ type TxResult struct {
 // transactions. It is stored along with the tokens in the stream eventsrc_transaction-<id>, and is recognized as long
 // as that stream exists. A repeat still calls the function, but discards its events and its error, and returns the
 // original tokens.
+//
+// A call that reuses an ID but touches none of the original streams fails with [eventstore.ErrArgument], unless both calls
+// only create aggregates, in the same categories. So if two handlers receive the same request, add their names to the ID.
 func Transact(ctx context.Context, storage Storage, decide func(tx *Tx) error, opts ...WriteOption) (TxResult, error) {
 	call := Operation[any]{}.With(opts...)
 	id, err := onlyID("", call.ids)

@@ -30,7 +30,8 @@ type ViewConfig[E, A any] struct {
 
 	// StreamKey and Keys define a view whose keys differ from the stream's, such as users by name in a single stream of
 	// all users. StreamKey maps a view key to the key of the stream that holds its events, and Keys returns the view
-	// keys that an event affects. Set both or neither. Default: view keys are stream keys.
+	// keys that an event affects. Set both or neither. Such a view holds all values of a stream in memory. Default: view
+	// keys are stream keys.
 	StreamKey func(key string) string
 	Keys      func(e typed.Event[E]) []string
 
@@ -91,7 +92,8 @@ type View[E, A any] struct {
 	isPersonal                           bool // the view has snapshots, and events can have personal data
 }
 
-// NewView returns a view of a stream. It panics if the configuration is invalid.
+// NewView returns a view of a stream. It panics if the configuration is invalid, for example if it has Snapshots and
+// the value has a field that JSON cannot store.
 func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	if stream == nil {
 		panic("eventsrc: the stream passed to NewView is nil")

@@ -12,6 +12,9 @@ var ErrUnknownType = errors.New("unknown event type")
 
 // ErrKeyMissing means that [StreamKeys] has neither the key for some personal data nor a record of its erasure. It is
 // wrapped in a [*KeysError].
+//
+// If a key is lost for good, call Key and then Erase for the person, so that the data counts as erased. Erase alone does
+// nothing for a person who has no key, so it does not detect a wrong prefix either.
 var ErrKeyMissing = errors.New("the key is missing and was not erased")
 
 // errNoTarget says that there is only a link, and no event to decode.

@@ -99,7 +99,7 @@ func (m *memoryKeys) Erase(_ context.Context, person string) error {
 // restrict them to administrators.
 //
 // In a cluster, all calls go to the leader regardless of the client's node preference, because a follower may not have
-// seen a key or its erasure yet.
+// seen a key or its erasure yet. Give the key store its own client if your other reads should stay on a follower.
 //
 // Erase appends an event and truncates the stream before it. Because the stream still shows that there was a key, data
 // whose key never existed can be told apart, and produces [ErrKeyMissing]. An erased key remains in $all and on disk

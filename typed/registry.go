@@ -79,6 +79,16 @@ func (r *Registry[E]) Names() []string { return slices.Sorted(maps.Keys(r.byName
 //
 // Once a person's key is erased, the tagged fields are zero in all of that person's events, and [Event.Erased] is true.
 // Only types registered with [JSON] can have personal fields.
+//
+// The cipher is AES-256, which also works with GODEBUG=fips140=only. So that nothing is stored in plaintext by accident,
+// [Proto] and [Encoded] panic for a type with a tag, and an event is rejected unless it follows these rules:
+//
+//   - The tag is on a field of the event itself, and not on an embedded struct. To encrypt part of a nested value, tag
+//     the whole value.
+//   - If both the event and an embedded struct have the field that a tag names, the two identify the same person.
+//   - A MarshalJSON method writes each tagged field under its usual key only, and works when those fields are zero.
+//
+// Errors about such an event omit the text of their cause, which might quote personal data. [errors.As] still finds it.
 func (r *Registry[E]) Personal(keys Keys) *Registry[E] {
 	changed := *r
 	changed.keys = keys

@@ -35,6 +35,18 @@ type decoder func(data []byte) (any, error)
 // The name is stored with each event and also serves as its version. If T changes so that it can no longer decode the
 // old data, choose a new name and pass [Formerly] for the old one. Adding a field needs no new name, because the field
 // is zero in old events.
+//
+// # Data loss
+//
+// The error names the field that JSON would lose. Besides unexported fields, these are rejected: two fields with the same
+// JSON key, fields beside an embedded time.Time, invalid UTF-8, NaN and infinity, a zone offset with seconds, a value in a
+// non-empty interface without an UnmarshalJSON method around it, and a big.Int or the like in a map unless it is a pointer.
+// Metadata and the types of [Proto] and [Encoded] are not checked.
+//
+// These do not count as a loss: the zone name and monotonic reading of a time, nil versus empty, locks, the internal state
+// of a Protocol Buffers message, the Go type of a value in an any, and normalization by your own marshaling methods. A field
+// that such a method turns into zero does count, unless an Equal or Cmp method finds the values equal, or it is unexported
+// and the method also changed other fields.
 func JSON[T any](name string, former ...Former[T]) Type {
 	decode := quickjson.For[T]()
 	readBack := untyped(decode)

@@ -14,6 +14,19 @@
 // default. A client that accepts more can send its limit in the max-receive-bytes header. Do not set the server's
 // [grpc.MaxSendMsgSize] below that limit.
 //
-// A request that exceeds a limit gets a result with failed set, and the stream stays open. All such cases are listed in
-// docs/how-to/atomic-store.md, "Use the store from other languages".
+// # Failures
+//
+// Every request gets a result. In these cases it has failed set, with a reason, and the stream stays open:
+//
+//   - The event type is missing or starts with $.
+//   - The scope's events would exceed the message limit. For a repeated request the result also has was_accepted.
+//   - 1,000 requests are already in progress on the stream.
+//   - The request needs a validation, but the client has closed its side of the stream.
+//   - A function of the store, such as Config.Scope, panicked.
+//
+// A validation_response without a validation_token fails all requests in progress, and ends the stream with
+// InvalidArgument. gRPC itself ends the stream if the client sends a message that is larger than the server accepts.
+//
+// If another program has written a link into a scope, the client receives the link and not its target, so that it cannot
+// see other streams.
 package atomicgrpc

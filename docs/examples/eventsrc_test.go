@@ -2,7 +2,6 @@ package examples_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"testing"
@@ -13,9 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventsrc/eventsrctest"
-	"github.com/goeventstore/eventstore/eventsrc/sqlstorage"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/listener/sqlstore"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -88,21 +85,6 @@ func saveUser(ctx context.Context, client *eventstore.Client) error {
 	fmt.Println(change.Kind) // "inserted", or "unchanged" if a value exists, which is not an error
 	return err
 }
-
-func evolve(a Account, _ typed.Event[AccountEvent]) Account { return a }
-
-func accountsInPostgres(ctx context.Context, db *sql.DB, work func(*eventsrc.View[AccountEvent, Account])) error {
-	storage, err := sqlstorage.New(ctx, db, sqlstore.Postgres, "bank") // creates the tables bank_streams and bank_events
-	if err != nil {
-		return err
-	}
-	stream := eventsrc.NewStream(storage, "account", accountEvents)
-	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve, Snapshots: storage})
-	work(accounts)
-	return nil
-}
-
-var _ = accountsInPostgres // the tests of the storage run it
 
 func TestTheViewsOfTheManual(t *testing.T) {
 	client := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)

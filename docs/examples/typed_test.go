@@ -3,7 +3,6 @@ package examples_test
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"math"
 	"testing"
 
@@ -72,22 +71,9 @@ func _(client *eventstore.Client) error {
 	return err
 }
 
-func _(logger *slog.Logger, cause eventstore.ResolvedEvent) *typed.Registry[AccountEvent] {
-	skipping := accountEvents.Skip(func(_ eventstore.ResolvedEvent, err error) {
-		logger.Warn("an event was skipped", slog.Any("err", err))
-	})
+func _(cause eventstore.ResolvedEvent) typed.NewEvents {
 	events := accountEvents.Encode(Deposited{Cents: 500}).With("user", "ann").CausedBy(cause)
-	_ = events
-	return skipping
-}
-
-func _(e eventstore.ResolvedEvent) (string, error) {
-	var user string
-	found, err := typed.Metadata(e, "user", &user)
-	if !found {
-		user = "nobody"
-	}
-	return user, err
+	return events
 }
 
 func _(ctx context.Context, client *eventstore.Client) error {
