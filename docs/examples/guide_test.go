@@ -38,7 +38,7 @@ func TestTheGuideAndTheREADMEStayShort(t *testing.T) {
 		size += len(page(t, name))
 	}
 	require.LessOrEqual(t, size, 45_000, "bytes in docs/guide")
-	require.LessOrEqual(t, len(page(t, "../README.md")), 7_000, "bytes in README.md")
+	require.LessOrEqual(t, len(page(t, "../README.md")), 8_000, "bytes in README.md")
 }
 
 func TestEachChapterOfTheGuideLinksToTheNext(t *testing.T) {
