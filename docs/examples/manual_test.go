@@ -56,8 +56,8 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	inOtherModules := []string{
 		"../../eventsrc/*/example_test.go", "../../chief/*/example_test.go", "../../examples/booking/*.go",
 		"../../tests/official/clients/example_test.go", "../../tests/official/clients/migrating_test.go",
-		"../../bench/gesclient/migrating_test.go", "../../listener/pgxstore/example_test.go",
-		"../../tests/external/brokers/example_test.go",
+		"../../listener/pgxstore/example_test.go",
+		"../../tests/external/brokers/example_test.go", "../../tests/external/sqltest/readme_test.go",
 	}
 	for _, examples := range inOtherModules {
 		nested, err := filepath.Glob(examples)
@@ -69,22 +69,35 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 		compiled.WriteString(unindented(page(t, "examples/"+file)) + "\n")
 	}
 	for _, name := range pages(t) {
-		if name == "how-to/observability.md" || name == "../README.md" || strings.HasPrefix(name, "guide/") {
+		if name == "how-to/observability.md" || strings.HasPrefix(name, "guide/") {
 			continue
 		}
 		for _, block := range codeBlock.FindAllStringSubmatch(page(t, name), -1) {
-			if !strings.Contains(compiled.String(), unindented(block[1])) {
+			isProgram := name == "../README.md" && strings.HasPrefix(block[1], "package main")
+			if !isProgram && !strings.Contains(compiled.String(), unindented(block[1])) {
 				t.Errorf("no test file in docs/examples has this code of %s:\n%s", name, block[1])
 			}
 		}
 	}
 }
 
+// The manual for users is the README and all of docs, except for the pages for maintainers.
+func TestTheManualStaysShort(t *testing.T) {
+	size := len(page(t, "../README.md"))
+	for _, name := range pages(t) {
+		if !strings.HasPrefix(name, "../") && !strings.HasPrefix(name, "maintainers/") {
+			size += len(page(t, name))
+		}
+	}
+	t.Logf("%d bytes", size)
+	require.LessOrEqual(t, size, 375_000, "bytes in the manual; move rare cases to doc comments or docs/maintainers")
+}
+
 // The program of the README is on its first screen, and prints what its comment says.
 func TestTheProgramOfTheREADMERuns(t *testing.T) {
 	readme := page(t, "../README.md")
 	blocks := codeBlock.FindAllStringSubmatch(readme, -1)
-	require.Len(t, blocks, 1)
+	require.NotEmpty(t, blocks)
 	above, _, _ := strings.Cut(readme, blocks[0][0])
 	require.LessOrEqual(t, strings.Count(above+blocks[0][0], "\n"), 45, "the line on which the program ends")
 
@@ -161,8 +174,11 @@ func TestTheHeadingsThatCommentsCiteExist(t *testing.T) {
 
 // The pages about the commands serve and dev have a row for each flag.
 func TestThePagesHaveTheFlagsOfTheServers(t *testing.T) {
+	cli := filepath.Join(t.TempDir(), "eventstore.exe")
+	out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", cli, "../../cmd/eventstore").CombinedOutput()
+	require.NoError(t, err, string(out))
 	for command, name := range map[string]string{"serve": "reference/embedded-server.md", "dev": "how-to/test-server.md"} {
-		help, err := exec.CommandContext(t.Context(), "go", "run", "../../cmd/eventstore", command, "--help").Output()
+		help, err := exec.CommandContext(t.Context(), cli, command, "--help").Output()
 		require.NoError(t, err)
 		flag := regexp.MustCompile(`--[a-z-]+`)
 		var printed, documented []string
