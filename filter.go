@@ -19,10 +19,15 @@ import (
 // same result. Over gRPC, the client may also filter forward reads from servers before 23.10.
 //
 // Prefer prefixes, which are faster than regular expressions. Regular expressions have .NET syntax and semantics, as on
-// the server: \w, \d, \s and \b are Unicode-aware, and $ also matches before a final newline. Only the server can apply
-// a pattern that needs backtracking, such as a lookahead or a backreference, so a call fails with [ErrArgument] if the
-// client would have to apply it. A pattern that only Go accepts, such as (?P<name>x), is applied by the client with Go
-// semantics.
+// the server: \w, \d, \s and \b are Unicode-aware, and $ also matches before a final newline. Where the client filters,
+// it translates the pattern for package regexp, and a call fails with [ErrArgument] if there is no translation. So only
+// a server can apply these:
+//   - lookaheads, lookbehinds, backreferences, atomic groups and conditionals
+//   - class subtractions such as [a-z-[aeiou]], and escapes such as \cJ and \142
+//   - more than 1,000 repetitions, and $ both with and without (?m)
+//
+// A pattern that only Go accepts, such as (?P<name>x), is applied by the client with Go semantics. .NET misreads POSIX
+// classes such as [[:alpha:]], so servers get their ranges instead.
 type Filter struct {
 	byType   bool
 	category bool      // each prefix is a category and a dash
@@ -112,7 +117,7 @@ func regexpFilter(byType bool, pattern string) Filter {
 	switch compiled, err := dotnet.CompileRegexp(p.text); {
 	case err == nil:
 		p.matcher = compiled
-	case errors.Is(err, dotnet.ErrBacktracking):
+	case errors.Is(err, dotnet.ErrNoTranslation):
 		p.reason = err.Error()
 	default: // servers refuse it, and then the client applies it
 		ofGo, goErr := regexp.Compile(pattern)
@@ -142,7 +147,7 @@ func (f *Filter) check() error {
 func (f Filter) IsZero() bool { return f.err == nil && f.pattern == nil && f.prefixes == nil }
 
 // CheckMatch returns nil if [Filter.Match] gives the same results as a server. It returns an error that matches
-// [ErrArgument] if the filter is invalid, names a user-defined index, or has a pattern that needs backtracking.
+// [ErrArgument] if the filter is invalid, names a user-defined index, or has a pattern that only a server can apply.
 func (f Filter) CheckMatch() error {
 	switch name := f.indexName(); {
 	case f.pattern != nil && f.pattern.matcher == nil:

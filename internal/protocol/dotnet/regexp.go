@@ -3,67 +3,84 @@ package dotnet
 import (
 	"errors"
 	"fmt"
-	"math"
+	"io"
 	"regexp"
 	"regexp/syntax"
+	"strings"
+	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
 )
 
-// ErrBacktracking is matched by the error for a pattern that may be valid in .NET, but that a Regexp cannot apply, such as
-// one with a lookahead.
-var ErrBacktracking = errors.New("needs a backtracking engine")
+// ErrNoTranslation is matched by the error for a pattern that may be valid in .NET, but that Go's regexp cannot express,
+// such as one with a lookahead.
+var ErrNoTranslation = errors.New("has no equivalent in Go")
 
-// Regexp is a regular expression of .NET that is applied in linear time. It is safe for concurrent use.
+// maxChar is the largest character of .NET, whose strings are in UTF-16.
+const maxChar = 0xffff
+
+// Regexp is a regular expression of .NET, translated for Go's regexp. It is safe for concurrent use.
 //
-// It differs from a regular expression of Go in these points: \w, \d, \s and \b know all of Unicode, $ also matches before
-// a final line feed, and a character above U+FFFF counts as two.
+// Go's \b knows only ASCII, and its $ does not match before a final line feed. So in a text for which that matters, each
+// character is framed by two others that make \b, ^ and $ behave as in .NET, and which the expression skips.
 type Regexp struct {
-	plain *regexp.Regexp // for the usual text, where these points do not matter
-	prog  *syntax.Prog   // for all others
+	plain, framed *regexp.Regexp
+	framesLines   bool // each line feed is framed by line feeds, and not only a final one
+	size          int
 }
 
-// CompileRegexp compiles a pattern. An error that does not match ErrBacktracking means that .NET refuses the pattern too.
+// CompileRegexp compiles a pattern. An error that does not match ErrNoTranslation means that .NET refuses the pattern too.
 func CompileRegexp(pattern string) (*Regexp, error) {
-	tree, err := parseRegexp(pattern)
+	t := translate(pattern)
+	if t.err != nil {
+		return nil, t.err
+	}
+	plain := strings.ReplaceAll(t.out.String(), frame, "")
+	tree, err := syntax.Parse(plain, syntax.Perl)
+	if err != nil {
+		return nil, explainSyntax(err)
+	}
+	framed, err := regexp.Compile(`(?ms)\A(?:...)*?(?:` + strings.ReplaceAll(t.out.String(), frame, ".") + ")")
+	if err != nil {
+		return nil, explainSyntax(err)
+	}
+	program, err := syntax.Compile(tree.Simplify())
 	if err != nil {
 		return nil, err
 	}
-	plain, err := regexp.Compile(forPlainText(tree).String()) // this also limits the size of prog
-	if err != nil {
-		return nil, fmt.Errorf("this number of repetitions or nested groups %w", ErrBacktracking)
-	}
-	prog, err := syntax.Compile(tree.Simplify())
-	return &Regexp{plain: plain, prog: prog}, err
+	return &Regexp{plain: regexp.MustCompile(plain), framed: framed, framesLines: t.hasLineEnd, size: len(program.Inst)}, nil
 }
 
-// forPlainText returns a copy of a tree that has the same result for a plain text.
-func forPlainText(tree *syntax.Regexp) *syntax.Regexp {
-	if tree.Op == opEndOfLastLine {
-		return &syntax.Regexp{Op: syntax.OpEndText}
+// explainSyntax removes the translated pattern from an error of Go's parser, and tells Go's limits from mistakes.
+func explainSyntax(err error) error {
+	var invalid *syntax.Error
+	if !errors.As(err, &invalid) {
+		return err
 	}
-	plain := &syntax.Regexp{Op: tree.Op, Min: tree.Min, Max: tree.Max}
-	for i := 0; i < len(tree.Rune) && tree.Rune[i] < utf8.RuneSelf; i += 2 {
-		plain.Rune = append(plain.Rune, tree.Rune[i], min(tree.Rune[i+1], utf8.RuneSelf-1))
+	switch invalid.Code {
+	case syntax.ErrInvalidRepeatSize, syntax.ErrNestingDepth, syntax.ErrLarge:
+		return fmt.Errorf("this number of repetitions or nested groups %w", ErrNoTranslation)
+	default:
+		return errors.New(invalid.Code.String())
 	}
-	for _, sub := range tree.Sub {
-		plain.Sub = append(plain.Sub, forPlainText(sub))
-	}
-	return plain
 }
 
-// isPlainText reports whether a text has only ASCII characters, and no line feed.
-func isPlainText(text string) bool {
+// Size returns the most steps that a match takes for each character.
+func (r *Regexp) Size() int { return r.size }
+
+// MatchString reports whether text contains a match.
+func (r *Regexp) MatchString(text string) bool {
 	for i := range len(text) {
 		if text[i] >= utf8.RuneSelf || text[i] == '\n' {
-			return false
+			return r.framed.MatchReader(&framedText{chars: UTF16(text), framesLines: r.framesLines})
 		}
 	}
-	return true
+	return r.plain.MatchString(text)
 }
 
-// AppendUTF16 appends the UTF-16 code units of text, which are its characters in .NET.
-func AppendUTF16(chars []rune, text string) []rune {
+// UTF16 returns the UTF-16 code units of text, which are its characters in .NET.
+func UTF16(text string) []rune {
+	chars := make([]rune, 0, len(text))
 	for _, r := range text {
 		if r > maxChar {
 			high, low := utf16.EncodeRune(r)
@@ -74,83 +91,33 @@ func AppendUTF16(chars []rune, text string) []rune {
 	return chars
 }
 
-// MatchString reports whether text contains a match.
-func (r *Regexp) MatchString(text string) bool {
-	if isPlainText(text) {
-		return r.plain.MatchString(text)
-	}
-	found, _ := r.simulate(text, math.MaxInt)
-	return found
+// framedText returns each character between its two frames.
+type framedText struct {
+	chars       []rune
+	framesLines bool
+	read        int
 }
 
-// fewSteps is how many steps are not worth counting. They take some microseconds.
-const fewSteps = 4096
-
-// MatchWithin is MatchString with a limit on the work. If steps is above the limit, found means nothing.
-func (r *Regexp) MatchWithin(text string, limit int) (found bool, steps int) {
-	if len(text) < fewSteps/len(r.prog.Inst) {
-		return r.MatchString(text), 0
+func (t *framedText) ReadRune() (r rune, size int, err error) {
+	at, part := t.read/3, t.read%3
+	if at == len(t.chars) {
+		return 0, 0, io.EOF
 	}
-	return r.simulate(text, limit)
+	t.read++
+	c := t.chars[at]
+	isLineBreak := part == 2 || t.framesLines || at == len(t.chars)-1 // ^ looks at the second frame, and $ at the first
+	switch {
+	case part == 1:
+		return c, 1, nil
+	case continuesWord(c):
+		return 'w', 1, nil
+	case c == '\n' && isLineBreak:
+		return '\n', 1, nil
+	}
+	return ' ', 1, nil
 }
 
-// simulate follows all paths through the program at once, character by character.
-func (r *Regexp) simulate(s string, limit int) (found bool, steps int) {
-	text := AppendUTF16(make([]rune, 0, 64), s)
-	steps = len(r.prog.Inst) / 16            // for clearing visited
-	visited := make([]int, len(r.prog.Inst)) // one more than the last position at which an instruction ran
-	var now, next []uint32
-	for at := 0; at <= len(text) && steps <= limit; at++ {
-		now, next = append(next, uint32(r.prog.Start)), now
-		for len(now) > 0 {
-			pc := now[len(now)-1]
-			if now = now[:len(now)-1]; visited[pc] > at {
-				continue
-			}
-			visited[pc], steps = at+1, steps+1
-			switch inst := &r.prog.Inst[pc]; inst.Op {
-			case syntax.InstMatch:
-				return true, steps
-			case syntax.InstFail:
-			case syntax.InstAlt, syntax.InstAltMatch:
-				now = append(now, inst.Out, inst.Arg)
-			case syntax.InstNop, syntax.InstEmptyWidth, syntax.InstCapture:
-				if holds(inst, text, at) {
-					now = append(now, inst.Out)
-				}
-			default:
-				if at < len(text) && inst.MatchRune(text[at]) {
-					next = append(next, inst.Out)
-				}
-			}
-		}
-	}
-	return false, steps
-}
-
-// holds reports whether the condition of an instruction that takes no character is true at a position.
-func holds(inst *syntax.Inst, text []rune, at int) bool {
-	if inst.Op == syntax.InstCapture { // see opEndOfLastLine
-		return at == len(text) || at == len(text)-1 && text[at] == '\n'
-	}
-	switch syntax.EmptyOp(inst.Arg) {
-	case syntax.EmptyBeginText:
-		return at == 0
-	case syntax.EmptyEndText:
-		return at == len(text)
-	case syntax.EmptyBeginLine:
-		return at == 0 || text[at-1] == '\n'
-	case syntax.EmptyEndLine:
-		return at == len(text) || text[at] == '\n'
-	case syntax.EmptyWordBoundary:
-		return IsWordBoundary(text, at)
-	case syntax.EmptyNoWordBoundary:
-		return !IsWordBoundary(text, at)
-	}
-	return true
-}
-
-// IsWordBoundary reports whether \b matches at a position.
-func IsWordBoundary(text []rune, at int) bool {
-	return (at > 0 && continuesWord(text[at-1])) != (at < len(text) && continuesWord(text[at]))
+// continuesWord reports whether a character is part of a word for \b. Unlike \w, this includes the joiners.
+func continuesWord(c rune) bool {
+	return unicode.In(c, unicode.L, unicode.Mn, unicode.Nd, unicode.Pc, unicode.Join_Control)
 }

@@ -25,7 +25,8 @@ func rewrite(pattern string, replace func(part string, inClass bool) string) str
 		}
 		switch {
 		case part == "[" && (depth == 0 || previous == "-" && members > 1):
-			if depth, members = depth+1, 0; strings.HasPrefix(pattern, "[^") {
+			depth, members = depth+1, 0
+			if strings.HasPrefix(pattern, "[^") {
 				part = "[^"
 			}
 		case part == "]" && depth > 0 && members > 0:
@@ -39,11 +40,16 @@ func rewrite(pattern string, replace func(part string, inClass bool) string) str
 	return b.String()
 }
 
-// inClass returns the ranges in the syntax of a class, without brackets.
+// charSet has the first and the last character of each range.
+type charSet []rune
+
+// inClass returns the ranges that are not empty in the syntax of a class, without brackets.
 func (s charSet) inClass() string {
 	var b strings.Builder
 	for r := range slices.Chunk(s, 2) {
-		_, _ = fmt.Fprintf(&b, `\u%04X-\u%04X`, r[0], min(r[1], maxChar))
+		if r[0] <= r[1] {
+			_, _ = fmt.Fprintf(&b, `\u%04X-\u%04X`, r[0], min(r[1], maxChar))
+		}
 	}
 	return b.String()
 }
@@ -69,7 +75,7 @@ func ExpandPOSIXClasses(pattern string) string {
 func ExpandUnicode(pattern string) string {
 	return rewrite(pattern, func(part string, inClass bool) string {
 		if last, _ := utf8.DecodeLastRuneInString(part); last > maxChar {
-			halves := AppendUTF16(nil, string(last))
+			halves := UTF16(string(last))
 			return fmt.Sprintf(`\u%04X\u%04X`, halves[0], halves[1])
 		}
 		_, name, _ := strings.Cut(strings.TrimSuffix(part, "}"), "{")
@@ -78,7 +84,7 @@ func ExpandUnicode(pattern string) string {
 			return part
 		}
 		if part[1] == 'P' {
-			block = block.negated()
+			block = charSet{0, block[0] - 1, block[1] + 1, maxChar}
 		}
 		if inClass {
 			return block.inClass()

@@ -55,7 +55,8 @@ func CompileFilter(of *groups.Filter) (f *Filter, err error) {
 	if of == nil {
 		return nil, nil
 	}
-	switch f = (&Filter{byType: of.ByType, source: of.Regexp}); {
+	f = &Filter{byType: of.ByType, source: of.Regexp}
+	switch {
 	case of.Regexp == "":
 		f.prefixes = of.Prefixes
 	case len(of.Regexp) > maxPattern:
@@ -85,7 +86,8 @@ func (f *Filter) Picks(r *store.Record) (bool, error) {
 		return slices.ContainsFunc(f.prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }), nil
 	}
 	found, steps, err := f.pattern.Match(name)
-	if f.steps += steps; err != nil {
+	f.steps += steps
+	if err != nil {
 		return false, ReadError(fmt.Sprintf("%s%.200q takes too long on %.100q; simplify it, or use prefixes", servertext.PatternRefused, f.source, name))
 	}
 	return found, nil

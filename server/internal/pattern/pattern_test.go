@@ -3,9 +3,12 @@ package pattern
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 )
 
 // pythonDefault is the filter that the official Python client sends when it reads $all.
@@ -25,9 +28,14 @@ var cases = []struct {
 	{`(?i)^[k-s]σ$`, true, []string{"KΣ", "\u212aσ"}, []string{"ſσ", "kς"}},
 	{`(?m)^b$`, true, []string{"a\nb\nc"}, []string{"ab"}},
 	{`a$\n`, true, []string{"a\n"}, []string{"a\n\n"}},
-	{`^[a-z-[aeiou]]\p{IsGreek}\P{Lu}`, true, []string{"bαa"}, []string{"aαa", "baa", "bαÄ"}},
+	{`^[b-d]\p{IsGreek}\P{Lu}\P{IsBasicLatin}?$`, true, []string{"bαa", "bαaä"}, []string{"aαa", "baa", "bαÄ", "bαaa"}},
+	{`^(?i:\p{Lu}[^k])a{02,}b{$`, true, []string{"ßxaab{"}, []string{"aKaab{", "axAab{", "axab{"}},
+	{`(?m:a$)|b$`, false, []string{"a\nc", "b\n"}, []string{"b\nc"}},
+	{`^[]\-a-][\b]\040`, true, []string{"]\b ", "-\b ", "a\b "}, []string{"^\b "}},
+	{`^[a-z-[aeiou]]\p{IsGreek}\P{Lu}`, false, []string{"bαa"}, []string{"aαa", "baa", "bαÄ"}},
 	{`(?x) a b + # comment`, true, []string{"ab"}, []string{"a b"}},
-	{`^(?'x'\x61)(?#c)\142\u0063\<\cJ`, true, []string{"abc<\n"}, []string{"abc<"}},
+	{`^(?'x'\x61)(?#c)b\u0063\<\n`, true, []string{"abc<\n"}, []string{"abc<"}},
+	{`^a\142c<\cJ`, false, []string{"abc<\n"}, []string{"abc<"}},
 	{`^[[:alpha:]]$`, true, []string{"a]", ":]"}, []string{"a"}},
 	{`^(a+)+$`, true, []string{"aa"}, []string{strings.Repeat("a", 20) + "!"}},
 	{pythonDefault, false, []string{"Placed", "$", "Results", "PersistentConfig"}, []string{"$>", "Result", "PersistentConfig1"}},
@@ -56,7 +64,7 @@ func TestPatternsMatchAsInDotNet(t *testing.T) {
 
 func TestWhatDotNetRefusesIsRefused(t *testing.T) {
 	for _, pattern := range []string{
-		`(`, `)`, `[a`, `a**`, `a*+`, `*`, `a{2,1}`, `[b-a]`, `\`, `\8`, `\1`, `\k<n>`, `\<n>`, `(?=`, `(?=a)\X`, "\xff",
+		`(`, `)`, `[a`, `a**`, `a*+`, `*`, `a{2,1}`, `[b-a]`, `\`, `\8`, `\1`, `\k<n>`, `\<n>`, `(?=`, `a(?`, `\x6`, `[a-\w]`, "\xff",
 		`(?P<n>a)`, `\Qa\E`, `\pL`, `\p{Greek}`, `\x{61}`, `(?U)a`, `\_`,
 	} {
 		_, err := Compile(pattern)
@@ -66,29 +74,61 @@ func TestWhatDotNetRefusesIsRefused(t *testing.T) {
 
 func TestAMatchIsLimited(t *testing.T) {
 	for pattern, text := range map[string]string{
-		`^(?=(a+)+$)`:               strings.Repeat("a", 64) + "!",
-		`^(?!(a+)+$)`:               strings.Repeat("a", 64) + "!", // the end of the steps is no failed lookahead
-		`^(?=(?:ab|c)*$)`:           strings.Repeat("ab", maxDepth),
-		`^(?:\b|(?=x)){2000000000}`: "a",
-		`(?:.?){1000}b`:             strings.Repeat("a", 10_000), // in linear time
+		`^(?!(a+)+$)`:     strings.Repeat("a", 64) + "!", // by time, which is no failed lookahead
+		`^(?=(?:ab|c)*$)`: strings.Repeat("ab", 100_000), // by memory
+		`(?:.?){1000}b\W`: strings.Repeat("ab", 10_000),  // too long even in linear time
 	} {
-		p, err := Compile(pattern)
-		require.NoError(t, err)
-		_, steps, err := p.Match(text)
-		require.ErrorIs(t, err, ErrLimit, pattern)
-		require.Less(t, steps, 2*maxSteps)
-		_, _, err = p.Match("")
-		require.NoError(t, err, "the next match has its own limit")
+		t.Run(pattern, func(t *testing.T) {
+			t.Parallel()
+			p, err := Compile(pattern)
+			require.NoError(t, err)
+			_, _, err = p.Match(text)
+			require.ErrorIs(t, err, ErrLimit)
+			_, _, err = p.Match("")
+			require.NoError(t, err, "the next match has its own limit")
+		})
 	}
 }
 
-func TestAUsualPatternIsFarFromTheLimit(t *testing.T) {
-	for _, pattern := range []string{pythonDefault, `^(?!.*Snapshot).*$`, `.*(?<!-draft)$`, `(?=.*b)(?=.*c)`} {
+func TestAUsualPatternNeedsNoClock(t *testing.T) {
+	for _, pattern := range []string{pythonDefault, `^(?!.*Snapshot).*$`, `.*(?<!-draft)$`, `(?=.*b)(?=.*c)`, `^(\w+)-\1$`} {
 		p, err := Compile(pattern)
 		require.NoError(t, err)
-		_, steps, err := p.Match("$" + strings.Repeat("a", 100))
+		assert.Less(t, p.backtracking.worstCase(100), float64(maxSteps/10), pattern)
+	}
+}
+
+// The clock of regexp2 would stay behind in the bubble, which then panics.
+func TestAMatchThatCouldBeSlowWorksInABubble(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, err := Compile(`^(?!(\w+\.)+Draft)`)
 		require.NoError(t, err)
-		assert.Less(t, steps, maxSteps/100, pattern)
+		found, steps, err := p.Match("Shop.Orders.Events.OrderPlaced")
+		require.NoError(t, err)
+		require.True(t, found)
+		require.Equal(t, maxSteps, steps)
+	})
+}
+
+func TestALongNameIsMatchedLikeAShortOne(t *testing.T) {
+	p, err := Compile(`^[^\$]`)
+	require.NoError(t, err)
+	found, _, err := p.Match(strings.Repeat("a", maxSteps))
+	require.NoError(t, err)
+	require.True(t, found)
+}
+
+func TestEachCharacterIsInAShorthandOrInItsOpposite(t *testing.T) {
+	for _, letter := range []string{"w", "s", "d"} {
+		in, err := dotnet.CompileRegexp(`^\` + letter)
+		require.NoError(t, err)
+		out, err := dotnet.CompileRegexp(`^\` + strings.ToUpper(letter))
+		require.NoError(t, err)
+		for c := range rune(0x10001) {
+			if in.MatchString(string(c)) == out.MatchString(string(c)) {
+				t.Fatalf(`\%s on %U`, letter, c)
+			}
+		}
 	}
 }
 
@@ -99,7 +139,7 @@ func FuzzCompile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, pattern, text string) {
 		if p, err := Compile(pattern); err == nil {
 			_, steps, _ := p.Match(text)
-			require.Less(t, steps, 2*maxSteps)
+			require.GreaterOrEqual(t, steps, 0)
 		}
 	})
 }

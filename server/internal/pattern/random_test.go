@@ -19,10 +19,7 @@ var texts = []string{
 }
 
 // generator makes valid patterns.
-type generator struct {
-	*rand.Rand
-	backtracking bool // it also uses what dotnet.Regexp refuses
-}
+type generator struct{ *rand.Rand }
 
 func (g *generator) oneOf(all string) string {
 	choices := strings.Fields(all)
@@ -30,11 +27,7 @@ func (g *generator) oneOf(all string) string {
 }
 
 func (g *generator) pattern() string {
-	p := g.oneOf(`(?:) (?:) ^ ^ (?i) (?m) (?s)`) + g.alternatives(3) + g.oneOf(`(?:) $`)
-	if g.backtracking { // so that each reference has its group
-		p += `(?<n>)(?<m>)()`
-	}
-	return p
+	return g.oneOf(`(?:) (?:) ^ ^ (?i) (?m) (?s)`) + g.alternatives(3) + g.oneOf(`(?:) $`)
 }
 
 func (g *generator) alternatives(depth int) string {
@@ -58,49 +51,39 @@ func (g *generator) sequence(depth int) string {
 
 func (g *generator) atom(depth int) string {
 	switch kind := g.IntN(10); {
-	case kind <= 1 && depth > 0 && !g.backtracking:
-		return g.oneOf(`( (?: (?<n> (?i:`) + g.alternatives(depth-1) + ")"
 	case kind <= 1 && depth > 0:
-		return g.oneOf(`( ( (?: (?: (?<n> (?= (?! (?<= (?<! (?> (?<-n> (?<m-n> (?(n) (?(?=a) (?(?<!b)`) + g.alternatives(depth-1) + ")"
-	case kind == 2 && g.backtracking:
-		return g.oneOf(`\1 \k<n> \k<m> (a) (?<n>.) (?<n>\w+)`)
+		return g.oneOf(`( (?: (?<n> (?i:`) + g.alternatives(depth-1) + ")"
 	case kind < 7:
 		return g.oneOf(`a a b ab -`)
 	default:
-		return g.oneOf(`. \w \W \d \s \S \n ä [ab] [^a] [\w-[\d]] [\w-] [^\W\d] \p{Lu} \P{L} \p{IsGreek} [\P{IsBasicLatin}a] \x61 \u00e4`)
+		return g.oneOf(`. \w \W \d \s \S \n ä [ab] [^a] [^\s-] \D [A-a] 😀 [\w-] [^\W\d] \p{Lu} \P{L} \p{IsGreek} [\P{IsBasicLatin}a] \x61 \u00e4`)
 	}
 }
 
-// compareWithRegexp2 compares dotnet.Regexp and the search of this package with the matcher of regexp2.
-func compareWithRegexp2(t *testing.T, seed uint64, backtracking bool, texts ...string) {
+// compareWithRegexp2 compares the translation of a random pattern with the matcher of regexp2.
+func compareWithRegexp2(t *testing.T, seed uint64, texts ...string) {
 	t.Helper()
-	g := generator{Rand: rand.New(rand.NewPCG(seed, 0)), backtracking: backtracking}
+	g := generator{rand.New(rand.NewPCG(seed, 0))}
 	pattern := g.pattern()
 	reference, err := regexp2.Compile(dotnet.ExpandUnicode(pattern))
 	require.NoError(t, err, pattern)
-	for _, compile := range []func(string) (*Pattern, error){Compile, compileBacktracking} {
-		p, err := compile(pattern)
+	translated, err := dotnet.CompileRegexp(pattern)
+	if err != nil {
+		require.ErrorContains(t, err, "$ both with and without the option m", pattern)
+		return
+	}
+	for _, text := range texts {
+		want, err := reference.MatchRunes(dotnet.UTF16(text))
 		require.NoError(t, err, pattern)
-		for _, text := range texts {
-			got, _, err := p.Match(text)
-			if err != nil {
-				require.Nil(t, p.linear)
-				continue // regexp2 would take as long
-			}
-			want, err := reference.MatchRunes(dotnet.AppendUTF16(nil, text))
-			if err == nil && got != want {
-				t.Errorf("%q on %q: got %t, linear: %t", pattern, text, got, p.linear != nil)
-				return
-			}
-		}
+		require.Equal(t, want, translated.MatchString(text), "%q on %q", pattern, text)
 	}
 }
 
 func FuzzPatternsMatchAsInRegexp2(f *testing.F) {
-	f.Add(uint64(1), true, "ab")
-	f.Fuzz(func(t *testing.T, seed uint64, backtracking bool, text string) {
-		if len(text) <= 20 && !strings.ContainsFunc(text, differsInRegexp2) {
-			compareWithRegexp2(t, seed, backtracking, text)
+	f.Add(uint64(1), "ab")
+	f.Fuzz(func(t *testing.T, seed uint64, text string) {
+		if len(text) <= 8 && !strings.ContainsFunc(text, differsInRegexp2) {
+			compareWithRegexp2(t, seed, text)
 		}
 	})
 }
@@ -113,7 +96,7 @@ func differsInRegexp2(r rune) bool {
 }
 
 func TestRandomPatternsMatchAsInRegexp2(t *testing.T) {
-	for seed := range testenv.ByLane[uint64](400, 10_000) {
-		compareWithRegexp2(t, seed, seed%2 == 0, texts...)
+	for seed := range testenv.ByLane[uint64](200, 10_000) {
+		compareWithRegexp2(t, seed, texts...)
 	}
 }

@@ -1,0 +1,112 @@
+package pattern
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/dlclark/regexp2/v2"
+	"github.com/dlclark/regexp2/v2/syntax"
+
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+)
+
+const (
+	maxTime  = time.Second          // of one match
+	stepTime = 10 * time.Nanosecond // roughly
+)
+
+// backtracking matches with regexp2.
+//
+// The time limit of regexp2 is driven by a global goroutine, which outlives the server by two seconds and breaks a
+// testing/synctest bubble. So a match gets the limit only if its worst case is slow, and never in a bubble.
+type backtracking struct {
+	engine *regexp2.Regexp
+	tree   *syntax.RegexNode
+}
+
+func compileBacktracking(pattern string) (b *backtracking, err error) {
+	defer func() {
+		if cause := recover(); cause != nil { // the pattern comes from a socket
+			b, err = nil, fmt.Errorf("parser panic: %v", cause)
+		}
+	}()
+	pattern = dotnet.ExpandUnicode(pattern)
+	tree, err := syntax.Parse(pattern, syntax.ParseOptions{})
+	if invalid := new(syntax.Error); errors.As(err, &invalid) { // its text repeats the whole pattern
+		return nil, fmt.Errorf(string(invalid.Code), invalid.Args...)
+	} else if err != nil {
+		return nil, err
+	}
+	return &backtracking{engine: regexp2.MustCompile(pattern), tree: tree.Root}, nil
+}
+
+func (b *backtracking) match(text string) (found bool, steps int, err error) {
+	defer func() {
+		if recover() != nil || err != nil {
+			found, err = false, ErrLimit
+		}
+	}()
+	chars := dotnet.UTF16(text)
+	worst := b.worstCase(len(chars))
+	if worst <= maxSteps || inBubble() {
+		b.engine.MatchTimeout = math.MaxInt64 // none
+		found, err = b.engine.MatchRunes(chars)
+		return found, int(min(worst, maxSteps)), err
+	}
+	b.engine.MatchTimeout = maxTime
+	begun := time.Now()
+	found, err = b.engine.MatchRunes(chars)
+	return found, int(min(time.Since(begun)/stepTime, maxSteps)), err
+}
+
+// inBubble reports whether the caller runs in a testing/synctest bubble, where times have no monotonic reading.
+func inBubble() bool {
+	now := time.Now()
+	return now == now.Round(0) //nolint:staticcheck,revive // Equal ignores that reading
+}
+
+// worstCase returns an upper bound for the steps of a match on a text of some length. It may be infinite.
+func (b *backtracking) worstCase(length int) float64 {
+	positions := float64(length + 1)
+	_, steps := cost(b.tree, positions)
+	first := b.tree
+	for first.T == syntax.NtCapture || first.T == syntax.NtConcatenate || first.T == syntax.NtAtomic {
+		first = first.Children[0]
+	}
+	if first.T == syntax.NtBeginning {
+		return steps
+	}
+	return steps * positions
+}
+
+// cost returns in how many ways a node can match at one position, and how many steps it takes to try them all.
+func cost(n *syntax.RegexNode, positions float64) (ways, steps float64) {
+	switch n.T {
+	case syntax.NtOneloop, syntax.NtNotoneloop, syntax.NtSetloop, syntax.NtOnelazy, syntax.NtNotonelazy, syntax.NtSetlazy:
+		return min(float64(n.N-n.M)+1, positions), min(float64(n.N)+1, positions)
+	case syntax.NtOneloopatomic, syntax.NtNotoneloopatomic, syntax.NtSetloopatomic, syntax.NtRef, syntax.NtGrapheme:
+		return 1, positions
+	case syntax.NtLoop, syntax.NtLazyloop:
+		ways, steps = cost(n.Children[0], positions)
+		ways = math.Pow(ways+1, min(float64(n.N), float64(n.M)+positions))
+		return ways, ways * steps
+	case syntax.NtAtomic, syntax.NtPosLook, syntax.NtNegLook:
+		_, steps = cost(n.Children[0], positions)
+		return 1, steps + 1
+	case syntax.NtAlternate, syntax.NtBackRefCond, syntax.NtExprCond:
+		for _, child := range n.Children {
+			childWays, childSteps := cost(child, positions)
+			ways, steps = ways+childWays, steps+childSteps
+		}
+		return ways, steps
+	default: // a sequence, a group, a literal or an anchor
+		ways, steps = 1, float64(1+len(n.Str))
+		for _, child := range n.Children {
+			childWays, childSteps := cost(child, positions)
+			ways, steps = ways*childWays, steps+ways*childSteps
+		}
+		return ways, steps
+	}
+}
