@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/cli/gateway/foreign"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/target"
 )
@@ -90,7 +91,7 @@ func (n *nodes) dialAddr(ctx context.Context, addr string, log *slog.Logger) (*b
 	o := &n.options
 	cfg := bridge.Config{
 		Addr: addr, Dial: o.Dial, TLS: o.TLS, Timeout: o.Timeout, PingInterval: o.HeartbeatInterval, PingTimeout: o.HeartbeatTimeout,
-		MaxCalls: maxCalls, CallBuffer: callBuffer, ExactPages: true, ForeignClient: true, Logger: log,
+		MaxCalls: maxCalls, CallBuffer: callBuffer, Foreign: foreign.New(o.Timeout, maxCalls, log),
 	}
 	if o.LoadTLS != nil {
 		cfg.TLS = o.LoadTLS()

@@ -164,7 +164,7 @@ func (c *batchCall) limit(ctx context.Context) error {
 		c.mu.Unlock()
 	}
 	c.b.doubt()
-	return errSilent
+	return ErrSilent
 }
 
 // end replies to the pending appends of a call that has ended. refused says that the node has stored none of them.
@@ -193,8 +193,8 @@ func (c *batchCall) end(err error, refused bool) {
 	_ = c.requests.Close()
 
 	reply := refusalOfAppend(err, refused)
-	mayBeRepeated := !refused || isInterrupted(err) || kind == noStatus
-	if len(pending) > 0 && c.b.cfg.ForeignClient && !isRefusalOfNode && mayBeRepeated {
+	mayBeRepeated := !refused || IsInterrupted(err) || kind == noStatus
+	if len(pending) > 0 && c.b.cfg.Foreign != nil && !isRefusalOfNode && mayBeRepeated {
 		c.b.fail(fmt.Errorf("no reply to an append: %v", err)) //nolint:errorlint // io.EOF would stand for the client
 	}
 	var out []byte
@@ -232,7 +232,7 @@ func (b *Bridge) checkNode(ctx context.Context, s sender, before handover) error
 	r := &request{Bridge: b, sender: s}
 	_, err := r.readOne(ctx, tcpext.LeaderQuestion, -1, false, nil)
 	switch kind, _ := kindOf(err); {
-	case kind == noStatus, kind == unauthenticated, kind == notLeader, kind == notReady, kind == busy, isInterrupted(err):
+	case kind == noStatus, kind == unauthenticated, kind == notLeader, kind == notReady, kind == busy, IsInterrupted(err):
 		return err
 	default: // the user may not read, for example
 		return before.refusal

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
-	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -29,7 +28,7 @@ type Config struct {
 	PingTimeout  time.Duration // for the reply to a ping or a probe
 
 	// MaxCalls is optional. The bridge stops reading frames while it serves this many requests, each of which may hold
-	// a page. Appends and subscriptions do not count.
+	// a page. Appends, subscriptions and the reads of Foreign do not count.
 	MaxCalls int
 	// AppendBytes is optional. It is how many bytes of types, data and metadata the client may have in flight, if that is
 	// more than a frame.
@@ -37,16 +36,10 @@ type Config struct {
 	// CallBuffer is optional. It is how many bytes of a call the node may send before the bridge reads them. The
 	// default is 4 MiB.
 	CallBuffer int
-	// ExactPages is optional. It makes a page contain exactly the events that a TCP server would send, however large or
-	// slow, and gives reads their own MaxCalls slots. Without it, a large or slow page ends early, and later events
-	// take the place of missing ones.
-	ExactPages bool
-	// ForeignClient is optional, and is meant for third-party clients. When a call with appends is interrupted, the
-	// bridge shuts down instead of making the client retry, because later appends would overtake the retries. It also
-	// makes the bridge resume subscriptions instead of dropping them.
-	ForeignClient bool
-	// Logger is optional. It gets warnings about single subscriptions and pages.
-	Logger *slog.Logger
+	// Foreign is optional, and is meant for third-party clients. It serves their reads, and makes the bridge resume their
+	// subscriptions instead of dropping them. When a call with appends is interrupted, the bridge then shuts down instead of
+	// making the client retry, because later appends would overtake the retries.
+	Foreign Foreign
 
 	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, AppendStreams, GetGroupInfo, cursors, and
 	// the positions of the events in a stream.
@@ -69,7 +62,6 @@ type Bridge struct {
 
 	turn  chan struct{} // has a value while a goroutine writes to nc. Unlike a mutex, it is fair and works in virtual time
 	slots chan struct{} // has a value for each request that counts in Config.MaxCalls; nil without a limit
-	reads readSlots     // only for Config.ExactPages
 
 	name atomic.Pointer[string] // of the client, set by IdentifyClient
 
@@ -118,9 +110,6 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b.callBytes.Store(callBytes)
 	if cfg.MaxCalls > 0 {
 		b.slots = make(chan struct{}, cfg.MaxCalls)
-	}
-	if cfg.ExactPages {
-		b.reads = readSlots{all: make(chan struct{}, maxReads), small: make(chan struct{}, max(cfg.MaxCalls, 1)), large: make(chan struct{}, 1)}
 	}
 	b.node = newNode(b)
 	if err := b.connect(context.WithValue(ctx, dialingKey{}, b)); err != nil {

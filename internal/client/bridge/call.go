@@ -45,7 +45,7 @@ type sender struct {
 //	io.EOF       the call has ended with the status OK
 //	*rpc.Status  the node has ended it with another status
 //	*httpError   it has ended without such a status, or this is the cause of its context
-//	errNoReply   its context has ended
+//	ErrNoReply   its context has ended
 type call struct {
 	b      *Bridge
 	ctx    context.Context //nolint:containedctx // the context of this call
@@ -159,7 +159,7 @@ func (b *Bridge) setHeaders(ctx context.Context, h http.Header, s sender) error 
 		token, err := b.cfg.Token(ctx)
 		switch {
 		case err != nil && ctx.Err() != nil:
-			return errNoReply
+			return ErrNoReply
 		case err != nil:
 			return rpc.NewStatus(rpc.Unauthenticated, "get the token: "+err.Error())
 		case token == "" || strings.Map(printable, token) != token:
@@ -212,7 +212,7 @@ func (c *call) canceled() error {
 	if cause := asHTTPError(context.Cause(c.ctx)); cause != nil && c.b.ctx.Err() == nil {
 		return cause
 	}
-	return errNoReply
+	return ErrNoReply
 }
 
 // malformed returns the error for a reply that is not valid.

@@ -46,8 +46,8 @@ var commands = [256]command{
 	messages.ReadStreamEventsBackward:      {once: (*request).readStream, isPage: true},
 	messages.ReadAllEventsForward:          {once: (*request).readAll, isPage: true},
 	messages.ReadAllEventsBackward:         {once: (*request).readAll, isPage: true},
-	messages.FilteredReadAllEventsForward:  {once: (*request).readFiltered, isPage: true},
-	messages.FilteredReadAllEventsBackward: {once: (*request).readFiltered, isPage: true},
+	messages.FilteredReadAllEventsForward:  {once: (*request).readAll, isPage: true},
+	messages.FilteredReadAllEventsBackward: {once: (*request).readAll, isPage: true},
 	tcpext.CloseCursor:                     {inOrder: (*Bridge).closeCursor},
 
 	messages.SubscribeToStream:         {lasting: (*request).subscribe},
@@ -76,9 +76,9 @@ type request struct {
 	cursor       *cursor
 	temporary    cursor
 	part         tcpext.Part
-	isPartOfRead bool       // the request is a PageRequest
-	hasNewCall   bool       // the page does not only come from the call of its cursor
-	exact        *exactRead // nil without Config.ExactPages
+	isPartOfRead bool  // the request is a PageRequest
+	hasNewCall   bool  // the page does not only come from the call of its cursor
+	meter        Meter // nil without Config.Foreign
 
 	names       messages.Names
 	got         rpc.ReadReply // the last reply to a read
@@ -118,7 +118,7 @@ func (b *Bridge) dispatch(f *messages.Frame) {
 func (b *Bridge) start(c *command, f *messages.Frame) error {
 	b.announce(nil)
 	authorization, err := b.authorizationOf(f)
-	isExact := b.cfg.ExactPages && (c.isPage || f.Command == messages.ReadEvent)
+	isForeignRead := b.cfg.Foreign != nil && (c.isPage || f.Command == messages.ReadEvent)
 	var r *request
 	switch {
 	case err != nil:
@@ -127,12 +127,12 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 		r = new(request) // one from the pool would keep the memory of a page
 	case c.once == nil, c.isPrivate && !b.cfg.OwnClient:
 		return tcpext.Unsupported.Errorf("%s", f.Command)
-	case isExact:
-		if !b.takeSlot(b.reads.all) {
+	case isForeignRead:
+		if !b.cfg.Foreign.AdmitRead(b.ctx) {
 			return nil
 		}
 		r = new(request) // it may wait for long
-	case b.slots != nil && !b.takeSlot(b.slots):
+	case b.slots != nil && !TakeSlot(b.ctx, b.slots):
 		return nil
 	default:
 		r = requests.Get().(*request)
@@ -145,20 +145,20 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 	switch {
 	case c.lasting != nil:
 		r.startSubscription(c.lasting)
-	case isExact:
-		b.goroutines.Go(func() { r.serveExactly(c.once) })
+	case isForeignRead:
+		b.goroutines.Go(func() { b.cfg.Foreign.ServeRead(b.ctx, Reader{r}) })
 	default:
 		b.goroutines.Go(func() { r.serveOnce(c.once) })
 	}
 	return nil
 }
 
-// takeSlot waits until slots has room for a value, and adds one. It returns false if the bridge ends first.
-func (b *Bridge) takeSlot(slots chan struct{}) bool {
+// TakeSlot waits until slots has room for a value, and adds one. It returns false if ctx ends first.
+func TakeSlot(ctx context.Context, slots chan struct{}) bool {
 	select {
 	case slots <- struct{}{}:
 		return true
-	case <-b.ctx.Done():
+	case <-ctx.Done():
 		return false
 	}
 }
@@ -276,6 +276,6 @@ func (b *Bridge) refuseTransaction(f *messages.Frame) error {
 	return nil
 }
 
-// errNoReply ends a request without a reply, because the TCP protocol has none that is true. The client then reports a
+// ErrNoReply ends a request without a reply, because the TCP protocol has none that is true. The client then reports a
 // timeout, and knows that the request may have been carried out.
-var errNoReply = errors.New("the request has no reply")
+var ErrNoReply = errors.New("the request has no reply")

@@ -27,7 +27,7 @@ type node struct {
 	cfg     *Config
 	url     string
 	usual   pool
-	wide    pool // for the large read of Config.ExactPages
+	wide    pool // for the large read of Config.Foreign
 	version version
 	addr    string // for further connections
 

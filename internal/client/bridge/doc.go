@@ -18,8 +18,7 @@
 //	last.go     the last number of a stream, also of a deleted one
 //	fill.go     the call that a page is filled from, which cursor.go keeps open for the next page
 //	follow.go   replacing the call of a subscription
-//	exact*.go   the pages of the gateway, which are those of a TCP server
-//	foreign.go  what else only the gateway needs
+//	foreign.go  what differs for the clients of the gateway, whose implementation gets a Reader (reader.go)
 //	several*.go appends to several streams
 //
 // # Goroutines

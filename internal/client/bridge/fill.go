@@ -81,12 +81,12 @@ func (r *request) fill(ctx context.Context, f *filler) (isEnd bool, err error) {
 	}
 	isEOF, searches, left := errors.Is(err, io.EOF), c.searches, c.left
 	c.reset()
-	mayEndEarly := isResumed || isInterrupted(err)
+	mayEndEarly := isResumed || IsInterrupted(err)
 	switch {
 	case isEOF && !searches:
 		return left > 0, nil
 	case ctx.Err() != nil:
-		return false, errNoReply
+		return false, ErrNoReply
 	case errors.Is(err, errSparse):
 		return false, err
 	case mayEndEarly && f.hasMoved():
@@ -94,7 +94,7 @@ func (r *request) fill(ctx context.Context, f *filler) (isEnd bool, err error) {
 	case isResumed:
 		return r.fill(ctx, f)
 	case isEOF:
-		return false, errEndedEarly
+		return false, ErrEndedEarly
 	}
 	return false, err
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
-	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
@@ -67,20 +66,9 @@ var errNoSearch = tcpext.Unsupported.Errorf("filters that rarely match on server
 // errSparse ends a filtered read that has been silent for long.
 var errSparse = interruption(rpc.DeadlineExceeded, "the filter rarely matches")
 
-func (r *request) readFiltered(ctx context.Context) error {
-	var m pb.FilteredReadAllEvents
-	if err := r.unmarshal(&m); err != nil {
-		return err
-	}
-	p := allPage{AllRead: messages.AllRead{
-		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(),
-		ResolveLinks: m.GetResolveLinkTos(), RequireLeader: m.GetRequireLeader(), Backward: r.command == messages.FilteredReadAllEventsBackward,
-	}}
-	p.filter, p.index = r.filterOf(m.GetFilter(), searchWindow), index.Of(m.GetFilter())
-	if p.Backward {
-		return r.serveAll(ctx, messages.FilteredReadAllEventsBackwardCompleted, &p, &m)
-	}
-	return r.serveAll(ctx, messages.FilteredReadAllEventsForwardCompleted, &p, &m)
+// setFilter makes the node apply a filter to a page.
+func (b *Bridge) setFilter(p *allPage, m *pb.Filter) {
+	p.filter, p.index = b.filterOf(m, searchWindow), index.Of(m)
 }
 
 // readMatches fills a filtered page forward. A read with a count costs one round trip, and the node stops by itself. But it

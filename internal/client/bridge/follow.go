@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 // A subscription outlives its gRPC calls. When a proxy ends the call, the bridge opens another one that continues after
@@ -47,7 +48,8 @@ const (
 )
 
 var (
-	errSilent = interruption(rpc.DeadlineExceeded, "the call stopped responding")
+	// ErrSilent ends a call that the client may repeat.
+	ErrSilent = interruption(rpc.DeadlineExceeded, "the call stopped responding")
 	errMoved  = interruption(rpc.Canceled, "the server or a proxy closed the call's connection")
 )
 
@@ -67,11 +69,23 @@ func (r *request) follow(ctx context.Context, f *feed) error {
 	}
 }
 
+// resumes reports whether a subscription gets another call after an error, and so many failed calls in a row.
+func (r *request) resumes(ctx context.Context, f *feed, err error, failures int) bool {
+	resumes := IsInterrupted(err) && failures < maxFailures
+	if r.keepsSubscription() {
+		resumes = r.cfg.Foreign.Resumes(ctx, f.stream, err, failures)
+	}
+	if !resumes && f.end.Load() != messages.DeletedNumber {
+		r.warn(ctx, "subscription dropped", f.stream, err)
+	}
+	return resumes
+}
+
 // followCall serves a subscription with one call. age is how long the call was open after the node had confirmed it.
 func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(errSilent) })
+	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(ErrSilent) })
 	if !r.subscription.confirmed { // the client has a timeout of its own, and unsubscribes
 		late.Stop()
 	}
@@ -117,7 +131,7 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 		if r.hasMissedEvents(ctx, f, c) {
 			f.patience = min(2*f.patience, maxSilenceTime)
 			r.doubt()
-			return errSilent
+			return ErrSilent
 		}
 		checkedAt = r.now()
 	}

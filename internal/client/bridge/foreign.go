@@ -4,11 +4,25 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// This file has what only the gateway needs, whose clients are not ours.
+// Foreign serves what differs for third-party clients, which expect exactly the replies of a TCP server. The gateway
+// implements it. Each bridge needs its own.
+type Foreign interface {
+	// AdmitRead runs in the read loop for each read of a page or an event. It waits until there is room for the read, and
+	// returns false if ctx ends first.
+	AdmitRead(ctx context.Context) bool
+	// ServeRead replies to a read that was admitted. It runs in a goroutine of its own.
+	ServeRead(ctx context.Context, r Reader)
+	// Resumes reports whether a subscription to a stream or $all gets another call after an error, and so many failed calls in a row.
+	Resumes(ctx context.Context, stream string, err error, failures int) bool
+	// CloseGap is called when a subscription to a stream has skipped the events between last and next. It pushes those that
+	// can still be read, and returns how far it has come.
+	CloseGap(ctx context.Context, r Reader, stream string, resolve bool, last, next int64) int64
+	// Warn logs a warning about a stream, which is "" for $all.
+	Warn(ctx context.Context, message, stream string, attributes ...slog.Attr)
+}
 
 // Close ends the bridge. Serve returns cause, unless the bridge has ended before.
 func (b *Bridge) Close(cause error) { b.fail(cause) }
@@ -26,62 +40,23 @@ func (b *Bridge) HasRoomFor(c messages.Command, limit int) bool {
 	return len(b.subscriptions) < limit
 }
 
-// maxKeptFailures is maxFailures for a subscription that the bridge keeps. The pauses between the calls add up to 30 s.
-const maxKeptFailures = 16
-
 // keepsSubscription reports whether the client expects this subscription to last. A TCP server never ends one to a stream or
 // $all, and foreign clients take SubscriptionDropped for their own wish.
 func (r *request) keepsSubscription() bool {
-	return r.cfg.ForeignClient && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
+	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
 
-// resumes reports whether a subscription gets another call after an error, and so many failed calls in a row.
-func (r *request) resumes(ctx context.Context, f *feed, err error, failures int) bool {
-	resumes := isInterrupted(err) && failures < maxFailures
-	kind, _ := kindOf(err)
-	if r.keepsSubscription() {
-		resumes = kind != denied && kind != unauthenticated && kind != deleted && failures < maxKeptFailures
-	}
-	switch {
-	case !resumes && f.end.Load() != messages.DeletedNumber:
-		r.warn(ctx, "subscription dropped", f.stream, slog.Any("err", err))
-	case resumes && failures <= 1 && !isInterrupted(err):
-		r.warn(ctx, "the server ended a subscription; resuming it", f.stream, slog.Any("err", err))
-	}
-	return resumes
-}
-
-// closeGap is called when a subscription to a stream has skipped the events between last and next. A node does that when the
-// subscription falls behind: it then reads the stream, and a read leaves out expired, truncated and deleted events. closeGap
-// sends those that can still be read, and logs the others. It returns how far it has come, which is next-1 unless a read fails.
+// closeGap calls Foreign.CloseGap with a Reader of its own, because r.got has the event after the gap.
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]
-	skipTo := func(number int64) {
-		if number > last+1 {
-			r.warn(ctx, "a subscription missed events that were removed before the server sent them", stream,
-				slog.Int64("first", last+1), slog.Int64("last", number-1))
-		}
-		last = number - 1
-	}
-	limited, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
-	defer cancel()
 	reader := &request{Bridge: r.Bridge, sender: r.sender, id: r.id, subscription: r.subscription}
-	_, err := reader.read(limited, inStream(stream, last+1, false, resolve), max(next-last, serverPage), func() bool {
-		if reader.got.Content != rpc.HasEvent {
-			return true
-		}
-		number := reader.got.Event.Original().Number
-		if number > last && number < next {
-			skipTo(number)
-			reader.pushEvent()
-			reader.send(reader.out)
-			reader.out, last = reader.out[:0], number
-		}
-		return number < next-1
-	})
-	if kind, _ := kindOf(err); err == nil || kind == deleted {
-		skipTo(next)
+	return r.cfg.Foreign.CloseGap(ctx, Reader{reader}, stream, resolve, last, next)
+}
+
+// warn tells the operator of a gateway about an error that its client does not get.
+func (b *Bridge) warn(ctx context.Context, message, stream string, err error) {
+	if b.cfg.Foreign != nil {
+		b.cfg.Foreign.Warn(ctx, message, stream, slog.Any("err", err))
 	}
-	return last
 }

@@ -113,7 +113,7 @@ func (b *Bridge) waitForLeavers(ctx context.Context) error {
 		select {
 		case <-s.done:
 		case <-ctx.Done():
-			return errNoReply
+			return ErrNoReply
 		}
 	}
 	return nil
@@ -199,7 +199,7 @@ func waitForAcks(ctx context.Context, queues ...*queue) error {
 		}
 	}
 	if age := time.Since(last); age < ackTime && pause.For(ctx, ackTime-age) != nil {
-		return errNoReply
+		return ErrNoReply
 	}
 	return nil
 }

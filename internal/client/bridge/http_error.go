@@ -125,8 +125,8 @@ func errorOfTransport(err error) *httpError {
 	return e
 }
 
-// isInterrupted reports whether the way to the node has ended a call, so that the same call may work again.
-func isInterrupted(err error) bool {
+// IsInterrupted reports whether the way to the node has ended a call, so that the same call may work again.
+func IsInterrupted(err error) bool {
 	e := asHTTPError(err)
 	if e == nil {
 		return false

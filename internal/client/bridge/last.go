@@ -52,12 +52,13 @@ func (r *request) lastNumber(ctx context.Context, stream string) (int64, error) 
 func (r *request) lastBySubscribing(ctx context.Context, stream string) (int64, error) {
 	ended, err := r.read(ctx, inStream(stream, -1, false, false), subscribing, func() bool { return r.got.Content != rpc.HasCaughtUp })
 	if ended {
-		err = errEndedEarly
+		err = ErrEndedEarly
 	}
 	return r.got.Number, err
 }
 
-var errEndedEarly = rpc.NewStatus(rpc.Aborted, "the server ended a subscription")
+// ErrEndedEarly is the error of a call that has ended without a reason.
+var ErrEndedEarly = rpc.NewStatus(rpc.Aborted, "the server ended a subscription")
 
 // lastByMetadata is for servers whose caught_up has no number. certain says that the stream has no metadata, so that it
 // was never deleted.

@@ -80,7 +80,7 @@ func (h *health) waitUntil(ctx context.Context, counter *atomic.Int64, value int
 		select {
 		case <-p.done:
 		case <-ctx.Done():
-			return errNoReply
+			return ErrNoReply
 		}
 		if p.err != nil && !isSent {
 			return notSent(p.err)

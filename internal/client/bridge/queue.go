@@ -127,7 +127,7 @@ func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return written, errNoReply
+			return written, ErrNoReply
 		}
 	}
 	return written, nil

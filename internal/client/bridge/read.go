@@ -17,7 +17,7 @@ import (
 )
 
 // The limits of a page. The client sees no byte of a page before the bridge has all of it. So the bridge ends a page
-// early that is large or slow, except with Config.ExactPages.
+// early that is large or slow, except with Config.Foreign.
 const (
 	maxCount  = 4096
 	pageBytes = 4 << 20
@@ -53,7 +53,6 @@ const subscribing = 0
 func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*call, error) {
 	r.hasNewCall = true
 	s := r.sender
-	s.wide = r.exact != nil && !r.exact.isSmall
 	o.Ids, o.Control, o.Extent = idsAsNumbers, withNumbers, &rpcpb.ReadRequest_Options_Count{Count: uint64(count)}
 	if count == subscribing {
 		o.Extent, s.needsLeader = &rpcpb.ReadRequest_Options_Subscribe{}, false // a follower would end it with Unknown
@@ -73,7 +72,7 @@ func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*c
 
 // receive decodes the next reply into r.got.
 func (r *request) receive(c *call) error {
-	if r.exact != nil {
+	if r.meter != nil {
 		if err := r.awaitReply(c); err != nil {
 			return err
 		}
@@ -128,6 +127,14 @@ func (r *request) records() (event, link []byte) {
 // beginReply drops what r.out has, and begins a frame there.
 func (r *request) beginReply(c messages.Command) {
 	r.out = messages.AppendFrameStart(r.out[:0], c, r.id, nil)
+}
+
+// pageReply returns the command of the reply to a request for a page.
+func (r *request) pageReply() messages.Command {
+	if r.command == messages.FilteredReadAllEventsBackward {
+		return messages.FilteredReadAllEventsBackwardCompleted
+	}
+	return r.command + 1
 }
 
 // sendReply sends the frame in r.out.
@@ -187,14 +194,17 @@ func checkCount(count int32) error {
 	return nil
 }
 
-func (r *request) readStream(ctx context.Context) error {
-	m := messages.StreamRead{Backward: r.command == messages.ReadStreamEventsBackward}
-	if err := m.Decode(r.body, &r.names); err != nil {
-		return err
-	}
+func (r *request) decodeStream(m *messages.StreamRead) error {
+	m.Backward = r.command == messages.ReadStreamEventsBackward
+	err := m.Decode(r.body, &r.names)
 	r.needsLeader = m.RequireLeader
-	if r.cfg.ExactPages {
-		return r.readStreamExactly(ctx, &m)
+	return err
+}
+
+func (r *request) readStream(ctx context.Context) error {
+	var m messages.StreamRead
+	if err := r.decodeStream(&m); err != nil {
+		return err
 	}
 	page, err := r.streamPage(ctx, &m, r.readEvents)
 	if err != nil {
@@ -204,11 +214,11 @@ func (r *request) readStream(ctx context.Context) error {
 	return r.sendReply(ctx)
 }
 
-// pageReader leaves the events of a page in request.out, and returns its other fields.
-type pageReader func(context.Context, *messages.StreamRead) (messages.StreamPage, error)
+// PageReader leaves the events of a page in request.out, and returns its other fields.
+type PageReader func(context.Context, *messages.StreamRead) (messages.StreamPage, error)
 
 // streamPage calls read. It adds the last number of a stream that is not found, and turns errors into results where TCP has one.
-func (r *request) streamPage(ctx context.Context, m *messages.StreamRead, read pageReader) (page messages.StreamPage, err error) {
+func (r *request) streamPage(ctx context.Context, m *messages.StreamRead, read PageReader) (page messages.StreamPage, err error) {
 	found, last, err := r.findStream(ctx, m.Stream, func() (found bool, err error) {
 		page, err = read(ctx, m)
 		return page.Result == messages.ReadStreamSuccess, err
@@ -217,7 +227,7 @@ func (r *request) streamPage(ctx context.Context, m *messages.StreamRead, read p
 		page.LastCommit = -1 // gRPC does not say it
 		return page, nil
 	}
-	r.beginReply(r.command + 1)
+	r.beginReply(r.pageReply())
 	page = emptyPage
 	switch kind, status := kindOf(err); {
 	case err == nil:
@@ -237,7 +247,7 @@ func (r *request) streamPage(ctx context.Context, m *messages.StreamRead, read p
 // emptyPage has the fields that all pages without the result Success begin with.
 var emptyPage = messages.StreamPage{Next: -1, Last: -1, EndOfStream: true, LastCommit: -1}
 
-// readEvents is the pageReader without Config.ExactPages.
+// readEvents is the PageReader for our client.
 func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
 	if err := checkCount(m.Count); err != nil {
 		return page, err
@@ -245,7 +255,7 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 	if m.From < 0 && !m.Backward {
 		return page, rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("a forward read cannot begin at event number %d", m.From))
 	}
-	r.beginReply(r.command + 1)
+	r.beginReply(r.pageReply())
 	end, count, number, hasLast := r.pageEnd(), int32(0), int64(-1), false
 	following := int64(-1) // the number of the first event after the page, if that has ended the call
 	r.beginPage("", Position{Commit: m.From})
@@ -327,45 +337,57 @@ func (r *request) readOne(ctx context.Context, stream string, number int64, reso
 }
 
 func (r *request) readEvent(ctx context.Context) error {
-	var m messages.EventRead
-	if err := m.Decode(r.body, &r.names); err != nil {
+	e, err := r.findEvent(ctx)
+	if err != nil {
 		return err
 	}
+	return r.sendEvent(ctx, e)
+}
+
+// EventReply is the reply to a request for one event.
+type EventReply struct {
+	Stream  string
+	Result  messages.ReadEventResult
+	Text    string
+	encoded []byte // the field with the event
+}
+
+func (r *request) findEvent(ctx context.Context) (e EventReply, err error) {
+	var m messages.EventRead
+	if err := m.Decode(r.body, &r.names); err != nil {
+		return e, err
+	}
 	if m.Number < -1 {
-		return fmt.Errorf("invalid event number %d", m.Number)
+		return e, fmt.Errorf("invalid event number %d", m.Number)
 	}
 	r.needsLeader = m.RequireLeader
-	result, text := messages.ReadEventNotFound, ""
-	var encoded []byte
+	e = EventReply{Stream: m.Stream, Result: messages.ReadEventNotFound}
 	found, err := r.readOne(ctx, m.Stream, m.Number, m.ResolveLinks, func() {
 		if m.Number == -1 || m.Number == r.got.Event.Original().Number {
-			result, encoded = messages.ReadEventSuccess, r.appendEvent(nil, 2)
+			e.Result, e.encoded = messages.ReadEventSuccess, r.appendEvent(nil, 2)
 		}
 	})
 	switch kind, status := kindOf(err); {
 	case kind == deleted:
-		result = messages.ReadEventStreamDeleted
-	case kind == denied && r.cfg.ExactPages:
-		result, text = messages.ReadEventAccessDenied, textDenied
+		e.Result = messages.ReadEventStreamDeleted
 	case kind == denied:
-		result = messages.ReadEventAccessDenied
+		e.Result = messages.ReadEventAccessDenied
 	case kind == failed:
-		result, text = messages.ReadEventError, status.Message
+		e.Result, e.Text = messages.ReadEventError, status.Message
 	case err != nil:
-		return err
+		return e, err
 	case !found:
-		result = messages.ReadEventNoStream
+		e.Result = messages.ReadEventNoStream
 	}
-	if r.cfg.ExactPages && (result == messages.ReadEventNotFound || result == messages.ReadEventNoStream) {
-		if result, err = r.resultWithoutEvent(ctx, m.Stream, result); err != nil {
-			return err
-		}
-	}
+	return e, nil
+}
+
+func (r *request) sendEvent(ctx context.Context, e EventReply) error {
 	r.beginReply(messages.ReadEventCompleted)
-	if encoded != nil && result == messages.ReadEventSuccess {
-		r.out = append(wire.AppendInt(r.out, 1, int64(result)), encoded...)
+	if e.encoded != nil && e.Result == messages.ReadEventSuccess {
+		r.out = append(wire.AppendInt(r.out, 1, int64(e.Result)), e.encoded...)
 	} else {
-		r.out = messages.AppendEventRead(r.out, result, nil, nil, text)
+		r.out = messages.AppendEventRead(r.out, e.Result, nil, nil, e.Text)
 	}
 	return r.sendReply(ctx)
 }

@@ -90,7 +90,7 @@ type allPage struct {
 	slowAt     time.Time
 	end        bool // there are no further events in this direction
 
-	whole *wholePage // the page that this one is a part of, or nil
+	whole Whole // the page that this one is a part of, or nil
 
 	// For an index:
 	hasTransaction bool  // the first event is one of a transaction
@@ -101,7 +101,7 @@ type allPage struct {
 // add adds the event in r.got to the page. It returns false if the page is complete.
 func (r *request) add(p *allPage) bool {
 	at, w := r.position(), p.whole
-	if w == nil || w.examine(r.got.Event.Original(), at) {
+	if w == nil || w.Takes(r.got.Event.Original(), at) {
 		event, link := r.records()
 		r.out = messages.AppendResolved(r.out, 3, event, link, at.Commit, at.Prepare)
 	}
@@ -110,27 +110,37 @@ func (r *request) add(p *allPage) bool {
 		p.next = at.Marker()
 	}
 	if w != nil {
-		return p.events < p.Count && w.room > 0 && !r.exceedsFrame()
+		return p.events < p.Count && w.HasRoom()
 	}
 	return p.events < p.Count && !r.isFull(p.slowAt)
 }
 
-func (r *request) readAll(ctx context.Context) error {
-	p := allPage{AllRead: messages.AllRead{Backward: r.command == messages.ReadAllEventsBackward}}
-	if err := p.Decode(r.body); err != nil {
-		return err
+// decodeAll decodes a request for a page of $all. filtered is nil for one without a filter.
+func (r *request) decodeAll(m *messages.AllRead) (filtered *pb.FilteredReadAllEvents, err error) {
+	switch r.command {
+	case messages.ReadAllEventsForward, messages.ReadAllEventsBackward:
+		err = m.Decode(r.body)
+	default:
+		filtered = new(pb.FilteredReadAllEvents)
+		err = r.unmarshal(filtered)
+		m.Commit, m.Prepare, m.Count = filtered.GetCommitPosition(), filtered.GetPreparePosition(), filtered.GetMaxCount()
+		m.ResolveLinks, m.RequireLeader = filtered.GetResolveLinkTos(), filtered.GetRequireLeader()
 	}
-	return r.serveAll(ctx, r.command+1, &p, nil)
+	m.Backward = r.command == messages.ReadAllEventsBackward || r.command == messages.FilteredReadAllEventsBackward
+	r.needsLeader = m.RequireLeader
+	return filtered, err
 }
 
-// serveAll reads a page and sends it. filtered is nil for a read without a filter.
-func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPage, filtered *pb.FilteredReadAllEvents) error {
-	r.needsLeader = p.RequireLeader
-	r.beginReply(reply)
-	if r.cfg.ExactPages {
-		return r.readAllExactly(ctx, p, filtered)
+func (r *request) readAll(ctx context.Context) error {
+	p := new(allPage)
+	filtered, err := r.decodeAll(&p.AllRead)
+	if err != nil {
+		return err
 	}
-	p.from, p.slowAt = Position{Commit: p.Commit, Prepare: p.Prepare}, r.pageEnd()
+	if filtered != nil {
+		r.setFilter(p, filtered.GetFilter())
+	}
+	r.beginReply(r.pageReply())
 	page := messages.AllPage{Commit: p.Commit, Prepare: p.Prepare}
 	r.out = page.AppendHead(r.out)
 	head := len(r.out)
@@ -151,7 +161,11 @@ func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPa
 	r.endPage(p.index, p.next)
 	r.cursor.isAtEnd = p.end && p.events > 0 && p.filter == nil
 	page.NextCommit, page.NextPrepare = p.next.Commit, p.next.Prepare
-	r.out = appendTail(r.out, &page, filtered != nil, p.end)
+	if filtered != nil {
+		r.out = tcpext.AppendFilteredTail(r.out, &page, p.end)
+	} else {
+		r.out = page.AppendTo(r.out)
+	}
 	return r.sendReply(ctx)
 }
 
@@ -159,6 +173,7 @@ func (r *request) fillAll(ctx context.Context, p *allPage) error {
 	if err := cmp.Or(r.checkIndex(p.index), checkCount(p.Count)); err != nil {
 		return err
 	}
+	p.from, p.slowAt = Position{Commit: p.Commit, Prepare: p.Prepare}, r.pageEnd()
 	r.beginPage(p.index, p.from)
 	p.next = p.from
 	switch {

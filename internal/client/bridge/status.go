@@ -69,6 +69,29 @@ func kindOf(err error) (kind, *rpc.Status) {
 	return failed, s
 }
 
+// IsDenied reports whether the node has denied access.
+func IsDenied(err error) bool { return hasKind(err, denied) }
+
+// IsDeleted reports whether the stream of a call is hard-deleted.
+func IsDeleted(err error) bool { return hasKind(err, deleted) }
+
+// IsUnauthenticated reports whether the credentials of a call were refused.
+func IsUnauthenticated(err error) bool { return hasKind(err, unauthenticated) }
+
+func hasKind(err error, want kind) bool {
+	kind, _ := kindOf(err)
+	return kind == want
+}
+
+// RefusalText returns why the node has refused a request, if the error has no other meaning.
+func RefusalText(err error) (text string, isRefused bool) {
+	kind, status := kindOf(err)
+	if kind != failed {
+		return "", false
+	}
+	return status.Message, true
+}
+
 // refusalOf returns the reply that stands for an error in place of the proper one.
 //
 // A request that changes something must handle undecided itself. For all others it is NotHandled, and the client tries
@@ -119,14 +142,14 @@ func leaderInfo(s *rpc.Status) []byte {
 // clients would read any reply as a refusal, so they are left to time out.
 func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	if !b.cfg.OwnClient {
-		return errNoReply
+		return ErrNoReply
 	}
 	return tcpext.CallEnded.Errorf("%s", s.Message)
 }
 
 // refuse replies to a request that has failed.
 func (b *Bridge) refuse(id messages.ID, err error) {
-	if !errors.Is(err, errNoReply) {
+	if !errors.Is(err, ErrNoReply) {
 		b.reply(id, refusalOf(err))
 	}
 }

@@ -3,7 +3,6 @@ package bridge
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
@@ -133,10 +132,10 @@ func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
 		return c, nil
 	}
 	c.close()
-	if kind, _ := kindOf(err); kind != noStatus || errors.Is(err, errNoReply) {
+	if kind, _ := kindOf(err); kind != noStatus || errors.Is(err, ErrNoReply) {
 		return nil, err
 	}
-	return nil, errEndedEarly
+	return nil, ErrEndedEarly
 }
 
 // confirm tells the client that the subscription has begun.
@@ -165,7 +164,7 @@ func (r *request) forward(c *call, push func() bool) error {
 			return err
 		}
 		if !push() {
-			return errEndedEarly
+			return ErrEndedEarly
 		}
 	}
 }
@@ -204,8 +203,8 @@ func (r *request) subscribe(ctx context.Context) error {
 	case isNoIndex(status) && r.cfg.OwnClient:
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
-		r.warn(ctx, "subscription refused", "", slog.Any("err", err)) // the reply has no room for the reason
-		return errNoIndex                                             // after BadRequest a TCP client may filter, and find nothing
+		r.warn(ctx, "subscription refused", "", err) // the reply has no room for the reason
+		return errNoIndex                            // after BadRequest a TCP client may filter, and find nothing
 	}
 	return err
 }

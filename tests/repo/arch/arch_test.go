@@ -63,7 +63,7 @@ var table = []row{
 	// connection
 	{pkg: "conn", imports: []string{"internal/base/addrtext", "messages", "internal/base/secure"}},
 	{
-		pkg: "internal/client/bridge", imports: []string{"internal/protocol/tcpext", "internal/protocol/servertext", "messages", "conn", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "internal/protocol/wire", "internal/base/secure", "internal/base/pause", "internal/protocol/index", "internal/protocol/dotnet", "internal/protocol/streammeta"},
+		pkg: "internal/client/bridge", imports: []string{"internal/protocol/tcpext", "internal/protocol/servertext", "messages", "conn", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "internal/protocol/wire", "internal/base/secure", "internal/base/pause", "internal/protocol/index", "internal/protocol/streammeta"},
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
@@ -73,9 +73,13 @@ var table = []row{
 	}},
 	{pkg: "internal/client/mark"},
 	{pkg: "internal/client/paging", imports: []string{"messages", "conn", "internal/client/transport", "internal/base/pause", "internal/protocol/tcpext"}},
+	{pkg: "internal/cli/gateway/foreign", imports: []string{
+		"messages", "messages/pb", "internal/client/bridge", "internal/protocol/dotnet", "internal/protocol/index", "internal/protocol/rpc",
+		"internal/protocol/servertext", "internal/protocol/streammeta", "internal/protocol/tcpext",
+	}},
 	{
 		pkg: "internal/cli/gateway", imports: []string{
-			"messages", "conn", "cluster", "internal/client/bridge", "internal/client/target", "internal/protocol/wire",
+			"internal/cli/gateway/foreign", "messages", "conn", "cluster", "internal/client/bridge", "internal/client/target", "internal/protocol/wire",
 			"internal/base/secure", "internal/base/pause", "internal/base/throttle", "internal/protocol/tcpext",
 		},
 		tests: []string{".", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"},

@@ -1,12 +1,12 @@
-package bridge
+package foreign
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 	"github.com/goeventstore/eventstore/messages"
@@ -15,27 +15,29 @@ import (
 // A TCP server reads a range of event numbers, and derives the next number and the end flag from that range. gRPC has a count
 // instead, and reads on past missing events. This file finds the fields of the TCP page from the replies of gRPC.
 
-// readStreamExactly is readStream for Config.ExactPages.
-func (r *request) readStreamExactly(ctx context.Context, m *messages.StreamRead) error {
+func (r *read) serveStream(ctx context.Context) error {
+	var m messages.StreamRead
+	if err := r.DecodeStream(&m); err != nil {
+		return err
+	}
 	if m.Stream == "" || m.From < -1 {
 		return fmt.Errorf("cannot read stream %q from event number %d", m.Stream, m.From)
 	}
-	page, err := r.streamPage(ctx, m, r.exactStreamPage)
+	page, err := r.StreamPage(ctx, &m, r.streamPage)
 	switch {
 	case err != nil:
 		return err
 	case page.Result == messages.ReadStreamAccessDenied:
 		page.Last, page.Error = 0, textDenied
-	case r.exceedsFrame():
-		page = emptyPage
-		page.Result, page.Error = messages.ReadStreamError, textExceedsFrame
+	case r.ExceedsFrame():
+		page = messages.StreamPage{Result: messages.ReadStreamError, Error: textExceedsFrame, Next: -1, Last: -1, EndOfStream: true, LastCommit: -1}
 	}
-	r.out = page.AppendTo(r.out)
-	return r.sendPage(ctx, m.Stream)
+	r.sendPage(ctx, m.Stream, nil, page.AppendTo(nil))
+	return nil
 }
 
-// exactStreamPage is the pageReader for Config.ExactPages.
-func (r *request) exactStreamPage(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
+// streamPage is a bridge.PageReader.
+func (r *read) streamPage(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
 	switch {
 	case m.Count > maxCount:
 		return page, rpc.NewStatus(rpc.InvalidArgument, textCountTooBig)
@@ -45,10 +47,11 @@ func (r *request) exactStreamPage(ctx context.Context, m *messages.StreamRead) (
 		return page, rpc.NewStatus(rpc.InvalidArgument, "maxCount should be positive. (Parameter 'maxCount')")
 	}
 	s := streamRange{StreamRead: m, number: -1, following: -1, firstNumber: -1, last: -1}
-	switch found, err := r.readRange(ctx, &s); {
+	found, err := r.readRange(ctx, &s)
+	switch {
 	case err != nil || !found:
 		return messages.StreamPage{Result: messages.ReadStreamNoStream}, err
-	case r.exceedsFrame():
+	case r.ExceedsFrame():
 		return page, nil
 	case m.Backward:
 		return r.backwardPage(ctx, &s)
@@ -94,38 +97,39 @@ func (s *streamRange) rest() (from, count int64) {
 	return s.number + 1, s.limit() - s.number
 }
 
-// readRange reads the events of a range into r.out, and reports whether the stream exists. If a call is interrupted after an
+// readRange reads the events of a range into the page, and reports whether the stream exists. If a call is interrupted after an
 // event, another one reads the rest.
-func (r *request) readRange(ctx context.Context, s *streamRange) (found bool, err error) {
-	r.beginReply(r.command + 1)
+func (r *read) readRange(ctx context.Context, s *streamRange) (found bool, err error) {
+	r.BeginPage()
 	for from, left := s.rest(); left > 0; from, left = s.rest() {
 		before := s.number
-		_, err := r.read(ctx, inStream(s.Stream, from, s.Backward, s.ResolveLinks), left, func() bool {
-			if r.got.Content == rpc.HasEvent {
+		err := r.ReadStream(ctx, s.StreamRead, from, left, func() bool {
+			if r.Got().Content == rpc.HasEvent {
 				left--
 			}
-			return r.visitRange(s) || left == 0 && !r.exceedsFrame() // the end of the call has the last number
+			wantsMore := r.visitRange(s)
+			awaitsEnd := left == 0 && !r.ExceedsFrame() // the end of the call has the last number
+			return wantsMore || awaitsEnd
 		})
 		if err == nil {
 			break
 		}
-		if !isInterrupted(err) || s.number == before || ctx.Err() != nil {
+		if !bridge.IsInterrupted(err) || s.number == before || ctx.Err() != nil {
 			return false, err
 		}
 	}
-	if s.missing || s.last >= 0 || r.exceedsFrame() {
+	if s.missing || s.last >= 0 || r.ExceedsFrame() {
 		return !s.missing, nil
 	}
-	found, err = r.readOne(ctx, s.Stream, -1, false, nil)
-	s.last = r.got.Number
+	s.last, found, err = r.ReadLast(ctx, s.Stream)
 	return found, err
 }
 
-// visitRange takes the reply in r.got. It returns false if the page needs no further events.
-func (r *request) visitRange(s *streamRange) bool {
-	switch r.got.Content {
+// visitRange takes the last reply. It returns false if the page needs no further events.
+func (r *read) visitRange(s *streamRange) bool {
+	switch r.Got().Content {
 	case rpc.HasEvent:
-		n := r.got.Event.Original().Number
+		n := r.Got().Event.Original().Number
 		if s.From < 0 && s.last < 0 {
 			s.last = n // the stream may grow during the call
 		}
@@ -133,15 +137,16 @@ func (r *request) visitRange(s *streamRange) bool {
 			s.following = n
 			return false
 		}
-		r.out, s.number = r.appendEvent(r.out, 1), n
-		return !r.exceedsFrame()
+		r.AddEvent()
+		s.number = n
+		return !r.ExceedsFrame()
 	case rpc.HasFirstNumber:
 		if s.firstNumber < 0 {
-			s.firstNumber = r.got.Number
+			s.firstNumber = r.Got().Number
 		}
 	case rpc.HasLastNumber:
 		if s.last < 0 {
-			s.last = r.got.Number
+			s.last = r.Got().Number
 		}
 	case rpc.HasNotFound:
 		s.missing = true
@@ -150,7 +155,7 @@ func (r *request) visitRange(s *streamRange) bool {
 	return true
 }
 
-func (r *request) forwardPage(ctx context.Context, s *streamRange) (messages.StreamPage, error) {
+func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.StreamPage, error) {
 	page, end := messages.StreamPage{Last: s.last}, s.limit()
 	switch {
 	case s.number >= 0:
@@ -167,7 +172,7 @@ func (r *request) forwardPage(ctx context.Context, s *streamRange) (messages.Str
 	return page, nil
 }
 
-func (r *request) backwardPage(ctx context.Context, s *streamRange) (page messages.StreamPage, err error) {
+func (r *read) backwardPage(ctx context.Context, s *streamRange) (page messages.StreamPage, err error) {
 	start := s.limit()
 	goesOn := s.following >= 0
 	if !goesOn && start > 0 && (s.number == start || start > s.last) {
@@ -183,12 +188,12 @@ func (r *request) backwardPage(ctx context.Context, s *streamRange) (page messag
 }
 
 // lowestNumber returns the lowest event number that $tb and $maxCount allow. known is false if the user may not read the metadata.
-func (r *request) lowestNumber(ctx context.Context, s *streamRange) (lowest int64, known bool, err error) {
+func (r *read) lowestNumber(ctx context.Context, s *streamRange) (lowest int64, known bool, err error) {
 	if strings.HasPrefix(s.Stream, streammeta.Prefix) {
 		return 0, false, nil
 	}
-	rules, _, err := r.readRules(ctx, s.Stream)
-	if kind, _ := kindOf(err); kind == denied {
+	rules, err := r.Rules(ctx, s.Stream)
+	if bridge.IsDenied(err) {
 		return 0, false, nil
 	}
 	lowest = rules.TruncateBefore
@@ -196,22 +201,4 @@ func (r *request) lowestNumber(ctx context.Context, s *streamRange) (lowest int6
 		lowest = max(lowest, s.last-rules.MaxCount+1)
 	}
 	return lowest, err == nil, err
-}
-
-// resultWithoutEvent returns the result for an event that is not found. A TCP server reports success for missing metadata of a
-// stream that has had events. If the node does not say whether it has, the result stays.
-func (r *request) resultWithoutEvent(ctx context.Context, stream string, result messages.ReadEventResult) (messages.ReadEventResult, error) {
-	original, isMetadata := strings.CutPrefix(stream, streammeta.Prefix)
-	if !isMetadata || original == "" {
-		return result, nil
-	}
-	switch last, err := r.lastNumber(ctx, original); {
-	case errors.Is(err, errLarge): // only an event is large
-		return messages.ReadEventSuccess, nil
-	case errors.Is(err, errNoReply):
-		return result, errSilent
-	case err == nil && last >= 0 && last != messages.DeletedNumber:
-		return messages.ReadEventSuccess, nil
-	}
-	return result, nil
 }
