@@ -3,11 +3,11 @@ package eventstore
 import (
 	"context"
 	"fmt"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore/internal/client/appendqueue"
 	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -167,20 +167,9 @@ func (e *EventData) check() error {
 	if size+2*len(e.Type) <= maxEventSize { // a character has at least one byte, so there is no need to count them
 		return nil
 	}
-	if size += 2 * utf16Length(e.Type); size > maxEventSize {
+	size += 2 * dotnet.UTF16Length(e.Type)
+	if size > maxEventSize {
 		return fmt.Errorf("%w: data, metadata and type total %d bytes, but the limit is %d", ErrTooLarge, size, maxEventSize)
 	}
 	return nil
-}
-
-func utf16Length(s string) int {
-	n := 0
-	for _, r := range s {
-		if r == utf8.RuneError {
-			n++
-			continue
-		}
-		n += utf16.RuneLen(r)
-	}
-	return n
 }

@@ -174,10 +174,8 @@ func (h *clusterHost) Restart(node int) {
 	c.running.Go(func() {
 		c.log.LogAttrs(context.Background(), slog.LevelWarn, "restarting a node that has events the cluster rolled back", slog.Int("node", node))
 		c.stopNodeAndLog(node, n)
-		timer := time.NewTimer(respawn)
-		defer timer.Stop()
 		select {
-		case <-timer.C:
+		case <-time.After(respawn):
 		case <-c.stop:
 			return
 		}
@@ -420,18 +418,14 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 		if ready {
 			return nil
 		}
-		timer := time.NewTimer(gossipAgain)
 		select {
 		case <-moved:
-		case <-timer.C: // gossip does not close changedCh
+		case <-time.After(gossipAgain): // gossip does not close changedCh
 		case <-c.stop:
-			timer.Stop()
 			return core.ErrClosed
 		case <-ctx.Done():
-			timer.Stop()
 			return context.Cause(ctx)
 		}
-		timer.Stop()
 	}
 }
 

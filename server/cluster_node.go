@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/goeventstore/eventstore/internal/base/gate"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -165,20 +166,11 @@ func notHandled(reason pb.NotHandled_NotHandledReason, leader *pb.LeaderInfo) *p
 // requiresLeader reports whether the field require_leader is set. An invalid request has other errors, which are
 // reported later.
 func requiresLeader(b []byte, field protowire.Number) (requires bool) {
-	for len(b) > 0 {
-		number, typ, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return false
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		if f.Is(field, wire.Varint) {
+			requires = f.Number != 0
 		}
-		b = b[n:]
-		if n = protowire.ConsumeFieldValue(number, typ, b); n < 0 {
-			return false
-		}
-		if number == field && typ == protowire.VarintType {
-			v, _ := protowire.ConsumeVarint(b)
-			requires = v != 0
-		}
-		b = b[n:]
 	}
-	return requires
+	return requires && f.Err == nil
 }

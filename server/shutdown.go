@@ -31,10 +31,8 @@ func (s *Server) dropClientsAndClose() {
 		after = nodeShutdownTime
 	}
 	go func() {
-		timer := time.NewTimer(after)
-		defer timer.Stop()
 		select {
-		case <-timer.C:
+		case <-time.After(after):
 		case <-s.stop: // Close was called
 		}
 		if err := s.Close(); err != nil {

@@ -162,7 +162,8 @@ func (r *request) readAll(ctx context.Context) error {
 	r.cursor.isAtEnd = p.end && p.events > 0 && p.filter == nil
 	page.NextCommit, page.NextPrepare = p.next.Commit, p.next.Prepare
 	if filtered != nil {
-		r.out = tcpext.AppendFilteredTail(r.out, &page, p.end)
+		page.EndOfStream = p.end
+		r.out = tcpext.AppendFilteredTail(r.out, &page)
 	} else {
 		r.out = page.AppendTo(r.out)
 	}

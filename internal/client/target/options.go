@@ -7,6 +7,7 @@ import (
 
 	"github.com/cenkalti/backoff/v4"
 
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
@@ -26,11 +27,5 @@ type Options struct {
 
 // Doubling returns an unlimited exponential backoff that starts at first and doubles up to 5 s, with 50% jitter.
 func Doubling(first time.Duration) backoff.BackOff {
-	return backoff.NewExponentialBackOff(
-		backoff.WithInitialInterval(first),
-		backoff.WithMultiplier(2),
-		backoff.WithRandomizationFactor(0.5),
-		backoff.WithMaxInterval(max(first, 5*time.Second)),
-		backoff.WithMaxElapsedTime(0), // the default of the library would end the pauses after 15 minutes
-	)
+	return pause.Doubling(first, 5*time.Second)
 }

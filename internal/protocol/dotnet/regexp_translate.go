@@ -103,6 +103,10 @@ func (t *translation) next() string {
 		return m[0]
 	}
 	if m := t.take(counts); m != nil {
+		least, _ := strconv.Atoi(m[1])
+		if most, err := strconv.Atoi(m[3]); err == nil && most < least {
+			t.fail("the counts of %s are in reverse order", m[0])
+		}
 		return "{" + m[1] + m[2] + m[3] + "}"
 	}
 	switch {

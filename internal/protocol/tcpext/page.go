@@ -68,11 +68,13 @@ func ParsePart(body []byte) (p Part, ok bool) {
 
 // AppendFilteredTail appends the fields that follow the events of a filtered page. They have other numbers than those of
 // AllPage.AppendTo.
-func AppendFilteredTail(b []byte, page *messages.AllPage, isEnd bool) []byte {
+func AppendFilteredTail(b []byte, page *messages.AllPage) []byte {
 	b = wire.AppendInt(b, 4, page.NextCommit)
 	b = wire.AppendInt(b, 5, page.NextPrepare)
-	b = wire.AppendBool(b, 6, isEnd)
-	b = wire.AppendInt(b, 7, int64(page.Result))
+	b = wire.AppendBool(b, 6, page.EndOfStream)
+	if page.Result != messages.ReadAllSuccess {
+		b = wire.AppendInt(b, 7, int64(page.Result))
+	}
 	if page.Error != "" {
 		b = wire.AppendString(b, 8, page.Error)
 	}

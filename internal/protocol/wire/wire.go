@@ -89,6 +89,16 @@ func (f *Fields) Is(num protowire.Number, typ protowire.Type) bool {
 	return f.Key == uint64(num)<<3|uint64(typ)
 }
 
+// FindText returns the first text field of a message that has this number, or nil. It does not read the rest.
+func FindText(message []byte, num protowire.Number) []byte {
+	for f := (Fields{Rest: message}); f.Next(); {
+		if f.Is(num, Text) {
+			return f.Bytes
+		}
+	}
+	return nil
+}
+
 // StartsWith reports whether b begins with a field that has this key of one byte.
 func StartsWith(b []byte, key byte) bool { return len(b) > 0 && b[0] == key }
 

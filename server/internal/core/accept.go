@@ -24,11 +24,9 @@ func (n *Node) Accept(l net.Listener) (net.Conn, error) {
 		default:
 		}
 		n.Log.LogAttrs(context.Background(), slog.LevelWarn, "accept failed", slog.Any("err", err))
-		timer := time.NewTimer(pause)
 		select {
-		case <-timer.C:
+		case <-time.After(pause):
 		case <-n.Stop:
-			timer.Stop()
 			return nil, err
 		}
 	}

@@ -5,10 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
-	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/pattern"
@@ -107,24 +104,4 @@ func (f *Filter) TurnIsOver() bool { return f != nil && f.steps >= turnSteps }
 type Window struct {
 	*Filter
 	Left int32
-}
-
-// appendFilteredTail appends the fields that follow the events of a filtered page. They have other numbers than those
-// of AllPage.AppendTo.
-func appendFilteredTail(b []byte, p *messages.AllPage) []byte {
-	number := func(field protowire.Number, value uint64) {
-		b = protowire.AppendTag(b, field, protowire.VarintType)
-		b = protowire.AppendVarint(b, value)
-	}
-	number(4, uint64(p.NextCommit))
-	number(5, uint64(p.NextPrepare))
-	number(6, protowire.EncodeBool(p.EndOfStream))
-	if p.Result != messages.ReadAllSuccess {
-		number(7, uint64(p.Result))
-	}
-	if p.Error != "" {
-		b = protowire.AppendTag(b, 8, protowire.BytesType)
-		b = protowire.AppendString(b, p.Error)
-	}
-	return b
 }

@@ -5,9 +5,8 @@ import (
 	"errors"
 	"strconv"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
@@ -85,25 +84,7 @@ func ParseLink(data []byte) (number int64, stream string, ok bool) {
 }
 
 // EventData returns the data of an encoded event without decoding the other fields.
-func EventData(encoded []byte) []byte {
-	const data = 7
-	for len(encoded) > 0 {
-		number, typ, n := protowire.ConsumeTag(encoded)
-		if n < 0 {
-			return nil
-		}
-		encoded = encoded[n:]
-		if number == data {
-			value, _ := protowire.ConsumeBytes(encoded)
-			return value
-		}
-		if n = protowire.ConsumeFieldValue(number, typ, encoded); n < 0 {
-			return nil
-		}
-		encoded = encoded[n:]
-	}
-	return nil
-}
+func EventData(encoded []byte) []byte { return wire.FindText(encoded, 7) }
 
 // EventForSubscription is EventFor for a subscription. From 5.0 on, every event with the type of a link is a link
 // there, even if its data do not have the form of a link.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
@@ -33,7 +34,7 @@ func (r *Reader) AppendAllPage(b []byte, m *messages.AllRead, w *Window) []byte 
 	}
 	if w != nil {
 		a.page.EndOfStream = a.page.Result == messages.ReadAllSuccess && m.Count > 0 && !a.full
-		return appendFilteredTail(a.b, &a.page)
+		return tcpext.AppendFilteredTail(a.b, &a.page)
 	}
 	return a.page.AppendTo(a.b)
 }

@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // buckets is the number of buckets. The hash of a stream selects one.
@@ -96,7 +96,7 @@ func sourceStream(e *Event) string {
 	if r.Type != typeLink {
 		return r.Stream
 	}
-	data := field(r.Encoded, 7)
+	data := wire.FindText(r.Encoded, 7)
 	if i := bytes.IndexByte(data, '@'); i >= 0 {
 		data = data[i+1:]
 	}
@@ -108,28 +108,8 @@ func correlation(e *Event) string {
 	var metadata struct {
 		ID *string `json:"$correlationId"`
 	}
-	if json.Unmarshal(field(e.Subject().Encoded, 8), &metadata) == nil && metadata.ID != nil {
+	if json.Unmarshal(wire.FindText(e.Subject().Encoded, 8), &metadata) == nil && metadata.ID != nil {
 		return *metadata.ID
 	}
 	return sourceStream(e)
-}
-
-// field returns a field of an encoded event without decoding the others.
-func field(encoded []byte, wanted protowire.Number) []byte {
-	for len(encoded) > 0 {
-		number, typ, n := protowire.ConsumeTag(encoded)
-		if n < 0 {
-			return nil
-		}
-		encoded = encoded[n:]
-		if number == wanted && typ == protowire.BytesType {
-			value, _ := protowire.ConsumeBytes(encoded)
-			return value
-		}
-		if n = protowire.ConsumeFieldValue(number, typ, encoded); n < 0 {
-			return nil
-		}
-		encoded = encoded[n:]
-	}
-	return nil
 }

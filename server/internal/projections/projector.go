@@ -192,10 +192,8 @@ func (p *Projector) write() error {
 const storeAgain = time.Second
 
 func (p *Projector) pause() error {
-	timer := time.NewTimer(storeAgain)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(storeAgain):
 		return nil
 	case <-p.node.Stop:
 		return core.ErrClosed

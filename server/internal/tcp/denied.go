@@ -5,6 +5,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
@@ -44,20 +45,5 @@ func (c *session) denied(f *messages.Frame, u *access.User) bool {
 
 // textField returns the field of a message that has this number, or "" if there is none.
 func textField(b []byte, number protowire.Number) string {
-	for len(b) > 0 {
-		n, typ, size := protowire.ConsumeTag(b)
-		if size < 0 {
-			return ""
-		}
-		b = b[size:]
-		if n == number && typ == protowire.BytesType {
-			value, _ := protowire.ConsumeBytes(b)
-			return dotnet.DecodeUTF8(string(value))
-		}
-		if size = protowire.ConsumeFieldValue(n, typ, b); size < 0 {
-			return ""
-		}
-		b = b[size:]
-	}
-	return ""
+	return dotnet.DecodeUTF8(string(wire.FindText(b, number)))
 }

@@ -1,10 +1,9 @@
 package tcp
 
 import (
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -170,8 +169,7 @@ func appendMessage(b []byte, id messages.ID, d *delivery, narrow, counted bool) 
 	b = messages.AppendFrameStart(b, messages.PersistentSubscriptionStreamEventAppeared, id, nil)
 	b = messages.AppendIndexed(b, 1, event, link)
 	if counted {
-		b = protowire.AppendTag(b, retryCount, protowire.VarintType)
-		b = protowire.AppendVarint(b, uint64(d.retries))
+		b = wire.AppendInt(b, retryCount, int64(d.retries))
 	}
 	return messages.EndFrame(b, start)
 }

@@ -4,10 +4,10 @@ import (
 	"bytes"
 
 	"github.com/google/uuid"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -21,6 +21,8 @@ var (
 		11: boolean, 12: int32s, 13: int32s, 14: int32s, 15: int32s, 16: text,
 	}}
 	groupConnectShape = shape{fields: [17]kind{1: text, 2: text, 3: int32s}}
+	ackShape          = shape{fields: [17]kind{1: text, 2: text}}
+	nakShape          = shape{fields: [17]kind{1: text, 2: text, 3: text, 4: int64s}}
 )
 
 // settingsOf returns the settings of a group from a request. Create and update requests have the same fields.
@@ -79,10 +81,8 @@ func (c *session) manage(f *messages.Frame, do func(m *pb.CreatePersistentSubscr
 	}
 	do(&m, func(result groupservice.Result, reason string) { // the writer's goroutine may call this
 		b := messages.AppendFrameStart(nil, completed, id, nil)
-		b = protowire.AppendTag(b, 1, protowire.VarintType)
-		b = append(b, result.Wire())
-		b = protowire.AppendTag(b, 2, protowire.BytesType)
-		b, err := messages.EndFrame(protowire.AppendString(b, reason), 0)
+		b = wire.AppendInt(b, 1, int64(result.Wire()))
+		b, err := messages.EndFrame(wire.AppendString(b, 2, reason), 0)
 		if err == nil {
 			err = c.out.sendReplies(b, 1, size)
 		}
@@ -101,61 +101,34 @@ type ackRequest struct {
 	action groups.Action
 }
 
-// decodeAck decodes an ack or a nak into p, and reports whether it could be decoded. Unknown fields are ignored.
-func decodeAck(b []byte, nak bool, p *ackRequest) bool {
-	for len(b) > 0 {
-		number, typ, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return false
+// decodeAck decodes an ack or a nak into p, and reports whether it is valid.
+func decodeAck(s *shape, b []byte, p *ackRequest) bool {
+	f := fields{rest: b}
+	for f.next(s) {
+		switch f.number {
+		case 1:
+			p.key = f.bytes
+		case 2:
+			id, err := messages.ParseGUID(f.bytes)
+			if err != nil || len(f.bytes) == 0 {
+				return false
+			}
+			p.ids = append(p.ids, id)
+		case 3:
+			p.text = f.bytes
+		case 4:
+			p.action = groups.Action(min(f.value, uint64(groups.Stop)+1))
 		}
-		b = b[n:]
-		known := number <= 2 || (nak && number <= 4)
-		want := protowire.BytesType
-		if number == 4 {
-			want = protowire.VarintType
-		}
-		if known && typ != want {
-			return false
-		}
-		if n = protowire.ConsumeFieldValue(number, typ, b); n < 0 {
-			return false
-		}
-		if known && !p.field(number, b[:n]) {
-			return false
-		}
-		b = b[n:]
 	}
-	return true
-}
-
-func (p *ackRequest) field(number protowire.Number, value []byte) bool {
-	if number == 4 {
-		action, _ := protowire.ConsumeVarint(value)
-		p.action = groups.Action(min(action, uint64(groups.Stop)+1))
-		return true
-	}
-	value, _ = protowire.ConsumeBytes(value)
-	switch number {
-	case 1:
-		p.key = value
-	case 2:
-		id, err := messages.ParseGUID(value)
-		if err != nil || len(value) == 0 {
-			return false
-		}
-		p.ids = append(p.ids, id)
-	default:
-		p.text = value
-	}
-	return true
+	return !f.bad
 }
 
 const maxKeptIDs = 4096
 
 // readAck decodes the ack or nak in a frame.
-func (c *session) readAck(f *messages.Frame, nak bool) (p ackRequest, ok bool) {
+func (c *session) readAck(s *shape, f *messages.Frame) (p ackRequest, ok bool) {
 	p.ids = c.ids[:0]
-	ok = decodeAck(f.Body, nak, &p)
+	ok = decodeAck(s, f.Body, &p)
 	if cap(p.ids) <= maxKeptIDs {
 		c.ids = p.ids[:0]
 	}
@@ -167,7 +140,7 @@ func (c *session) readAck(f *messages.Frame, nak bool) (p ackRequest, ok bool) {
 
 // ackEvents serves PersistentSubscriptionAckEvents, which has no reply.
 func (c *session) ackEvents(f *messages.Frame, _ *access.User) error {
-	p, ok := c.readAck(f, false)
+	p, ok := c.readAck(&ackShape, f)
 	if ok && len(p.key) > 0 && len(p.ids) == 0 && c.server.dialect.Generation >= core.Generation226 {
 		return nil
 	}
@@ -184,7 +157,7 @@ const maxReason = 64 << 10
 
 // nakEvents serves PersistentSubscriptionNakEvents, which has no reply.
 func (c *session) nakEvents(f *messages.Frame, _ *access.User) error {
-	p, ok := c.readAck(f, true)
+	p, ok := c.readAck(&nakShape, f)
 	if ok && len(p.ids) == 0 && c.server.dialect.Generation >= core.Generation226 {
 		return nil
 	}

@@ -84,7 +84,7 @@ var table = []row{
 		},
 		tests: []string{".", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"},
 	},
-	{pkg: "internal/client/target", imports: []string{"cluster", "internal/client/transport", "internal/base/secure"}},
+	{pkg: "internal/client/target", imports: []string{"cluster", "internal/client/transport", "internal/base/secure", "internal/base/pause"}},
 	{pkg: "internal/cli/program", imports: []string{"internal/base/secure", "internal/client/target"}},
 	{
 		pkg: ".", imports: []string{
@@ -206,6 +206,7 @@ var table = []row{
 	// servers and tools for tests
 	{
 		pkg: "server", imports: []string{
+			"internal/protocol/wire",
 			"messages", "internal/base/gate", "internal/base/secure", "server/internal/core", "server/internal/users", "server/internal/groupservice",
 			"server/internal/projections", "server/internal/tcp", "server/internal/httpapi", "server/internal/quorum", "server/internal/store",
 			"server/internal/grpcapi", "server/internal/held",
@@ -214,6 +215,7 @@ var table = []row{
 	},
 	{
 		pkg: "server/internal/tcp", imports: []string{
+			"internal/protocol/wire",
 			"messages", "server/internal/core", "internal/protocol/access", "server/internal/users", "server/internal/groupservice",
 			"server/internal/groups", "server/internal/store", "internal/protocol/dotnet", "internal/base/throttle",
 		},
@@ -253,12 +255,13 @@ var table = []row{
 	},
 	{
 		pkg: "server/internal/core", imports: []string{
+			"internal/protocol/wire", "internal/protocol/tcpext",
 			"internal/protocol/servertext", "internal/base/gate", "messages", "internal/protocol/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/protocol/dotnet",
 			"internal/protocol/streammeta", "server/internal/pattern",
 		},
 	},
 	{pkg: "server/internal/pattern", imports: []string{"internal/protocol/dotnet"}},
-	{pkg: "server/internal/groups", imports: []string{"server/internal/store", "internal/base/linked"}},
+	{pkg: "server/internal/groups", imports: []string{"server/internal/store", "internal/base/linked", "internal/protocol/wire"}},
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},
 	{pkg: "internal/cli/devserver", imports: []string{"server", "internal/base/gate", "internal/base/localcert", "internal/client/target"}, tests: []string{".", "admin"}},

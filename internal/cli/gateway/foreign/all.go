@@ -123,7 +123,8 @@ func (r *read) serveAll(ctx context.Context) error {
 	page.Commit, page.Prepare, page.NextCommit, page.NextPrepare = w.start.Commit, w.start.Prepare, w.next.Commit, w.next.Prepare
 	tail := page.AppendTo(nil)
 	if filtered != nil {
-		tail = tcpext.AppendFilteredTail(nil, &page, w.end)
+		page.EndOfStream = w.end
+		tail = tcpext.AppendFilteredTail(nil, &page)
 	}
 	r.sendPage(ctx, "", page.AppendHead(nil), tail)
 	return nil
