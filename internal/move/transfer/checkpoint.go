@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
@@ -32,6 +33,10 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	}
 	if err != nil {
 		return c, fmt.Errorf("a checkpoint must be the number or position of the last handled event, such as 41 or C:100/P:100, got %.50q", text)
+	}
+	if _, tag := checkpoints.SplitTag(c); tag != "" {
+		return c, fmt.Errorf("the checkpoint %q is from a listener with partitions, and does not show how far all of them are; "+
+			"let the listener catch up, and translate the last event of the source instead (see docs/how-to/move-data.md)", text)
 	}
 	if strings.Contains(text, " held ") {
 		return c, fmt.Errorf("the listener of the checkpoint %q holds events, which it would lose; "+

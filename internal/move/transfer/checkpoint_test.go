@@ -417,3 +417,17 @@ func TestAGroupThatHasHandledAHardDeleteIsCopied(t *testing.T) {
 		require.Equal(t, eventstore.At(1), to.group("a-1", "g").From)
 	})
 }
+
+// The stored checkpoint of a listener with partitions stays where it was split, so a translation would repeat events.
+func TestACheckpointThatHidesTheProgressOfAListenerIsRefused(t *testing.T) {
+	for text, want := range map[string]string{
+		"after 5 with partitions 8 epochs 3-3 (in use: do not clear)": "listener with partitions",
+		"start with partitions 2 epochs 1-1":                          "listener with partitions",
+		"C:9/P:9 with epoch 3":                                        "listener with partitions",
+		"after 5 held 2 with epoch 3":                                 "listener with partitions",
+		"after 5 held 2":                                              "holds events",
+	} {
+		_, err := transfer.ParseCheckpoint(text)
+		require.ErrorContains(t, err, want, text)
+	}
+}

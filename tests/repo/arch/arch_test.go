@@ -164,7 +164,7 @@ var table = []row{
 		pkg: "internal/move/transfer", tests: []string{"typed"},
 		imports: []string{
 			".", "admin", "messages", "persistent", "internal/app/groupconfig", "internal/base/pause", "internal/app/streamcopy",
-			"internal/app/streamcopy/scope", "internal/protocol/streammeta", "internal/app/ordering",
+			"internal/app/streamcopy/scope", "internal/protocol/streammeta", "internal/app/ordering", "internal/app/checkpoints",
 		},
 	},
 	{
