@@ -23,6 +23,7 @@ import (
 
 // A backup of a running server is the log of another server.
 func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
 	p := start(t, "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", filepath.Join(t.TempDir(), "db"))
 	connect := func(url string) string { return strings.Replace(url, "://", "://admin:changeit@", 1) }
 	code, _, stderr := runWith(t, `{"owner":"ada"}`, "append", "account-1", "--connect", connect(p.tcp))
@@ -68,7 +69,7 @@ func TestBackupAndRestore(t *testing.T) {
 
 // A server whose log is removed ends with an error. The next one says that it has made a new log.
 func TestServeARemovedFolder(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows does not remove open files")
 	}
@@ -88,7 +89,7 @@ func TestServeARemovedFolder(t *testing.T) {
 
 // The error about a damaged log names the file and the command that saves the events that can be read.
 func TestSalvageADamagedLog(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows has no SIGTERM")
 	}
@@ -132,6 +133,7 @@ func TestSalvageADamagedLog(t *testing.T) {
 }
 
 func TestABackupIsADatabase(t *testing.T) {
+	t.Parallel()
 	s, err := server.Start(server.Config{DB: t.TempDir()})
 	require.NoError(t, err)
 	var whole bytes.Buffer

@@ -29,6 +29,7 @@ func writeCertificate(t *testing.T, cert, key string) *tls.Config {
 }
 
 func TestCommandsServeARenewedCertificate(t *testing.T) {
+	t.Parallel()
 	srv, err := server.Start(server.Config{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
@@ -64,6 +65,7 @@ func TestCommandsServeARenewedCertificate(t *testing.T) {
 }
 
 func TestThePageTrustsARenewedAuthority(t *testing.T) {
+	t.Parallel()
 	cert, key, ca := filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "key.pem"), filepath.Join(t.TempDir(), "ca.pem")
 	renew := func() {
 		writeCertificate(t, cert, key)

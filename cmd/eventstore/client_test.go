@@ -64,6 +64,7 @@ func data(t *testing.T, lines []string) (all []string) {
 }
 
 func TestAppendAndRead(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	require.Equal(t, []string{`{"stream":"s","number":0}`, `{"stream":"s","number":1}`},
 		succeed(t, "{\"a\": \"<1>\"}\n\n  2\n", "append", "s", "--type=t", "--expected=none", to))
@@ -91,6 +92,7 @@ func TestAppendAndRead(t *testing.T) {
 
 // The lines before a wrong one are stored, and those after it are not.
 func TestAppendStopsAtTheFirstWrongLine(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	code, stdout, stderr := runWith(t, "1\n{\n3\n", "append", "s", to)
 	require.Equal(t, exitFailed, code)
@@ -106,6 +108,7 @@ func TestAppendStopsAtTheFirstWrongLine(t *testing.T) {
 }
 
 func TestAppendNamesTheEncodingOfAFile(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	code, _, stderr := runWith(t, "\uFEFF{\"a\":1}\r\n{\"a\":2}\r\n", "append", "marked", to)
 	require.Zero(t, code, stderr)
@@ -124,6 +127,7 @@ func TestAppendNamesTheEncodingOfAFile(t *testing.T) {
 }
 
 func TestAppendSaysWhatIsWrongWithJSONAndWhatWasStored(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	for input, want := range map[string]string{
 		"{\n  \"a\": 1,\n}\n":            `line 1 is not valid JSON together with the lines after it \(invalid character '}'.*; nothing was stored`,
@@ -139,6 +143,7 @@ func TestAppendSaysWhatIsWrongWithJSONAndWhatWasStored(t *testing.T) {
 
 // Some programs on Windows write UTF-16, such as > in PowerShell.
 func TestAppendConvertsUTF16(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	text := utf16.Encode([]rune("\uFEFF{\"city\":\"Zürich 😀\"}\r\n\r\n2"))
 	for name, order := range map[string]binary.AppendByteOrder{"little": binary.LittleEndian, "big": binary.BigEndian} {
@@ -154,6 +159,7 @@ func TestAppendConvertsUTF16(t *testing.T) {
 
 // Data that is not JSON is printed as base64. For a link its event is printed.
 func TestPrintedEvents(t *testing.T) {
+	t.Parallel()
 	to := target(t)
 	c, err := eventstore.Connect(t.Context(), to)
 	require.NoError(t, err)
@@ -183,6 +189,7 @@ func TestPrintedEvents(t *testing.T) {
 
 // A terminal takes control characters for commands: U+009B begins one, like an escape and a bracket.
 func TestControlCharactersAreEscaped(t *testing.T) {
+	t.Parallel()
 	to := target(t)
 	c, err := eventstore.Connect(t.Context(), to)
 	require.NoError(t, err)
@@ -201,6 +208,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 }
 
 func TestClientsThatFail(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	for _, args := range []string{"read none", "tail none", "read $all --from=5", "read s --from=end"} {
 		code, stdout, stderr := runProgram(t, append(strings.Fields(args), to)...)
@@ -218,6 +226,7 @@ func TestClientsThatFail(t *testing.T) {
 }
 
 func TestPing(t *testing.T) {
+	t.Parallel()
 	to := target(t)
 	var reply struct {
 		Addr         string
@@ -277,6 +286,7 @@ func (l *following) interrupt(t *testing.T) (code int) {
 }
 
 func TestFollow(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	succeed(t, "1\n2\n3\n", "append", "s", to)
 	l := startFollowing(t, "tail", "s", "-f", "-n2", to)
@@ -294,6 +304,7 @@ func TestFollow(t *testing.T) {
 }
 
 func TestFollowEverything(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	succeed(t, "1\n2\n", "append", "a-1", "--type", "red", to)
 	succeed(t, "3\n", "append", "b-1", "--type", "blue", to)
@@ -332,6 +343,7 @@ func TestFollowEverything(t *testing.T) {
 
 // An event is written as soon as its line is complete. An interrupt ends the wait for the next line.
 func TestAppendFromATerminal(t *testing.T) {
+	t.Parallel()
 	l := startFollowing(t, "append", "s", "--connect="+target(t))
 	for _, want := range []string{`{"stream":"s","number":0}`, `{"stream":"s","number":1}`} {
 		_, err := io.WriteString(l.in, "{}\n")
@@ -356,5 +368,6 @@ func TestCommandsPrintNoWarningsOfTheClient(t *testing.T) {
 }
 
 func TestAppendIgnoresCtrlZAtTheEndOfAFile(t *testing.T) {
+	t.Parallel()
 	require.Len(t, succeed(t, "1\r\n\x1a", "append", "s", "--connect="+target(t)), 1)
 }

@@ -76,6 +76,7 @@ func TestASlowServerGetsMoreThanTwoSeconds(t *testing.T) {
 }
 
 func TestACommandEndsWhenItsServerIsLost(t *testing.T) {
+	t.Parallel()
 	s, err := server.Start(server.Config{})
 	require.NoError(t, err)
 	c := refusing(t, s.AdminURL(), 0)
@@ -155,6 +156,7 @@ func TestTheFileOfAContext(t *testing.T) {
 
 // The nodes are not real ones, because a cluster can elect another leader at any time on a slow machine.
 func TestGroupsAndProjectionsComeFromTheLeader(t *testing.T) {
+	t.Parallel()
 	node := func(replies map[string]string) string {
 		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if replies[r.URL.Path] == "" {

@@ -16,7 +16,7 @@ import (
 )
 
 func TestAContextWithAWrongPasswordIsRefused(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()
 	overTCP, overGRPC := target(t), strings.TrimPrefix(targetOverGRPC(t, server.Dialect261()), "--connect=")
 	for name, to := range map[string]string{"tcp": overTCP, "grpc": overGRPC} {
 		t.Run(name, func(t *testing.T) {

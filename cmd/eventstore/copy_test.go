@@ -8,6 +8,7 @@ import (
 )
 
 func TestCopy(t *testing.T) {
+	t.Parallel()
 	from, to := target(t), target(t)
 	for _, stream := range []string{"account-1", "account-2", "accounts-3"} {
 		succeed(t, "1\n2\n", "append", stream, "--connect="+from)

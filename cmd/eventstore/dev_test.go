@@ -48,6 +48,7 @@ func startDev(t *testing.T, args ...string) (lines func() string, stop func() st
 }
 
 func TestDevPrintsOneConnectionString(t *testing.T) {
+	t.Parallel()
 	line, stop := startDev(t)
 	target := line()
 	require.Regexp(t, `^kurrentdb://127\.0\.0\.1:\d+\?tls=false$`, target)
@@ -91,6 +92,7 @@ func TestDevWithTLSAndFaults(t *testing.T) {
 }
 
 func TestDevKeepsEventsInAFolder(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	for _, expected := range []string{"none", "0"} {
 		line, stop := startDev(t, "--db", folder)
@@ -101,6 +103,7 @@ func TestDevKeepsEventsInAFolder(t *testing.T) {
 }
 
 func TestDevShowsThePageOnATerminal(t *testing.T) {
+	t.Parallel()
 	for _, args := range [][]string{{}, {"--tls"}} {
 		ctx, cancel := context.WithCancel(t.Context())
 		hints, stderr := io.Pipe()
@@ -127,6 +130,7 @@ func TestDevShowsThePageOnATerminal(t *testing.T) {
 
 // The parent has stopped reading the log, but keeps the pipe open.
 func TestDevExitsAlthoughItsLogIsBlocked(t *testing.T) {
+	t.Parallel()
 	unread, log := io.Pipe()
 	defer func() { require.NoError(t, unread.Close()) }()
 	args := strings.Fields("dev --port 0 --exit-with-stdin --log text")
@@ -134,6 +138,7 @@ func TestDevExitsAlthoughItsLogIsBlocked(t *testing.T) {
 }
 
 func TestDevRemovesItsCertificateAfterItsParentHasDied(t *testing.T) {
+	t.Parallel()
 	temp := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), executable, strings.Fields("dev --port 0 --tls --exit-with-stdin --log text")...)
 	closed, output, err := os.Pipe()
@@ -148,6 +153,7 @@ func TestDevRemovesItsCertificateAfterItsParentHasDied(t *testing.T) {
 }
 
 func TestDevRefusesWrongFlags(t *testing.T) {
+	t.Parallel()
 	for args, want := range map[string]string{
 		"--port 65530 --cluster 3": "--port must be between 0 and 65515, got 65530",
 		"--cluster 10":             "--cluster must be between 1 and 9",

@@ -10,6 +10,7 @@ import (
 )
 
 func TestFollowPrintsEachRowAtOnceAndKeepsTheColumns(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	succeed(t, "1\n", "append", "account-1", "--type", "a-long-type", to)
 	l := startFollowing(t, "tail", "$all", "-f", "-o", "table", "--no-system", to)

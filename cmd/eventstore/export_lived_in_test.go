@@ -293,10 +293,11 @@ func (m movedTo) check(t *testing.T, x *plainExport) {
 }
 
 func TestALivedInDatabaseSurvivesTwoMoves(t *testing.T) {
+	t.Parallel()
+	testenv.FullLaneOnly(t) // the fast lane imports the smaller samples
 	x := readPlainExport(t, livedIn)
 	require.Equal(t, []int{2599, 11963, 24}, []int{len(x.states), len(x.events), len(x.groups)})
-	routes := [][2]string{{"26.1", "4.1"}, {"3.9.3", "26.1"}}
-	for _, route := range routes[:testenv.ByLane(1, len(routes))] {
+	for _, route := range [][2]string{{"26.1", "4.1"}, {"3.9.3", "26.1"}} {
 		t.Run(route[0]+" to "+route[1], func(t *testing.T) {
 			must := func(args ...string) {
 				code, _, stderr := runWith(t, "", args...)
@@ -305,10 +306,6 @@ func TestALivedInDatabaseSurvivesTwoMoves(t *testing.T) {
 			first := startMovedTo(t, route[0])
 			must("import", livedIn, "--connect", first.target)
 			first.check(t, &x)
-			if !testenv.ByLane(false, true) {
-				t.Log("NOT TESTED in the fast lane: the second move")
-				return
-			}
 
 			second := startMovedTo(t, route[1])
 			copyAll := []string{"copy", "--all", "--connect", first.target, "--to", second.target}

@@ -226,6 +226,7 @@ func TestErrorsAboutAShapeNameTheCause(t *testing.T) {
 }
 
 func TestBytesAfterCompressedDataAreReported(t *testing.T) {
+	t.Parallel()
 	connect := "--connect=" + target(t)
 	code, _, stderr := runWith(t, gzipped(t, exportOf(t, "1"))+"junk", "import", "-", connect)
 	require.Zero(t, code, stderr)
@@ -238,6 +239,7 @@ func TestBytesAfterCompressedDataAreReported(t *testing.T) {
 }
 
 func TestAppendNamesLineBreaksOfCRAlone(t *testing.T) {
+	t.Parallel()
 	code, _, stderr := runWith(t, "{}\r{}\r", "append", "s", "--connect="+target(t))
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, "line 1 uses a bare CR")

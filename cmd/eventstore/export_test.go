@@ -38,6 +38,7 @@ func gzipped(t *testing.T, text string) string {
 }
 
 func TestImportOfTheSampleAsPeopleSaveIt(t *testing.T) {
+	t.Parallel()
 	sample, to := sampleExport(t), eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
 	connect := "--connect=" + strings.Replace(to.HTTPURL(), "http://", "kurrentdb://admin:changeit@", 1) + "?tls=false"
 	code, stdout, stderr := runWith(t, sample, "import", "-", connect)
@@ -78,6 +79,7 @@ func TestImportOfTheSampleAsPeopleSaveIt(t *testing.T) {
 // This sample has a checksum in each line of a state or a group. It covers the keys of the line, so the import fails if one
 // of them is renamed or removed.
 func TestImportOfTheSampleWithChecksums(t *testing.T) {
+	t.Parallel()
 	sample, err := os.ReadFile("../../testdata/formats/e639e7a/export/export.jsonl")
 	require.NoError(t, err)
 	to := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
@@ -104,6 +106,7 @@ func TestImportOfTheSampleWithChecksums(t *testing.T) {
 }
 
 func TestImportOfADamagedFileWritesNothing(t *testing.T) {
+	t.Parallel()
 	sample, to := sampleExport(t), target(t)
 	lines := strings.SplitAfter(sample, "\n")
 	without := func(n int) string { return strings.Replace(sample, lines[n-1], "", 1) }
@@ -137,6 +140,7 @@ func TestImportOfADamagedFileWritesNothing(t *testing.T) {
 }
 
 func TestImportFindsAChangedAccessListOrGroup(t *testing.T) {
+	t.Parallel()
 	var file strings.Builder
 	write, group := recordWriter(&file, false), &transfer.Group{Next: 41}
 	group.Stream, group.Name = "s", "g"
@@ -154,6 +158,7 @@ func TestImportFindsAChangedAccessListOrGroup(t *testing.T) {
 }
 
 func TestImportLeavesOutEventsThatHaveExpiredSinceTheExport(t *testing.T) {
+	t.Parallel()
 	file := `{"eventstoreExport":1}
 {"state":{"stream":"s","first":0,"last":0,"metadata":"{\"$maxAge\":60}"}}
 {"stream":"s","number":0,"id":"00000000-0000-4000-8000-000000000001","type":"t","created":"2020-01-01T00:00:00Z"}

@@ -16,6 +16,7 @@ import (
 )
 
 func TestGateway(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows has no SIGTERM")
 	}

@@ -21,6 +21,7 @@ func targetOverGRPC(t *testing.T, dialect server.Dialect) string {
 }
 
 func TestReadAnIndex(t *testing.T) {
+	t.Parallel()
 	to := targetOverGRPC(t, server.Dialect261())
 	succeed(t, "1\n2\n", "append", "a-1", "--type", "red", to)
 	succeed(t, "3\n", "append", "b-1", "--type", "red", to)
@@ -51,6 +52,7 @@ func TestReadAnIndex(t *testing.T) {
 }
 
 func TestAnIndexThatCannotBeUsed(t *testing.T) {
+	t.Parallel()
 	fails := func(says string, args ...string) {
 		t.Helper()
 		code, _, stderr := runProgram(t, args...)

@@ -7,7 +7,9 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -112,6 +114,20 @@ func checkArguments(parsed *kong.Context, err error) error {
 	return errors.New("pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113")
 }
 
+// skipOtherCommands makes kong build only the command that args name. Building all takes longer than most commands run.
+func skipOtherCommands(args []string) kong.Option {
+	var fields []string
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[commandLine]()) {
+		fields = append(fields, field.Name)
+	}
+	named := slices.IndexFunc(fields, func(field string) bool { return len(args) > 0 && args[0] == strings.ToLower(field) })
+	if named < 0 || args[0] == "help" {
+		return kong.IgnoreFields()
+	}
+	others := slices.Delete(fields, named, named+1)
+	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(others, "|") + `)$`)
+}
+
 // run runs a command line until it is done or ctx ends, and returns the exit code.
 func run(ctx context.Context, args []string, std streams) int {
 	line := commandLine{Completion: program.Completion{Program: "eventstore"}}
@@ -120,6 +136,7 @@ func run(ctx context.Context, args []string, std streams) int {
 		kong.Name("eventstore"),
 		kong.Description(description),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
+		skipOtherCommands(args),
 		kong.Writers(std.out, std.err),
 		kong.Exit(func(int) { helped = true }), // only --help exits
 	)

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"flag"
 	"io"
 	"net"
 	"net/http"
@@ -21,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
@@ -40,6 +42,10 @@ func TestMain(m *testing.M) {
 	// No test may use the default context of the person who runs it.
 	settings, failed := os.MkdirTemp("", "eventstore-settings-")
 	if err = errors.Join(err, failed, os.Setenv("XDG_CONFIG_HOME", settings)); err != nil {
+		panic(err)
+	}
+	// Most tests wait for a server or a process, so more of them can run than there are cores. The command line overrides this.
+	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)
 	}
 	m.Run()
@@ -94,20 +100,19 @@ func runProgram(t *testing.T, args ...string) (code int, stdout, stderr string) 
 	return runWith(t, "", args...)
 }
 
-// runWith runs the program to its end, with a text as its standard input.
+// runWith runs the program to its end in this process, with a text as its standard input.
 func runWith(t *testing.T, stdin string, args ...string) (int, string, string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	var out, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, executable, args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
-	_ = cmd.Run()
+	var stdout, stderr locked.Text
+	code := run(ctx, args, streams{in: strings.NewReader(stdin), out: &stdout, err: &stderr})
 	require.NoError(t, ctx.Err())
-	return cmd.ProcessState.ExitCode(), out.String(), stderr.String()
+	return code, stdout.String(), stderr.String()
 }
 
 func TestServe(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows has no SIGTERM")
 	}
@@ -144,7 +149,7 @@ func TestServe(t *testing.T) {
 
 // A second process finds the events that the first one has stored. It cannot start while the first one runs.
 func TestServeAFolder(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows has no SIGTERM")
 	}
@@ -186,6 +191,7 @@ func get(t *testing.T, url string) string {
 }
 
 func TestAddressInUse(t *testing.T) {
+	t.Parallel()
 	taken, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, taken.Close()) }()
@@ -204,6 +210,7 @@ func TestAddressInUse(t *testing.T) {
 }
 
 func TestWrongCommandLines(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ args, want string }{
 		{"server", "unexpected argument server"},
 		{"serve --tls", "unknown flag --tls"},
@@ -257,6 +264,7 @@ func TestWrongCommandLines(t *testing.T) {
 }
 
 func TestHelp(t *testing.T) {
+	t.Parallel()
 	for args, want := range map[string]string{"--help": "Run a server with", "serve --help": "127.0.0.1:1113", "streams acl --help": "--read"} {
 		code, stdout, stderr := runProgram(t, strings.Fields(args)...)
 		require.Zero(t, code)
@@ -266,7 +274,19 @@ func TestHelp(t *testing.T) {
 	}
 }
 
+func TestTheHelpOfACommandIsTheSameWithoutTheOthers(t *testing.T) {
+	t.Parallel()
+	for _, command := range kong.Must(new(commandLine)).Model.Children {
+		if command.Hidden || command.Name == "help" {
+			continue
+		}
+		require.Len(t, kong.Must(new(commandLine), skipOtherCommands([]string{command.Name})).Model.Children, 1, command.Name)
+		require.Equal(t, succeed(t, "", "help", command.Name), succeed(t, "", command.Name, "--help"))
+	}
+}
+
 func TestEachCommandHasAGroupInTheHelp(t *testing.T) {
+	t.Parallel()
 	var stdout bytes.Buffer
 	require.Zero(t, run(t.Context(), []string{"--help"}, streams{out: &stdout, err: io.Discard}))
 	for _, command := range kong.Must(new(commandLine)).Model.Children {

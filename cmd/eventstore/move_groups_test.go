@@ -14,6 +14,7 @@ import (
 
 // The sample has a parked link into $ce-account, handled deletes, and a group on $all that continues on a second line.
 func TestImportOfTheSampleWithParkedLinks(t *testing.T) {
+	t.Parallel()
 	to := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
 	code, _, stderr := runWith(t, "", "import", "../../testdata/formats/00ca69d/export/export.jsonl.gz", "--connect="+to.GRPCURL())
 	require.Zero(t, code, stderr)
@@ -32,6 +33,7 @@ func TestImportOfTheSampleWithParkedLinks(t *testing.T) {
 
 // This sample has a line of each kind except more.
 func TestImportOfTheSampleWithSettings(t *testing.T) {
+	t.Parallel()
 	to := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
 	code, _, stderr := runWith(t, "", "import", "../../testdata/formats/c3d9a2b7/export/export.jsonl", "--connect="+to.GRPCURL())
 	require.Zero(t, code, stderr)
@@ -53,6 +55,7 @@ func TestImportOfTheSampleWithSettings(t *testing.T) {
 }
 
 func TestTheDryRunAsksTheTargetForItsProjections(t *testing.T) {
+	t.Parallel()
 	from := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
 	settings := persistent.DefaultSettings()
 	settings.From = eventstore.At(1)

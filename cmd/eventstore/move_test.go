@@ -14,6 +14,7 @@ import (
 )
 
 func TestCopyFollowsUntilAnInterrupt(t *testing.T) {
+	t.Parallel()
 	from, to := target(t), target(t)
 	succeed(t, "1\n", "append", "account-1", "--connect="+from)
 	cmd := exec.CommandContext(t.Context(), executable, "copy", "--all", "--connect", from, "--to", to, "--follow")

@@ -14,6 +14,7 @@ import (
 )
 
 func TestEscapeSequencesAreShownAsText(t *testing.T) {
+	t.Parallel()
 	const name = "a\x1b]0;x\a\u009b\u202e\tü"
 	to := "--connect=" + target(t)
 	for _, args := range [][]string{
@@ -35,6 +36,7 @@ func TestEscapeSequencesAreShownAsText(t *testing.T) {
 }
 
 func TestAClosedPipeEndsQuietly(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	r, w, err := os.Pipe()
 	require.NoError(t, err)
@@ -48,6 +50,7 @@ func TestAClosedPipeEndsQuietly(t *testing.T) {
 }
 
 func TestListingStreamsHasALimit(t *testing.T) {
+	t.Parallel()
 	to := connection{Connect: target(t)}
 	require.NoError(t, to.check())
 	require.NoError(t, to.withClient(t.Context(), streams{}, func(c *eventstore.Client) error {
@@ -74,6 +77,7 @@ func (w writeOnRead) Read(b []byte) (int, error) {
 }
 
 func TestADeleteRemovesNoMoreThanItHasSaid(t *testing.T) {
+	t.Parallel()
 	to := "--connect=" + target(t)
 	write := func() {
 		run(t.Context(), []string{"append", "s", to}, streams{in: strings.NewReader("1"), out: io.Discard, err: io.Discard})

@@ -76,6 +76,7 @@ func requirePage(t *testing.T, address string, secure *tls.Config) {
 }
 
 func TestPageDoesNotUseTheLoginOfItsTarget(t *testing.T) {
+	t.Parallel()
 	srv, err := server.Start(server.Config{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })

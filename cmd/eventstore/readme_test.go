@@ -12,6 +12,7 @@ import (
 
 // The commands of the README start a server, append an event, and print it. The test only gives them another port.
 func TestTheCommandsOfTheREADMERun(t *testing.T) {
+	t.Parallel()
 	readme, err := os.ReadFile("../../README.md")
 	require.NoError(t, err)
 	require.Contains(t, string(readme), "`eventstore dev`")

@@ -9,6 +9,7 @@ import (
 )
 
 func TestScavengeCountsTheEventsOfTheActiveChunk(t *testing.T) {
+	t.Parallel()
 	to := connection{Connect: target(t)}
 	require.NoError(t, to.check())
 	require.NoError(t, to.withClient(t.Context(), streams{}, func(c *eventstore.Client) error {

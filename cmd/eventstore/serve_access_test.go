@@ -152,6 +152,7 @@ func TestTheLogSaysWhatAConnectionStringLacks(t *testing.T) {
 }
 
 func TestTheTargetOfAClusterWithTLSWorks(t *testing.T) {
+	t.Parallel()
 	cert, key := certificateOf(t, "self-signed")
 	synctest.Test(t, func(t *testing.T) {
 		secure, err := loadCertificate(cert, key, nil)
@@ -168,6 +169,7 @@ func TestTheTargetOfAClusterWithTLSWorks(t *testing.T) {
 }
 
 func TestTheConnectionStringsInTheHelpWork(t *testing.T) {
+	t.Parallel()
 	targets := regexp.MustCompile(`\w+://\S+`).FindAllString(new(serve).Help(), -1)
 	require.Len(t, targets, 3)
 	for _, target := range targets {

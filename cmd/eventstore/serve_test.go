@@ -50,6 +50,7 @@ func connect(t *testing.T, printed, query string) *eventstore.Client {
 }
 
 func TestServeWithTLS(t *testing.T) {
+	t.Parallel()
 	cert, key := certificate(t)
 	args := []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--tls-cert", cert, "--tls-key", key}
 	trust := "?tlsCA=" + url.QueryEscape(cert)
@@ -77,6 +78,7 @@ func TestServeWithTLS(t *testing.T) {
 // The server reports the version of its dialect. With --insecure it also runs without TLS in a dialect that requires
 // TLS.
 func TestServeADialect(t *testing.T) {
+	t.Parallel()
 	for dialect, want := range map[string]string{"3.9.4": "3.9.4.0", "23.10": "23.10.6.0", "v25.1.0": "26.0.3"} {
 		p := start(t, "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--dialect", dialect, "--insecure")
 		require.Contains(t, get(t, p.http+"/info"), want)
@@ -85,12 +87,14 @@ func TestServeADialect(t *testing.T) {
 }
 
 func TestServeAdvertisesAHost(t *testing.T) {
+	t.Parallel()
 	p := start(t, "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--advertise-host", "events.example")
 	require.Contains(t, get(t, p.http+"/gossip"), `"externalTcpIp": "events.example"`)
 }
 
 // After a shutdown over HTTP the process ends with the exit code 0.
 func TestServeUntilShutdown(t *testing.T) {
+	t.Parallel()
 	p := start(t, "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	require.Equal(t, "ready\n", get(t, p.http+"/health/ready"))
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.http+"/admin/shutdown", http.NoBody)
@@ -106,6 +110,7 @@ func TestServeUntilShutdown(t *testing.T) {
 }
 
 func TestServeLogs(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows has no SIGTERM")
 	}
@@ -127,6 +132,7 @@ func TestServeLogs(t *testing.T) {
 // A server can accept connections from other machines when it has TLS on all ports and the folder has no default
 // passwords.
 func TestServeOtherMachines(t *testing.T) {
+	t.Parallel()
 	cert, key := certificate(t)
 	folder := t.TempDir()
 	args := []string{
@@ -163,7 +169,7 @@ func TestServeOtherMachinesInsecurely(t *testing.T) {
 
 // A cluster prints the addresses of each node, and then a target that finds the leader.
 func TestServeCluster(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()
 	p := start(t, "--cluster", "3", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	var more []string
 	for range 5 {
@@ -192,6 +198,7 @@ func TestServeCluster(t *testing.T) {
 }
 
 func TestServeWithoutRights(t *testing.T) {
+	t.Parallel()
 	p := start(t, "--no-auth", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	require.Contains(t, get(t, p.http+"/users/"), `"ops"`)
 	if runtime.GOOS != "windows" {

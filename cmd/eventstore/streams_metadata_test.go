@@ -11,6 +11,7 @@ import (
 )
 
 func TestStreamsMetadataRepairsWhatServersIgnore(t *testing.T) {
+	t.Parallel()
 	to := target(t)
 	c, err := eventstore.Connect(t.Context(), to)
 	require.NoError(t, err)

@@ -43,6 +43,7 @@ func followUntil(t *testing.T, from, to string, f func()) (code int, stderr stri
 }
 
 func TestFollowFailsIfTheTargetHasRestartedEmpty(t *testing.T) {
+	t.Parallel()
 	from := target(t)
 	succeed(t, "1\n", "append", "account-1", "--connect="+from)
 	to, err := server.Start(server.Config{})
@@ -58,6 +59,7 @@ func TestFollowFailsIfTheTargetHasRestartedEmpty(t *testing.T) {
 }
 
 func TestFollowFailsIfOthersChangeTheTarget(t *testing.T) {
+	t.Parallel()
 	from, to := target(t), target(t)
 	succeed(t, "1\n", "append", "account-1", "--connect="+from)
 	code, stderr := followUntil(t, from, to, func() {
@@ -69,6 +71,7 @@ func TestFollowFailsIfOthersChangeTheTarget(t *testing.T) {
 }
 
 func TestACopyTellsAboutWritersThatAreRunning(t *testing.T) {
+	t.Parallel()
 	from, to := target(t), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	succeed(t, "1\n", "append", "account-1", "--connect="+from)
 	writer, err := eventstore.Connect(t.Context(), from)

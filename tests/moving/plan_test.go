@@ -58,8 +58,8 @@ type plan struct {
 	damages   []string
 }
 
-// The numbers of seeds in the lanes.
-const fastSeeds, fullSeeds = 3, 24
+// The numbers of seeds in the lanes. The first smallSeeds have little work, and choices that are not random.
+const fastSeeds, smallSeeds, fullSeeds = 1, 3, 24
 
 // makePlan returns the plan of a seed. The main choices take turns, so that few seeds have all of them.
 func makePlan(seed uint64) *plan {
@@ -76,7 +76,7 @@ func makePlan(seed uint64) *plan {
 	if i%4 >= 2 {
 		p.defaults = `{"$userStreamAcl":{"$r":"bank","$w":"$all","$d":"$admins","$mr":"$all","$mw":"bank"}}`
 	}
-	if seed <= fastSeeds {
+	if seed <= smallSeeds {
 		p.projections, p.ordered, p.exclude, p.repeated, p.scavenges = true, seed != 3, seed == 2, seed == 1, seed == 2
 		p.to, p.pace = []protocol{overGRPC, overGRPC, overTCP}[i%3], 25
 	} else {
@@ -88,8 +88,8 @@ func makePlan(seed uint64) *plan {
 	}
 	p.obstacle = turn(obstacles, p, i, 1)[0]
 	p.damages = turn(damages, p, 4*i, 4)
-	if seed <= fastSeeds { // they share one obstacle and one damage
-		p.strikes, p.damages = p.strikes[:2], p.damages[:i/2]
+	if seed <= smallSeeds {
+		p.strikes, p.damages = p.strikes[:2], p.damages[:1]
 		if i > 0 {
 			p.obstacle = ""
 		}
@@ -153,15 +153,16 @@ func TestTheSeedsOfEachLaneCoverAllFeatures(t *testing.T) {
 		}
 		return list
 	}
-	want := slices.Concat(ways, victims, []string{
-		"from TCP", "from gRPC", "to TCP", "to gRPC", "ordered: true", "ordered: false", "$settings", "--exclude", "a repeated run", "a scavenge between runs",
-	})
+	want := []string{theCommand, theTarget, "a repeated run"}
 	for _, s := range slices.Concat(streamSteps, groupSteps) {
 		want = append(want, s.feature)
 	}
 	require.Equal(t, []string{"many streams"}, without(want, covered(fastSeeds)), "the fast lane")
 
-	want = append(want, "a restored target", "projections: false", "to 4.1", "to 23.10", "to 26.1")
+	want = slices.Concat(want, victims, []string{
+		"from TCP", "from gRPC", "to TCP", "to gRPC", "to 4.1", "to 23.10", "to 26.1", "projections: false",
+		"$settings", "--exclude", "a scavenge between runs", "a restored target",
+	})
 	for _, way := range ways {
 		want = append(want, way+", ordered: true", way+", ordered: false", way+", repeated: true", way+", repeated: false")
 	}

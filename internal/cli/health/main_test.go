@@ -16,6 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/cli/health"
 	"github.com/goeventstore/eventstore/internal/testkit/incidents"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -89,8 +90,9 @@ func trickle(s *incidents.Scene, stream string, interval time.Duration) {
 // throughout checks for some time, both like the web UI and like the command, which remembers nothing.
 func throughout(t *testing.T, s *incidents.Scene, d time.Duration, f func(health.Report)) {
 	t.Helper()
+	step := testenv.ByLane(18_700*time.Millisecond, 3700*time.Millisecond)
 	var remembering health.Checker
-	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(3700 * time.Millisecond) {
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(step) {
 		f(check(t, &remembering, s))
 		f(check(t, new(health.Checker), s))
 	}

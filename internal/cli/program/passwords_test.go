@@ -14,10 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/testkit/mistyped"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func TestAMisplacedPasswordIsHiddenHoweverItIsQuoted(t *testing.T) {
-	for _, arg := range mistyped.Targets() {
+	targets := mistyped.Targets()
+	for i := 0; i < len(targets); i += testenv.ByLane(7, 1) {
+		arg := targets[i]
 		p := FindPasswords(nil, []string{"--flag=" + arg}, nil)
 		_, invalid := time.ParseDuration(arg)
 		err := fmt.Errorf("%s %[1]q %s %s %q %w", arg, filepath.Base(arg), strings.ToLower(arg), strings.Split(arg, ","), invalid)

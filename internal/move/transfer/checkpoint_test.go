@@ -98,7 +98,7 @@ func TestGroupsContinueAtRandomCheckpoints(t *testing.T) {
 						from.createGroup(stream, name, eventstore.Start)
 					}
 				}
-				change(300)
+				change(testenv.ByLane(120, 300))
 				if j := job(to, from); file {
 					j.Unordered, j.From = unordered, exported(t, from).source()
 					run(t, j)
@@ -166,7 +166,7 @@ func (s side) shownEvents(streams int) map[string]bool {
 func TestTheStopReadsOnlyAroundTheCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := plainSide(t, "23.10").overGRPC(), plainSide(t, "23.10")
-		const events = 20_000
+		events := testenv.ByLane(10_000, 20_000)
 		batch := make([]eventstore.EventData, 1000)
 		for i := range events / len(batch) {
 			for j := range batch {

@@ -114,7 +114,7 @@ func overEachProtocol(t *testing.T, test func(t *testing.T, protocol string)) {
 }
 
 func TestAnOrderedCopyNeedsFewRoundTrips(t *testing.T) {
-	for _, version := range []string{"4.1", "26.1"} {
+	for _, version := range testenv.ByLane([]string{"26.1"}, []string{"4.1", "26.1"}) {
 		t.Run(version, func(t *testing.T) {
 			overEachProtocol(t, func(t *testing.T, protocol string) {
 				to, from := plainSide(t, version), plainSide(t, "4.1")
@@ -140,7 +140,7 @@ func (s side) mix(random *rand.Rand) {
 
 // Each connection breaks at some byte, and runs are killed while their appends are still on the way.
 func TestTheOrderSurvivesKillsAndLostConnections(t *testing.T) {
-	for seed := range uint64(testenv.ByLane(2, 40)) {
+	for seed := range uint64(testenv.ByLane(1, 40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			overEachProtocol(t, func(t *testing.T, protocol string) {
 				random := rand.New(rand.NewPCG(seed, 2))

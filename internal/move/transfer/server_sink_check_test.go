@@ -14,12 +14,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
 // The embedded 23.10 counts only the data of an append.
 func TestAnEventIsTooLargeAlthoughAnotherIsLargerThroughItsMetadata(t *testing.T) {
-	for _, other := range []string{"a-1", "b-1"} {
+	for _, other := range testenv.ByLane([]string{"b-1"}, []string{"a-1", "b-1"}) {
 		withTwo(t, func(t *testing.T, to, from side) {
 			from.must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 1_100_000)}))
 			from.must(from.AppendOne(t.Context(), other, eventstore.Any, eventstore.EventData{Type: "t", Metadata: bytes.Repeat([]byte{' '}, 1_500_000)}))
