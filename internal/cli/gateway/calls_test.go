@@ -26,6 +26,7 @@ func behindProxy(t *testing.T, test func(*world, *grpcproxy.Proxy)) {
 }
 
 func TestAppendsKeepTheirOrderAcrossCalls(t *testing.T) {
+	t.Parallel()
 	behindProxy(t, func(w *world, p *grpcproxy.Proxy) {
 		delay := make(chan time.Duration, 100) // without a rule for the order, each call would overtake the one before
 		for i := range cap(delay) {
@@ -46,6 +47,7 @@ func TestAppendsKeepTheirOrderAcrossCalls(t *testing.T) {
 
 // A TCP client repeats an append after a timeout without regard to later ones, but repeats all in order on a new connection.
 func TestNoAppendOvertakesOneWhoseCallWasInterrupted(t *testing.T) {
+	t.Parallel()
 	behindProxy(t, func(w *world, p *grpcproxy.Proxy) {
 		c := w.dial(admin)
 		c.stores(appendOf("a", 1))
@@ -65,6 +67,7 @@ func TestNoAppendOvertakesOneWhoseCallWasInterrupted(t *testing.T) {
 }
 
 func TestASubscriptionOfAClientOutlivesItsCalls(t *testing.T) {
+	t.Parallel()
 	behindProxy(t, func(w *world, _ *grpcproxy.Proxy) {
 		c, direct := w.dial(admin), w.connect(w.server.URL())
 		id := c.subscribe("a")

@@ -21,6 +21,7 @@ import (
 )
 
 func TestATargetGivesClientsNoRights(t *testing.T) {
+	t.Parallel()
 	for target, want := range map[string]string{
 		"kurrentdb://admin:s3cret@node":                   "remove the credentials",
 		"kurrentdb://node?userCertFile=c&userKeyFile=k":   "remove userCertFile",
@@ -36,6 +37,7 @@ func TestATargetGivesClientsNoRights(t *testing.T) {
 }
 
 func TestEachClientHasItsOwnLogin(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		authenticate, readAll := messages.Raw(messages.Authenticate, nil), &messages.AllRead{Count: 1}
 		mayReadAll := func(c *client) bool {
@@ -69,6 +71,7 @@ func TestEachClientHasItsOwnLogin(t *testing.T) {
 }
 
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	web := httptest.NewUnstartedServer(http.NotFoundHandler())
 	web.StartTLS() // only for its certificate
 	web.Close()
@@ -90,6 +93,7 @@ func TestTLS(t *testing.T) {
 }
 
 func TestClientsWithoutIdentifyGet32BitNumbers(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		for stream, want := range map[string]int64{"old": messages.DeletedNumber32, "new": messages.DeletedNumber} {
 			c := w.dial(admin)
@@ -130,6 +134,7 @@ func TestClientsWithoutIdentifyGet32BitNumbers(t *testing.T) {
 
 // A client may have stored the position of an event or the next position of a page, from the TCP port or the gateway.
 func TestStoredPositionsKeepWorking(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		ctx, direct := w.Context(), w.connect(w.server.URL())
 		two := []eventstore.EventData{{Type: "t"}, {Type: "t"}}
@@ -173,6 +178,7 @@ func TestStoredPositionsKeepWorking(t *testing.T) {
 }
 
 func TestTransactionsAreRefused(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		_, err := w.connect("tcp://"+gatewayAddr).StartTransaction(w.Context(), "a", eventstore.Any)
 		require.ErrorContains(t, err, "transactions")
@@ -181,6 +187,7 @@ func TestTransactionsAreRefused(t *testing.T) {
 }
 
 func TestTheGatewayFollowsTheLeader(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []string{"cluster", "follower"} {
 		t.Run(kind, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -250,6 +257,7 @@ func (w *world) storeWithRetries(m *messages.Append) int64 {
 }
 
 func TestAnAppendWithALostReplyIsNotRefusedAndNotRepeated(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{Target: "keepAliveTimeout=-1"}, func(w *world) {
 		c, direct := w.dial(admin), w.connect(w.server.URL())
 		c.stores(appendOf("a", 1))
@@ -268,6 +276,7 @@ func TestAnAppendWithALostReplyIsNotRefusedAndNotRepeated(t *testing.T) {
 }
 
 func TestAStopWaitsForTheRepliesToAppends(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c, direct := w.dial(admin), w.connect(w.server.URL())
 		c.stores(appendOf("a", 1))
@@ -289,6 +298,7 @@ func TestAStopWaitsForTheRepliesToAppends(t *testing.T) {
 }
 
 func TestAStopEndsWithoutTheServer(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.dial(admin)
 		c.stores(appendOf("a", 1))
@@ -303,6 +313,7 @@ func TestAStopEndsWithoutTheServer(t *testing.T) {
 }
 
 func TestTheServerMayRestart(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.dial(admin)
 		c.ping()
@@ -322,6 +333,7 @@ func TestTheServerMayRestart(t *testing.T) {
 }
 
 func TestDeletesKeepTheirPlaceAmongAppends(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.dial(admin)
 		var ids []messages.ID

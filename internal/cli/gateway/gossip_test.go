@@ -50,6 +50,7 @@ func (w *world) get(url string, trust *tls.Config) (status int, body []byte) {
 }
 
 func TestAClientDiscoversTheGateway(t *testing.T) {
+	t.Parallel()
 	withGossip(t, Config{}, func(w *world, killLeader func()) {
 		c := w.connect("discover://" + gossipAddr)
 		_, err := c.Append(w.Context(), "a", eventstore.NoStream, []eventstore.EventData{{Type: "t"}})
@@ -64,6 +65,7 @@ func TestAClientDiscoversTheGateway(t *testing.T) {
 
 // The .NET client 4.1 parses the state into an enum without Leader, and both addresses with IPAddress.Parse.
 func TestGossipHasWhatOldClientsRead(t *testing.T) {
+	t.Parallel()
 	web := httptest.NewUnstartedServer(http.NotFoundHandler())
 	web.StartTLS() // only for its certificate
 	web.Close()
@@ -97,6 +99,7 @@ func TestGossipHasWhatOldClientsRead(t *testing.T) {
 }
 
 func TestGossipNamesTheAddressThatTheClientHasReached(t *testing.T) {
+	t.Parallel()
 	document := new(Gateway).gossip(memnet.Addr("[::]:1113"), memnet.Addr("192.0.2.7:2113"))
 	require.Contains(t, string(document), `"externalTcpIp":"192.0.2.7","externalTcpPort":1113,"externalSecureTcpPort":0`)
 }

@@ -36,6 +36,7 @@ func (c *comparison) sameCounts(events int32) {
 }
 
 func TestALargePageHasAllItsEvents(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		w.fill("a", 12, 400_000)
 		c := w.compare(admin)
@@ -52,6 +53,7 @@ func TestALargePageHasAllItsEvents(t *testing.T) {
 
 // With the small buffer of a subscription, this page would take 48 round trips.
 func TestALargePageTakesFewRoundTrips(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	const roundTrip = 60 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{T: t, network: memnet.New()}
@@ -70,6 +72,7 @@ func TestALargePageTakesFewRoundTrips(t *testing.T) {
 }
 
 func TestASlowPageHasAllItsEvents(t *testing.T) {
+	t.Parallel()
 	inSlowWorld(t, func(w *world) {
 		w.fill("a", 1000, 100)
 		c, begun := w.compare(admin), time.Now()
@@ -79,6 +82,7 @@ func TestASlowPageHasAllItsEvents(t *testing.T) {
 }
 
 func TestAPageOutlivesItsCalls(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{T: t, network: memnet.New()}
 		w.startServer()
@@ -98,6 +102,7 @@ func TestAPageOutlivesItsCalls(t *testing.T) {
 }
 
 func TestASilentServerMakesTheClientRepeatItsRead(t *testing.T) {
+	t.Parallel()
 	behindProxy(t, func(w *world, p *grpcproxy.Proxy) {
 		w.fill("a", 3, 1)
 		c := w.dial(admin)
@@ -117,6 +122,7 @@ func TestASilentServerMakesTheClientRepeatItsRead(t *testing.T) {
 }
 
 func TestOtherRequestsGoOnDuringLongPages(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{T: t, network: memnet.New()}
 		w.startServer()
@@ -171,6 +177,7 @@ func TestAClientThatDoesNotReadHoldsOneLargePage(t *testing.T) {
 }
 
 func TestAClientMayReadALargePageSlowly(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		w.fill("a", 2, 800_000)
 		c := w.dial(admin)

@@ -14,6 +14,7 @@ import (
 )
 
 func TestOnlySilentClientsAreDropped(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		for _, speaks := range []bool{false, true} {
 			c := w.dial("")
@@ -35,6 +36,7 @@ func TestOnlySilentClientsAreDropped(t *testing.T) {
 }
 
 func TestAClientThatDoesNotReadIsDropped(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		other, c := w.dial(""), w.dial("")
 		other.stores(appendOf("a", 100<<10))
@@ -50,6 +52,7 @@ func TestAClientThatDoesNotReadIsDropped(t *testing.T) {
 }
 
 func TestTheNumberOfConnectionsIsLimited(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		var last *client
 		for range w.gateway.cfg.MaxConnections {
@@ -64,6 +67,7 @@ func TestTheNumberOfConnectionsIsLimited(t *testing.T) {
 }
 
 func TestTheNumberOfSubscriptionsIsLimited(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.dial("")
 		var id messages.ID
@@ -79,6 +83,7 @@ func TestTheNumberOfSubscriptionsIsLimited(t *testing.T) {
 }
 
 func TestRequestsThatAreTooLargeAreRefused(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.dial("")
 		for want, r := range map[string]messages.Request{
@@ -93,6 +98,7 @@ func TestRequestsThatAreTooLargeAreRefused(t *testing.T) {
 }
 
 func TestOtherBytesCloseTheConnection(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		anonymous := client{w: w}
 		trusted, cut := anonymous.frame(messages.ID{1}, appendOf("a", 1)), anonymous.frame(messages.ID{1}, messages.Raw(messages.Ping, nil))
@@ -114,6 +120,7 @@ func TestOtherBytesCloseTheConnection(t *testing.T) {
 }
 
 func TestAppendsWaitWhileTheServerIsSlow(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c, direct := w.dial(admin), w.connect(w.server.URL())
 		c.stores(appendOf("b", 1))
@@ -135,6 +142,7 @@ func TestAppendsWaitWhileTheServerIsSlow(t *testing.T) {
 }
 
 func TestUnfinishedLargeAppendsKeepTheirMemoryOnlyForATime(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		for range maxLargeAppends {
 			slow := w.dial("")

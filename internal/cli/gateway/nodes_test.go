@@ -15,6 +15,7 @@ import (
 )
 
 func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
+	t.Parallel()
 	const balancer = "127.0.0.1:7000"
 	for _, hangs := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -48,6 +49,7 @@ func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
 }
 
 func TestTheServerMayBeSilentFor20Seconds(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{T: t, network: memnet.New()}
 		w.startServer()

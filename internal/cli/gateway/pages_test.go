@@ -294,11 +294,15 @@ func filterOf(context pb.Filter_FilterContext, kind pb.Filter_FilterType, data .
 }
 
 func TestRepliesAreThoseOfTCP(t *testing.T) {
+	t.Parallel()
 	for name, in := range map[string]func(*testing.T, func(*world)){
 		"fast server": func(t *testing.T, test func(*world)) { t.Helper(); inWorld(t, Config{}, test) },
 		"slow server": inSlowWorld,
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "slow server" {
+				testenv.FullLaneOnly(t)
+			}
 			in(t, func(w *world) {
 				streams := w.writeAllKindsOfStreams()
 				c := w.compare(admin)
@@ -413,6 +417,7 @@ func (c *comparison) compareAll() {
 
 // Only the server can apply a pattern that needs backtracking. It knows no window, so this read has none that matters.
 func TestAPageWithAFilterOfTheServerIsComplete(t *testing.T) {
+	t.Parallel()
 	inSlowWorld(t, func(w *world) {
 		w.fill("a", 600, 100)
 		c := w.compare(admin)

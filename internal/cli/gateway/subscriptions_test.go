@@ -64,6 +64,7 @@ func skipping(call *editedCall) editor {
 }
 
 func TestRemovedEventsCostNoConnection(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		before, after func(*world) // the events 51 to 100
 		first         int64        // that the client gets
@@ -105,6 +106,7 @@ func TestRemovedEventsCostNoConnection(t *testing.T) {
 }
 
 func TestASubscriptionGetsTheEventsThatTheServerLeftOut(t *testing.T) {
+	t.Parallel()
 	editSubscriptions(t, skipping, func(w *world, c *client) {
 		id := c.subscribe("a")
 		w.fill("a", 100, 1)
@@ -115,6 +117,7 @@ func TestASubscriptionGetsTheEventsThatTheServerLeftOut(t *testing.T) {
 
 // Foreign clients take SubscriptionDropped for their own wish, and would never subscribe again.
 func TestASubscriptionIsResumedAfterAnError(t *testing.T) {
+	t.Parallel()
 	for _, status := range []string{aborted, unknown, statusOK} {
 		for stream, name := range map[string]string{"a": "a", "": "$all"} {
 			var calls atomic.Int32
@@ -141,6 +144,7 @@ func TestASubscriptionIsResumedAfterAnError(t *testing.T) {
 }
 
 func TestASubscriptionThatCannotBeResumedEndsWithAnError(t *testing.T) {
+	t.Parallel()
 	var calls atomic.Int32
 	editSubscriptions(t, func(*editedCall) editor {
 		first := calls.Add(1) == 1
@@ -153,6 +157,7 @@ func TestASubscriptionThatCannotBeResumedEndsWithAnError(t *testing.T) {
 
 // A server that catches up on a hard-deleted stream sends neither its last events nor its tombstone.
 func TestASubscriptionThatMissesTheTombstoneEndsWithAnError(t *testing.T) {
+	t.Parallel()
 	editSubscriptions(t, func(*editedCall) editor {
 		return func(r *readReply) (bool, string) { return r.Content != rpc.HasEvent, "" }
 	}, func(w *world, c *client) {
@@ -173,6 +178,7 @@ func groupOn(stream string) *pb.CreatePersistentSubscription {
 }
 
 func TestOnlyARepeatedDeliveryHasARetryCount(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		w.fill("a", 1, 1)
 		c := w.dial(admin)
@@ -190,6 +196,7 @@ func TestOnlyARepeatedDeliveryHasARetryCount(t *testing.T) {
 }
 
 func TestAGroupOnAllIsRefusedAsOverTCP(t *testing.T) {
+	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.compare(admin)
 		for _, r := range []messages.Request{

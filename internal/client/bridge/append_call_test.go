@@ -16,6 +16,7 @@ import (
 )
 
 func TestAppendsStayBelowTheLimitOfAProxy(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		c := behind(t, w.proxy(t, grpcproxy.Strict), es.WithMaxAttempts(1))
 		var writers sync.WaitGroup
@@ -42,6 +43,7 @@ func TestAppendsStayBelowTheLimitOfAProxy(t *testing.T) {
 }
 
 func TestAppendsAdaptToALowLimitOfAProxy(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		c := behind(t, w.proxy(t, grpcproxy.Limits{Body: 64 << 10}))
 		for i := range 20 {
@@ -62,6 +64,7 @@ func TestAppendsAdaptToALowLimitOfAProxy(t *testing.T) {
 }
 
 func TestNoCallOutlivesItsWork(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)
@@ -83,6 +86,7 @@ func TestNoCallOutlivesItsWork(t *testing.T) {
 }
 
 func TestAnAppendWithoutAReplyIsStoredOnce(t *testing.T) {
+	t.Parallel()
 	for name, fault := range map[string]func(*grpcproxy.Call){
 		"request lost": (*grpcproxy.Call).Silence,
 		"reply lost":   (*grpcproxy.Call).DropReplies,

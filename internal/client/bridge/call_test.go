@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // callWith returns a call whose reply has this body.
@@ -25,6 +26,7 @@ func withHead(message []byte) []byte {
 }
 
 func TestTheBufferOfACallGrowsWithTheDataThatHaveArrived(t *testing.T) {
+	t.Parallel()
 	largest := withHead(make([]byte, maxReply))
 	for _, arrived := range []int{rpc.HeadSize, replyBuffer, 1 << 20} {
 		c := callWith(t, bytes.NewReader(largest[:arrived]))
@@ -37,9 +39,10 @@ func TestTheBufferOfACallGrowsWithTheDataThatHaveArrived(t *testing.T) {
 }
 
 func TestACallReturnsMessagesOfEachSize(t *testing.T) {
+	t.Parallel()
 	var sent [][]byte
 	var body []byte
-	for i, size := range []int{0, idleBuffer - rpc.HeadSize, 3, idleBuffer, replyBuffer, 7, 9 * replyBuffer, 9 * replyBuffer, maxReply, 1} {
+	for i, size := range []int{0, idleBuffer - rpc.HeadSize, 3, idleBuffer, replyBuffer, 7, 9 * replyBuffer, 9 * replyBuffer, testenv.ByLane(longBuffer, maxReply), 1} {
 		sent = append(sent, bytes.Repeat([]byte{byte(i), 1, 2}, size)[:size])
 		body = append(body, withHead(sent[i])...)
 	}

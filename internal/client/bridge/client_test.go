@@ -22,6 +22,7 @@ import (
 // The tests in this file compare our client over both protocols. The end of each bubble shows that no goroutine is left.
 
 func TestPagesOfStreamsAreThoseOfTCP(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		for _, stream := range []string{"plain", "soft", "hard"} {
 			write(t, w.grpc, stream, 5)
@@ -69,6 +70,7 @@ func fillLog(t *testing.T, c *es.Client) {
 }
 
 func TestCheckpointsOfAllAreValidOverBothProtocols(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		fillLog(t, w.tcp)
 		for i, opts := range [][]es.ReadOption{nil, {es.StreamPrefix("a")}, {es.Backward()}, {es.Backward(), es.StreamPrefix("a")}} {
@@ -92,6 +94,7 @@ func TestCheckpointsOfAllAreValidOverBothProtocols(t *testing.T) {
 }
 
 func TestSubscriptionsGetOldAndNewEvents(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		fillLog(t, w.tcp)
 		for _, cfg := range []subscription.Config{{Stream: "a"}, {Stream: es.AllStreams}, {Stream: es.AllStreams, Where: es.StreamPrefix("a")}} {
@@ -119,6 +122,7 @@ func TestSubscriptionsGetOldAndNewEvents(t *testing.T) {
 }
 
 func TestOnlyACheckpointAfterTheLogIsBeyondItsEnd(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		write(t, w.tcp, "a", 1)
 		page, err := w.tcp.ReadPage(t.Context(), es.AllStreams, es.Start, 1000)
@@ -142,6 +146,7 @@ func TestOnlyACheckpointAfterTheLogIsBeyondItsEnd(t *testing.T) {
 
 // A restored backup lacks only the last event. The next event gets its position, so the listener would miss that event.
 func TestACheckpointAfterTheOnlyLostEvent(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		write(t, w.tcp, "a", 1)
 		page, err := w.tcp.ReadPage(t.Context(), es.AllStreams, es.Start, 1000)
@@ -164,6 +169,7 @@ func TestACheckpointAfterTheOnlyLostEvent(t *testing.T) {
 }
 
 func TestAGroupKeepsItsLastAcks(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		ctx, settings := t.Context(), persistent.DefaultSettings()
 		require.ErrorIs(t, persistent.Update(ctx, w.grpc, "a", "g", settings), persistent.ErrGroupNotFound)
@@ -191,6 +197,7 @@ func TestAGroupKeepsItsLastAcks(t *testing.T) {
 }
 
 func TestRefusalsSayWhy(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		_, err := w.grpc.StartTransaction(t.Context(), "a", es.Any)
 		require.ErrorIs(t, err, errors.ErrUnsupported)
@@ -205,6 +212,7 @@ func TestRefusalsSayWhy(t *testing.T) {
 }
 
 func TestAppendsFollowTheLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New()
 		cluster, err := server.StartCluster(3, server.Config{Listen: n.Listen})
@@ -220,6 +228,7 @@ func TestAppendsFollowTheLeader(t *testing.T) {
 }
 
 func TestConnectSaysWhatThePortSpeaks(t *testing.T) {
+	t.Parallel()
 	for want, start := range map[string]func(t *testing.T) (*memnet.Network, string){
 		"speaks the TCP protocol": func(t *testing.T) (*memnet.Network, string) {
 			w := newWorld(t, server.Dialect50())

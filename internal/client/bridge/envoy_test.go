@@ -29,6 +29,7 @@ func refuseAsEnvoy(p *grpcproxy.Proxy, code rpc.Code, message string, passed int
 }
 
 func TestNoStatusOfEnvoyMakesADeletedStreamLookNew(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := proxyToADeletedStream(t)
 		c := behind(t, p, es.WithMaxAttempts(1))
@@ -44,6 +45,7 @@ func TestNoStatusOfEnvoyMakesADeletedStreamLookNew(t *testing.T) {
 }
 
 func TestAStatusOfEnvoySaysWhetherAChangeMayBeApplied(t *testing.T) {
+	t.Parallel()
 	for code, mayBeApplied := range map[rpc.Code]bool{
 		rpc.PermissionDenied: false, rpc.Unimplemented: false,
 		rpc.Unavailable: true, rpc.ResourceExhausted: true, rpc.DeadlineExceeded: true, rpc.Internal: true, rpc.Unknown: true,
@@ -68,6 +70,7 @@ func TestAStatusOfEnvoySaysWhetherAChangeMayBeApplied(t *testing.T) {
 }
 
 func TestEnvoyRefusesALargeAppend(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)
@@ -77,6 +80,7 @@ func TestEnvoyRefusesALargeAppend(t *testing.T) {
 }
 
 func TestAFailureOfTheProxyIsADoubt(t *testing.T) {
+	t.Parallel()
 	for _, fail := range []func(*grpcproxy.Call){
 		func(c *grpcproxy.Call) { c.Refuse(int(rpc.Unknown), "") },
 		func(c *grpcproxy.Call) { c.End(http.StatusInternalServerError) },
@@ -100,6 +104,7 @@ func TestAFailureOfTheProxyIsADoubt(t *testing.T) {
 
 // Without permission to read the stream, a group starts at End, and loses events in a restart.
 func TestADenialOfAProxyDoesNotMoveTheStartOfAGroup(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)

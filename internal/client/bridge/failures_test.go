@@ -23,6 +23,7 @@ import (
 var exception = rpc.NewStatus(rpc.Unknown, "Exception was thrown by handler.")
 
 func TestPendingAppendsOfAFormerLeaderMayBeStored(t *testing.T) {
+	t.Parallel()
 	tooLarge := rpc.NewStatus(rpc.ResourceExhausted, "Received message exceeds the maximum configured message size.")
 	refuse := func(m *rpcpb.BatchRequest, s *rpcpb.Status) *rpcpb.BatchReply {
 		return &rpcpb.BatchReply{Id: m.GetId(), Result: &rpcpb.BatchReply_Error{Error: s}}
@@ -72,6 +73,7 @@ func TestPendingAppendsOfAFormerLeaderMayBeStored(t *testing.T) {
 }
 
 func TestNoPartOfAnInvalidAppendIsSent(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, startScripted(t, "26.1.0", nil).Dial, scriptedAddr)
 		for want, first := range map[string]messages.NewEvent{
@@ -88,6 +90,7 @@ func TestNoPartOfAnInvalidAppendIsSent(t *testing.T) {
 }
 
 func TestADeleteThatAProxyHasLostMayBeApplied(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, startScripted(t, "26.1.0", script{"Delete": func(scriptedCall) *rpc.Status {
 			return rpc.NewStatus(rpc.Internal, "stream terminated by RST_STREAM")
@@ -100,6 +103,7 @@ func TestADeleteThatAProxyHasLostMayBeApplied(t *testing.T) {
 }
 
 func TestAFollowerDoesNotReportTheLastNumberOfItsLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := connect(t, startScripted(t, "23.10.6", script{
 			"Read": func(c scriptedCall) *rpc.Status {
@@ -124,6 +128,7 @@ func TestAFollowerDoesNotReportTheLastNumberOfItsLeader(t *testing.T) {
 }
 
 func TestTheClientAppliesAPatternThatTheNodeCannotCompile(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var readsIndex atomic.Bool
 		c := connect(t, startScripted(t, "26.1.0", script{"Read": func(c scriptedCall) *rpc.Status {
@@ -158,6 +163,7 @@ func TestTheClientAppliesAPatternThatTheNodeCannotCompile(t *testing.T) {
 }
 
 func TestACommitBeforeItsPrepareIsNotRetried(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, startScripted(t, "26.1.0", script{"Read": func(scriptedCall) *rpc.Status { return exception }}).Dial, scriptedAddr)
 		p.send(1, &messages.AllRead{Commit: 1, Prepare: 2, Count: 1})
@@ -168,6 +174,7 @@ func TestACommitBeforeItsPrepareIsNotRetried(t *testing.T) {
 }
 
 func TestTheWindowOfAFilterSkipsNoTransaction(t *testing.T) {
+	t.Parallel()
 	for version, want := range map[string]uint32{
 		"22.10.5": 32, "23.10.1": 32, "23.10.6": 1024, "24.2.0": 32, "24.10.4-prerelease": 1024, "25.0.0.1673-build.1": 1024,
 	} {

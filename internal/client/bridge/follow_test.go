@@ -100,6 +100,7 @@ var kindsOfSubscriptions = map[string]subscription.Config{
 }
 
 func TestASubscriptionResumesQuietly(t *testing.T) {
+	t.Parallel()
 	for name, cfg := range kindsOfSubscriptions {
 		t.Run(name, func(t *testing.T) {
 			onServers(t, func(t *testing.T, w *world) {
@@ -122,6 +123,7 @@ func TestASubscriptionResumesQuietly(t *testing.T) {
 }
 
 func TestASilentSubscriptionIsReplaced(t *testing.T) {
+	t.Parallel()
 	for name, cfg := range kindsOfSubscriptions {
 		t.Run(name, func(t *testing.T) {
 			onServers(t, func(t *testing.T, w *world) {
@@ -140,6 +142,7 @@ func TestASilentSubscriptionIsReplaced(t *testing.T) {
 }
 
 func TestAProxyThatEndsEachSubscriptionAtOnceCausesNoLoop(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{Duration: 10 * time.Millisecond})
 		var calls atomic.Int64
@@ -154,6 +157,7 @@ func TestAProxyThatEndsEachSubscriptionAtOnceCausesNoLoop(t *testing.T) {
 }
 
 func TestAWorkerKeepsItsMessageWhenItsCallEnds(t *testing.T) {
+	t.Parallel()
 	for _, stream := range []string{"a", es.AllStreams} {
 		onServers(t, func(t *testing.T, w *world) {
 			p := w.proxy(t, grpcproxy.Strict)
@@ -171,6 +175,7 @@ func TestAWorkerKeepsItsMessageWhenItsCallEnds(t *testing.T) {
 }
 
 func TestAnAckBetweenTwoCallsIsNotLost(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		worker := join(t, behind(t, p), "a")
@@ -189,6 +194,7 @@ func TestAnAckBetweenTwoCallsIsNotLost(t *testing.T) {
 }
 
 func TestAWorkerResumesQuietlyAfterAFailedAttempt(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		worker := join(t, behind(t, p), "a")
@@ -206,6 +212,7 @@ func TestAWorkerResumesQuietlyAfterAFailedAttempt(t *testing.T) {
 }
 
 func TestABusyWorkerKeepsItsCallAlive(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{Idle: 50 * time.Second})
 		worker := join(t, behind(t, p), "a")
@@ -220,6 +227,7 @@ func TestABusyWorkerKeepsItsCallAlive(t *testing.T) {
 }
 
 func TestASilentConsumerIsReplaced(t *testing.T) {
+	t.Parallel()
 	for _, stream := range []string{"a", es.AllStreams} {
 		on261(t, func(t *testing.T, w *world) {
 			p := w.proxy(t, grpcproxy.Limits{})
@@ -238,6 +246,7 @@ func TestASilentConsumerIsReplaced(t *testing.T) {
 }
 
 func TestAMessageThatIsNeverAnsweredKeepsNoConnectionForever(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		worker := join(t, behind(t, p, es.WithHeartbeat(time.Hour, time.Hour)), "a")
@@ -253,6 +262,7 @@ func TestAMessageThatIsNeverAnsweredKeepsNoConnectionForever(t *testing.T) {
 
 // While a node catches up, its checkpoints have the form (C, 0).
 func TestTheCheckpointOfAFilterMovesWhileTheNodeCatchesUp(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c, filter := behind(t, p), es.StreamPrefix("rare")

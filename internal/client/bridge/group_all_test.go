@@ -23,6 +23,7 @@ func joinAll(t *testing.T, c *es.Client, group string) *persistent.Subscription 
 }
 
 func TestGroupOnAllBeginsWhereItShould(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		ctx := t.Context()
 		first := write(t, w.grpc, "a", 1).Position
@@ -45,6 +46,7 @@ func TestGroupOnAllBeginsWhereItShould(t *testing.T) {
 }
 
 func TestLifeOfAGroupOnAll(t *testing.T) {
+	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		ctx, s := t.Context(), persistent.DefaultSettings()
 		s.Where = es.EventTypeRegexp("^t$")

@@ -54,6 +54,7 @@ func scavengedNode(gapEnd uint64) script {
 }
 
 func TestScavengedEntriesDoNotEndAnIndex(t *testing.T) {
+	t.Parallel()
 	count := func(t *testing.T, gapEnd uint64, from es.Checkpoint, opts ...es.ReadOption) (n int, err error) {
 		synctest.Test(t, func(t *testing.T) {
 			c := connect(t, startScripted(t, "26.1.0", scavengedNode(gapEnd)), scriptedTarget)
@@ -83,6 +84,7 @@ func TestScavengedEntriesDoNotEndAnIndex(t *testing.T) {
 
 // The node needs a second for each 100 positions of the log, and the only match is at 1,000.
 func TestALongSearchKeepsItsCall(t *testing.T) {
+	t.Parallel()
 	for version, want := range map[string][]string{
 		"23.10.6": {"filtered", "all", "subscription"}, // the second call finds the end of the log
 		"22.10.5": {"filtered", "all"},

@@ -26,6 +26,7 @@ func asksForAnIndex(o *rpcpb.ReadRequest_Options) bool {
 }
 
 func TestAnIndexIsNotReadOnANodeThatSkipsEntries(t *testing.T) {
+	t.Parallel()
 	const reason = "before 26.1, whose indexes skip events"
 	for _, version := range []string{"25.1.0", "26.0.3"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -100,6 +101,7 @@ func downgradedNode() script {
 }
 
 func TestAReadThatMovesToAnOlderNodeLeavesTheIndex(t *testing.T) {
+	t.Parallel()
 	read := func(where es.Filter) (count int, failure error) {
 		synctest.Test(t, func(t *testing.T) {
 			c := connect(t, startScripted(t, "", downgradedNode()), scriptedTarget)

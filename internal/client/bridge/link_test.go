@@ -29,6 +29,7 @@ func (c *recordedConn) Read(b []byte) (int, error)  { return c.from.Read(b) }
 func (c *recordedConn) Write(b []byte) (int, error) { return c.written.Write(b) }
 
 func TestNoWindowUpdateFollowsAReset(t *testing.T) {
+	t.Parallel()
 	update := func(stream uint32) []byte { return http2Frame(frameWindowUpdate, stream, 0, 0, 1, 0) }
 	reset, data := http2Frame(frameReset, 3, 0, 0, 0, 8), http2Frame(0, 5, update(3)...)
 	nc := new(recordedConn)
@@ -56,6 +57,7 @@ func (c failingConn) Write([]byte) (int, error) { return 0, c.err }
 
 // net/http closes the connection after a failed write, and then no read shows that it was lost.
 func TestAFailedWriteEndsTheBridge(t *testing.T) {
+	t.Parallel()
 	for err, want := range map[error]error{io.ErrClosedPipe: io.ErrClosedPipe, os.ErrDeadlineExceeded: nil} {
 		var cause error
 		_, _ = newLink(&Bridge{fail: func(err error) { cause = err }}, failingConn{err: err}).Write([]byte(preface))
@@ -64,6 +66,7 @@ func TestAFailedWriteEndsTheBridge(t *testing.T) {
 }
 
 func TestALinkFindsAGoAwayInPiecesOfEachSize(t *testing.T) {
+	t.Parallel()
 	goAway := http2Frame(frameGoAway, 0, make([]byte, 8)...)
 	data := http2Frame(0, 1, goAway...)
 	for _, split := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader} {

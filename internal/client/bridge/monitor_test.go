@@ -46,6 +46,7 @@ func (w *world) startReplacement(t *testing.T) string {
 }
 
 func TestNoCallOutrunsTheProbe(t *testing.T) {
+	t.Parallel()
 	for name, do := range operations {
 		t.Run(name, func(t *testing.T) {
 			on261(t, func(t *testing.T, w *world) {
@@ -77,6 +78,7 @@ func TestNoCallOutrunsTheProbe(t *testing.T) {
 }
 
 func TestAReplyThatFollowsADoubtWaitsForTheProbe(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)
@@ -96,6 +98,7 @@ func TestAReplyThatFollowsADoubtWaitsForTheProbe(t *testing.T) {
 }
 
 func TestTheResetOfACallThatNobodyReadsIsADoubt(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		client := newPeer(t, p.Dial, scriptedAddr)
@@ -110,6 +113,7 @@ func TestTheResetOfACallThatNobodyReadsIsADoubt(t *testing.T) {
 }
 
 func TestCallsWaitUntilTheFirstProbeSucceeds(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		write(t, w.tcp, "a", 1)
 		p := w.proxy(t, grpcproxy.Limits{})
@@ -126,6 +130,7 @@ func TestCallsWaitUntilTheFirstProbeSucceeds(t *testing.T) {
 }
 
 func TestARefusedProbeClearsNoDoubt(t *testing.T) {
+	t.Parallel()
 	for _, status := range []int{http.StatusForbidden, http.StatusInternalServerError} {
 		on261(t, func(t *testing.T, w *world) {
 			p := w.proxy(t, grpcproxy.Limits{})
@@ -143,6 +148,7 @@ func TestARefusedProbeClearsNoDoubt(t *testing.T) {
 }
 
 func TestAProbeThatCausesADoubtIsNotRepeatedWithoutAPause(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		limits grpcproxy.Limits
 		status int   // of gossip
@@ -174,6 +180,7 @@ func TestAProbeThatCausesADoubtIsNotRepeatedWithoutAPause(t *testing.T) {
 }
 
 func TestABusyClientNoticesAnotherServerWithoutASign(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)
@@ -187,6 +194,7 @@ func TestABusyClientNoticesAnotherServerWithoutASign(t *testing.T) {
 }
 
 func TestWithoutGossipAnOutageIsANewConnection(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		write(t, w.tcp, "a", 1)
 		p := w.proxy(t, grpcproxy.Limits{})

@@ -16,6 +16,7 @@ import (
 )
 
 func TestErrorsAreTheSameForNamesBeyondASCII(t *testing.T) {
+	t.Parallel()
 	for _, dialect := range []server.Dialect{server.Dialect2310(), server.Dialect261()} {
 		for _, name := range []string{"mueller", "müller"} {
 			synctest.Test(t, func(t *testing.T) {
@@ -78,6 +79,7 @@ func checkErrorsOfGroup(t *testing.T, c *es.Client, stream, group string) {
 }
 
 func TestTheStatus500OfAProxyIsNoDeletedStream(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)

@@ -20,6 +20,7 @@ import (
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
@@ -120,11 +121,15 @@ func forOperations(t *testing.T, test func(t *testing.T, p *grpcproxy.Proxy, do 
 }
 
 func TestAPermanentRefusalEndsOnlyItsCall(t *testing.T) {
+	t.Parallel()
 	for status, want := range map[int]error{
 		http.StatusBadRequest: nil, http.StatusUnauthorized: es.ErrNotAuthenticated, http.StatusForbidden: es.ErrAccessDenied,
 		http.StatusNotFound: nil, http.StatusRequestEntityTooLarge: es.ErrTooLarge, http.StatusRequestHeaderFieldsTooLarge: nil,
 	} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
+			if want == nil && status != http.StatusBadRequest { // they have the same kind
+				testenv.FullLaneOnly(t)
+			}
 			forOperations(t, func(t *testing.T, p *grpcproxy.Proxy, do func() error) {
 				refuse(p, status, 1000)
 				begun, err := time.Now(), do()
@@ -140,6 +145,7 @@ func TestAPermanentRefusalEndsOnlyItsCall(t *testing.T) {
 }
 
 func TestARateLimitDelaysOnlyItsCall(t *testing.T) {
+	t.Parallel()
 	forOperations(t, func(t *testing.T, p *grpcproxy.Proxy, do func() error) {
 		refuse(p, http.StatusTooManyRequests, 3)
 		begun := time.Now()
@@ -149,7 +155,9 @@ func TestARateLimitDelaysOnlyItsCall(t *testing.T) {
 }
 
 func TestAnInterruptedCallIsRepeated(t *testing.T) {
-	for _, status := range []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout} {
+	t.Parallel()
+	statuses := []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
+	for _, status := range testenv.ByLane(statuses[:1], statuses) {
 		forOperations(t, func(t *testing.T, p *grpcproxy.Proxy, do func() error) {
 			refuse(p, status, 1)
 			begun, err := time.Now(), do()
@@ -164,6 +172,7 @@ func TestAnInterruptedCallIsRepeated(t *testing.T) {
 }
 
 func TestAChangeMayBeAppliedAfterTheStatus500(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		write(t, w.tcp, "a", 1)
 		p := w.proxy(t, grpcproxy.Limits{})
@@ -208,6 +217,7 @@ func (c *refusingConn) Read(b []byte) (int, error) {
 
 // REFUSED_STREAM should mean that the request was not processed. HAProxy sends it for each call that has had no reply yet.
 func TestARefusedStreamMayBeApplied(t *testing.T) {
+	t.Parallel()
 	for _, name := range changes {
 		synctest.Test(t, func(t *testing.T) {
 			reset := func(scriptedCall) *rpc.Status { panic(http.ErrAbortHandler) }
@@ -242,6 +252,7 @@ func proxyToADeletedStream(t *testing.T) *grpcproxy.Proxy {
 }
 
 func TestADenialOfAProxyMakesNoDeletedStreamLookNew(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := proxyToADeletedStream(t)
 		c := behind(t, p)
@@ -257,6 +268,7 @@ func TestADenialOfAProxyMakesNoDeletedStreamLookNew(t *testing.T) {
 }
 
 func TestConnectWaitsForABusyProxy(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		refuse(p, http.StatusTooManyRequests, 2)
@@ -269,6 +281,7 @@ func TestConnectWaitsForABusyProxy(t *testing.T) {
 
 // Envoy ends a call with a gRPC status instead of an HTTP status.
 func TestAGRPCStatusOfAProxyIsAnInterruption(t *testing.T) {
+	t.Parallel()
 	for _, code := range []rpc.Code{rpc.Unavailable, rpc.DeadlineExceeded, rpc.Canceled, rpc.Internal} {
 		synctest.Test(t, func(t *testing.T) {
 			var calls atomic.Int64
@@ -294,6 +307,7 @@ func TestAGRPCStatusOfAProxyIsAnInterruption(t *testing.T) {
 }
 
 func TestAfterAGoAwayAllWorkMovesToANewConnection(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)
@@ -320,12 +334,13 @@ func TestAfterAGoAwayAllWorkMovesToANewConnection(t *testing.T) {
 
 // nginx sends GOAWAY after 1,000 calls. Those that begin at that moment are not sent, so the client can repeat them.
 func TestNoChangeFailsBecauseOfAGoAway(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		c := behind(t, w.proxy(t, grpcproxy.Limits{Calls: 10}))
 		var callers sync.WaitGroup
 		for n := range 8 {
 			callers.Go(func() {
-				for i := range 20 {
+				for i := range testenv.ByLane(8, 20) {
 					assert.NoError(t, persistent.Create(t.Context(), c, "a", fmt.Sprint(n, "-", i), persistent.DefaultSettings()))
 				}
 			})
@@ -336,6 +351,7 @@ func TestNoChangeFailsBecauseOfAGoAway(t *testing.T) {
 }
 
 func TestANodeIsLostBehindAProxy(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p, es.WithHeartbeat(10*time.Second, 10*time.Second))
@@ -354,6 +370,7 @@ func TestANodeIsLostBehindAProxy(t *testing.T) {
 
 // The client checks its checkpoints and caches only after a new connection.
 func TestARestoredServerBehindAProxyIsANewConnection(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)

@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -23,6 +24,7 @@ import (
 const ownCall = 270_000
 
 func TestReadsPassTheAppendsBehindASilentCall(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)
@@ -47,6 +49,7 @@ func TestReadsPassTheAppendsBehindASilentCall(t *testing.T) {
 }
 
 func TestAnAppendThatWaitsInTheBridgeIsNotRepeated(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var appends atomic.Int64
 		c := connect(t, startScripted(t, "26.1.0", script{"BatchAppend": func(c scriptedCall) *rpc.Status {
@@ -70,6 +73,7 @@ func TestAnAppendThatWaitsInTheBridgeIsNotRepeated(t *testing.T) {
 }
 
 func TestAppendsThatWaitInTheBridgeAreLimited(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, startScripted(t, "26.1.0", script{"BatchAppend": func(c scriptedCall) *rpc.Status {
 			<-c.Context().Done()
@@ -86,6 +90,7 @@ func TestAppendsThatWaitInTheBridgeAreLimited(t *testing.T) {
 }
 
 func TestAGroupThatReadsNoAnswersBlocksNothing(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, startScripted(t, "26.1.0", script{"Read": func(c scriptedCall) *rpc.Status {
 			if strings.Contains(c.URL.Path, "Persistent") {

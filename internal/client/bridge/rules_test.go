@@ -38,6 +38,7 @@ func subscribeTo(stream string) messages.Request {
 }
 
 func TestAppendsShareAnOpenCall(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var calls, parts atomic.Int32
 		p := newPeer(t, startScripted(t, "26.1.0", script{"BatchAppend": func(c scriptedCall) *rpc.Status {
@@ -64,6 +65,7 @@ func TestAppendsShareAnOpenCall(t *testing.T) {
 }
 
 func TestAppendsThatANodeRefusesAreNotApplied(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var leads atomic.Bool
 		c := connect(t, startScripted(t, "23.10.6", script{
@@ -88,6 +90,7 @@ func TestAppendsThatANodeRefusesAreNotApplied(t *testing.T) {
 }
 
 func TestAStreamIsSubscribedBeforeItsLastNumberIsRead(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var last atomic.Uint64 // an event is written during each call
 		p := newPeer(t, startScripted(t, "22.10.5", script{"Read": func(c scriptedCall) *rpc.Status {
@@ -110,6 +113,7 @@ func TestAStreamIsSubscribedBeforeItsLastNumberIsRead(t *testing.T) {
 }
 
 func TestASubscriptionNeverRequiresTheLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var reads atomic.Int32
 		c := connect(t, startScripted(t, "26.1.0", script{"Read": func(c scriptedCall) *rpc.Status {
@@ -132,6 +136,7 @@ func TestASubscriptionNeverRequiresTheLeader(t *testing.T) {
 }
 
 func TestADeletedStreamNeverLooksNew(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := connect(t, startScripted(t, "24.10.4-prerelease", script{
 			"Read": func(c scriptedCall) *rpc.Status {
@@ -151,6 +156,7 @@ func TestADeletedStreamNeverLooksNew(t *testing.T) {
 }
 
 func TestLargeAndSlowPagesEndEarly(t *testing.T) {
+	t.Parallel()
 	for name, size := range map[string]int{"slow": 1, "large": 2 << 20} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -173,6 +179,7 @@ func TestLargeAndSlowPagesEndEarly(t *testing.T) {
 }
 
 func TestASearchWithoutMatchesMakesProgress(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, startScripted(t, "26.1.0", script{"Read": func(c scriptedCall) *rpc.Status {
 			switch o := c.readOptions(); {
@@ -204,6 +211,7 @@ func TestASearchWithoutMatchesMakesProgress(t *testing.T) {
 }
 
 func TestAThousandSubscriptionsDelayNoAppend(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var dials, open atomic.Int32
 		n := startScripted(t, "26.1.0", script{
@@ -240,6 +248,7 @@ func TestAThousandSubscriptionsDelayNoAppend(t *testing.T) {
 }
 
 func TestASlowClientStopsTheNodeAndStillGetsReplies(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var sent atomic.Uint64
 		p := newPeer(t, startScripted(t, "26.1.0", script{"Read": func(c scriptedCall) *rpc.Status {
@@ -267,6 +276,7 @@ func TestASlowClientStopsTheNodeAndStillGetsReplies(t *testing.T) {
 }
 
 func TestAnIdleClientLearnsOfALostNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := startScripted(t, "26.1.0", nil)
 		var socket net.Conn
@@ -282,6 +292,7 @@ func TestAnIdleClientLearnsOfALostNode(t *testing.T) {
 }
 
 func TestTheNodeGetsTimeToReadTheLastAck(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var acked atomic.Bool
 		p := newPeer(t, startScripted(t, "26.1.0", script{"Read": func(c scriptedCall) *rpc.Status {
@@ -304,6 +315,7 @@ func TestTheNodeGetsTimeToReadTheLastAck(t *testing.T) {
 }
 
 func TestTokensAndTLS(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		write(t, connect(t, startTLS(t), "kurrentdb://admin:changeit@"+scriptedAddr+"?tlsVerifyCert=false"), "a", 1)
 		var got atomic.Value
@@ -329,6 +341,7 @@ type remoteAt struct {
 func (c remoteAt) RemoteAddr() net.Addr { return c.addr }
 
 func TestFurtherConnectionsReachTheSameNode(t *testing.T) {
+	t.Parallel()
 	for port, want := range map[int]string{2113: "127.0.0.2:2113", 1080: scriptedAddr} { // the second one is a proxy
 		synctest.Test(t, func(t *testing.T) {
 			var last atomic.Value
@@ -351,6 +364,7 @@ func TestFurtherConnectionsReachTheSameNode(t *testing.T) {
 }
 
 func TestAllIsSubscribedAfterItsLastEvent(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, startScripted(t, "22.10.5", script{"Read": func(c scriptedCall) *rpc.Status {
 			switch o := c.readOptions(); {

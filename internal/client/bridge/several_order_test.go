@@ -34,6 +34,7 @@ func requireLog(t *testing.T, c *es.Client, parts ...es.StreamAppend) {
 }
 
 func TestAppendStreamsKeepsTheOrderOfItsEntries(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		first := []es.StreamAppend{part("a", es.NoStream, 2), part("b", es.Any, 1), part("a", es.Any, 1), part("b", es.Any, 3)}
 		for range 2 { // a whole repeat stores nothing
@@ -55,6 +56,7 @@ func TestAppendStreamsKeepsTheOrderOfItsEntries(t *testing.T) {
 }
 
 func TestAppendStreamsIgnoresNoCheckOfALaterEntry(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		for _, c := range []struct {
 			first, later es.StreamAppend
@@ -81,6 +83,7 @@ func TestAppendStreamsIgnoresNoCheckOfALaterEntry(t *testing.T) {
 }
 
 func TestAppendStreamsFindsItsEntriesAfterALostReply(t *testing.T) {
+	t.Parallel()
 	for _, stored := range []bool{true, false} {
 		on261(t, func(t *testing.T, w *world) {
 			before := []es.StreamAppend{part("a", es.Any, 1), part("b", es.Any, 2)}

@@ -135,6 +135,7 @@ func (s *recordedSession) outcome() string {
 }
 
 func TestAppendStreamsWithRecordedSessions(t *testing.T) {
+	t.Parallel()
 	seen := make(map[string]bool)
 	for _, scenario := range []string{"again", "as-others", "conflicts", "expected", "limits"} {
 		sessions := readSessions(t, "26.1.0", "v2-session-"+scenario)
@@ -206,6 +207,7 @@ func (s *recordedSession) check(t *testing.T, step string, results []es.WriteRes
 
 // The client does not send these requests. If a server refuses another one in the same way, a repeat is useless.
 func TestAppendStreamsWithRecordedRefusalsOfSessions(t *testing.T) {
+	t.Parallel()
 	refusals := 0
 	for _, scenario := range []string{"malformed", "twice"} {
 		for _, s := range readSessions(t, "26.1.0", "v2-session-"+scenario) {
@@ -225,6 +227,7 @@ func TestAppendStreamsWithRecordedRefusalsOfSessions(t *testing.T) {
 
 // A leader that resigns may have stored the append that it refuses.
 func TestAppendStreamsWithTheRecordedRefusalOfAFollower(t *testing.T) {
+	t.Parallel()
 	refusal := readSessions(t, "26.1.0-follower", "leader-headers")[0]
 	require.Equal(t, "NOT_LEADER_NODE", refusal.outcome())
 	onSession(t, func(t *testing.T, w *world) {

@@ -36,6 +36,7 @@ func checkOnly() []es.StreamAppend {
 }
 
 func TestAppendSessionStoresAllOrNothing(t *testing.T) {
+	t.Parallel()
 	onSession(t, func(t *testing.T, w *world) {
 		ctx, c := t.Context(), w.grpc
 		parts := []es.StreamAppend{part("a", es.NoStream, 2), part("a", es.Any, 1), part("b", es.Any, 1)}
@@ -77,6 +78,7 @@ func TestAppendSessionStoresAllOrNothing(t *testing.T) {
 }
 
 func TestAppendStreamsSendsOnlyWhatTheServerCanDo(t *testing.T) {
+	t.Parallel()
 	requests := map[string]func() []es.StreamAppend{
 		"plain": func() []es.StreamAppend { return []es.StreamAppend{part("a", es.Any, 1), part("b", es.Any, 1)} },
 		"check": checkOnly,
@@ -133,6 +135,7 @@ func TestAppendStreamsSendsOnlyWhatTheServerCanDo(t *testing.T) {
 
 // The client loses a reply, and its next connection has a node with other features.
 func TestAppendStreamsAfterALostReplyDuringAnUpgrade(t *testing.T) {
+	t.Parallel()
 	plain := func() []es.StreamAppend { return []es.StreamAppend{part("a", es.Any, 2), part("b", es.NoStream, 1)} }
 	for name, c := range map[string]struct {
 		before, after *rpcpb.Features
@@ -190,6 +193,7 @@ func TestAppendStreamsAfterALostReplyDuringAnUpgrade(t *testing.T) {
 
 // The connection to a proxy can outlive the node behind it.
 func TestAppendStreamsNoticesAnotherVersionBehindAProxy(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		var updated atomic.Bool
 		c := intercepted(t, w, func(method string, c scriptedCall, _ func()) *rpc.Status {
@@ -218,6 +222,7 @@ func TestAppendStreamsNoticesAnotherVersionBehindAProxy(t *testing.T) {
 }
 
 func TestAppendStreamsUsesTheFeaturesOfTheLeader(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		host, port, err := net.SplitHostPort(hostOf(w.server.HTTPURL()))
 		require.NoError(t, err)
@@ -258,6 +263,7 @@ func sessionNode(t *testing.T, serve func(scriptedCall) *rpc.Status) *es.Client 
 
 // These replies follow the source of 25.1 and 26.0.2. The recordings of 26.1.0 have none like them.
 func TestAppendSessionWithAnInternalError(t *testing.T) {
+	t.Parallel()
 	const prefix = "An internal server error occurred. Please contact support if the problem persists.\nAppendSession "
 	for text, isConflict := range map[string]bool{
 		"failed to map error: Index was outside the bounds of the array.":    true,

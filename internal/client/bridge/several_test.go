@@ -21,6 +21,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -69,6 +70,7 @@ type callNames []string
 func (n *callNames) OnCallEnd(info es.CallEndInfo) { *n = append(*n, info.Command.String()) }
 
 func TestAppendStreamsStoresAllOrNothing(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		ctx, calls := t.Context(), callNames{}
 		c := connect(t, w.network, grpcTarget(w.server.HTTPURL()), es.WithHooks(&calls))
@@ -108,6 +110,7 @@ func TestAppendStreamsStoresAllOrNothing(t *testing.T) {
 }
 
 func TestAppendStreamsStaysBehindEarlierAppends(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		for range 20 {
 			w.grpc.AppendAsync(t.Context(), "b", es.Any, events(1, 1))
@@ -118,6 +121,7 @@ func TestAppendStreamsStaysBehindEarlierAppends(t *testing.T) {
 }
 
 func TestAppendStreamsRefusesWhatTheServerWouldChange(t *testing.T) {
+	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		with := func(events ...es.EventData) []es.StreamAppend {
 			return []es.StreamAppend{{Stream: "a", Expected: es.Any, Events: events}}
@@ -148,19 +152,10 @@ func TestAppendStreamsRefusesWhatTheServerWouldChange(t *testing.T) {
 			require.ErrorIs(t, err, es.ErrArgument, says)
 			require.ErrorContains(t, err, says)
 		}
-		_, err := w.grpc.AppendStreams(t.Context(), with(es.EventData{Type: "t", Data: make([]byte, 16<<20-10_010)}))
-		require.ErrorIs(t, err, es.ErrTooLarge)
-		half := es.EventData{Type: "t", Data: make([]byte, 15_000_000)}
-		_, err = w.grpc.AppendStreams(t.Context(), []es.StreamAppend{{Stream: "a", Expected: es.Any, Events: []es.EventData{half, half}}})
-		require.ErrorIs(t, err, es.ErrTooLarge, "a real server fails above 30,000,000 bytes")
-		require.False(t, es.MaybeApplied(err))
-		_, err = appendParts(t, w.grpc, part("a", es.Any, 10_001))
-		require.ErrorIs(t, err, es.ErrTooLarge)
-		require.False(t, es.MaybeApplied(err))
 
 		const kept = `{"z":[-1.50,0,1e3,999999999999999,null,true,{}],"a":"ä<\ud83d\ude00"`
 		for text, n := kept+"}", 0; n < 2; n++ { // the second time with the keys of the server
-			_, err = w.grpc.AppendStreams(t.Context(), metadata(text))
+			_, err := w.grpc.AppendStreams(t.Context(), metadata(text))
 			require.NoError(t, err)
 			e, err := w.grpc.LastEvent(t.Context(), "a")
 			require.NoError(t, err)
@@ -171,6 +166,7 @@ func TestAppendStreamsRefusesWhatTheServerWouldChange(t *testing.T) {
 }
 
 func TestAppendStreamsNeedsOurClientAndANewServer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, server.Dialect50())
 		for _, c := range []*es.Client{w.tcp, w.grpc} {
@@ -242,6 +238,7 @@ func intercepted(t *testing.T, w *world, serve func(method string, c scriptedCal
 
 // A new leader would store a repeat with Any again. So the client must not send one for an append that is stored.
 func TestAppendStreamsAfterALostReply(t *testing.T) {
+	t.Parallel()
 	for name, end := range map[string]func() *rpc.Status{
 		"lost":      func() *rpc.Status { panic(http.ErrAbortHandler) },
 		"timeout":   func() *rpc.Status { return rpc.NewStatus(rpc.DeadlineExceeded, "timeout") },
@@ -272,6 +269,7 @@ func TestAppendStreamsAfterALostReply(t *testing.T) {
 }
 
 func TestAppendStreamsInDoubt(t *testing.T) {
+	t.Parallel()
 	timeout := rpc.NewStatus(rpc.DeadlineExceeded, "timeout")
 	onBothMethods(t, func(t *testing.T, w *world) { // the stream does not show whether it is stored
 		c, calls := throughProxy(t, w, func(_ int64, store func()) *rpc.Status {
@@ -322,6 +320,7 @@ func (f beforeAppend) OnCallStart(info es.CallStartInfo) {
 
 // The node of a new connection may have what the search on the old one has not found.
 func TestAppendStreamsSearchesAgainOnANewConnection(t *testing.T) {
+	t.Parallel()
 	onBothMethods(t, func(t *testing.T, w *world) {
 		parts, attempts, calls := []es.StreamAppend{part("a", es.Any, 1)}, 0, new(atomic.Int64)
 		p := w.proxy(t, grpcproxy.Limits{})
@@ -369,5 +368,21 @@ func testFollowsTheLeader(t *testing.T, noAppendRecords bool) {
 			require.NoError(t, err)
 			require.Equal(t, []es.ExpectedVersion{i, i, i, i}, numbers)
 		}
+	})
+}
+
+func TestAppendStreamsRefusesWhatIsTooLarge(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	on261(t, func(t *testing.T, w *world) {
+		large := []es.EventData{{Type: "t", Data: make([]byte, 16<<20-10_010)}}
+		_, err := w.grpc.AppendStreams(t.Context(), []es.StreamAppend{{Stream: "a", Expected: es.Any, Events: large}})
+		require.ErrorIs(t, err, es.ErrTooLarge)
+		half := es.EventData{Type: "t", Data: make([]byte, 15_000_000)}
+		_, err = w.grpc.AppendStreams(t.Context(), []es.StreamAppend{{Stream: "a", Expected: es.Any, Events: []es.EventData{half, half}}})
+		require.ErrorIs(t, err, es.ErrTooLarge, "a real server fails above 30,000,000 bytes")
+		require.False(t, es.MaybeApplied(err))
+		_, err = appendParts(t, w.grpc, part("a", es.Any, 10_001))
+		require.ErrorIs(t, err, es.ErrTooLarge)
+		require.False(t, es.MaybeApplied(err))
 	})
 }

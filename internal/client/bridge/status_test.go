@@ -15,6 +15,7 @@ import (
 // The rows are from recordings of 22.10.5, 23.10.6, 24.10.4 and 26.1.0, or else from the source of these servers.
 
 func TestStatusesOfRealServers(t *testing.T) {
+	t.Parallel()
 	for _, row := range []struct {
 		code               rpc.Code
 		exception, message string
@@ -49,6 +50,7 @@ func TestStatusesOfRealServers(t *testing.T) {
 }
 
 func TestAppendErrorsOfRealServers(t *testing.T) {
+	t.Parallel()
 	const client = "event_store.client."
 	conflict := func(current int64) messages.Request {
 		m := failedAppend(messages.WrongExpectedVersion, textWrongVersion)

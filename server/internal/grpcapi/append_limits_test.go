@@ -16,6 +16,7 @@ import (
 )
 
 func TestFrom24104MetadataAndTypesCountTowardAnAppend(t *testing.T) {
+	t.Parallel()
 	for version, want := range map[string]error{"23.10": nil, "24.10.3": nil, "24.10.4": eventstore.ErrTooLarge, "24.10": eventstore.ErrTooLarge} {
 		dialect, err := server.ParseDialect(version)
 		require.NoError(t, err)
@@ -36,6 +37,7 @@ func TestFrom24104MetadataAndTypesCountTowardAnAppend(t *testing.T) {
 }
 
 func TestMaxAppendSizeCountsTheDataOverGRPC(t *testing.T) {
+	t.Parallel()
 	for _, limit := range []int{100, 2 << 20} {
 		withStreams(t, server.Config{MaxAppendSize: limit}, func(t *testing.T, c streamsClient) {
 			c.write("a", proposed(2, "t", strings.Repeat("x", limit/2)))
@@ -52,6 +54,7 @@ func TestMaxAppendSizeCountsTheDataOverGRPC(t *testing.T) {
 }
 
 func TestLimitsOfAnAppendIn261(t *testing.T) {
+	t.Parallel()
 	cfg := server.Config{Dialect: server.Dialect261(), MaxAppendSize: 100, MaxAppendEventSize: 50, EnableAtomPubOverHTTP: true}
 	withStreams(t, cfg, func(t *testing.T, c streamsClient) {
 		c.write("a", proposed(2, "t", strings.Repeat("x", 48))) // a character of the type counts twice
@@ -101,6 +104,7 @@ func TestLimitsOfAnAppendIn261(t *testing.T) {
 }
 
 func TestLimitsThatARealServerRefuses(t *testing.T) {
+	t.Parallel()
 	kurrent := server.Dialect261()
 	kurrent.TLS = false
 	for _, cfg := range []server.Config{

@@ -19,6 +19,7 @@ func cursorAt(mark store.Position, now time.Time, kurrent bool) *logCursor {
 }
 
 func TestACheckpointHasTheBytesOfGeneratedCode(t *testing.T) {
+	t.Parallel()
 	for _, mark := range []store.Position{{}, {Commit: 168}, {Commit: math.MaxInt64, Prepare: 1}, endOfAll} {
 		for _, now := range []time.Time{time.Unix(0, 0), time.Unix(-1, 999_999_999), time.Unix(1<<32, 0)} {
 			for _, kurrent := range []bool{false, true} {

@@ -16,6 +16,7 @@ import (
 
 // The leader is paused, so the follower still waits for the reply to a forwarded write when it is killed.
 func TestKillDoesNotWaitForAChangeOfAUser(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster, nodes := startNodes(t, server.Config{})
 		leader, _ := cluster.Leader()
@@ -29,6 +30,7 @@ func TestKillDoesNotWaitForAChangeOfAUser(t *testing.T) {
 }
 
 func TestKillEndsTheCallsOfAPausedNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster, nodes := startNodes(t, server.Config{Dialect: server.Dialect261()})
 		leader, _ := cluster.Leader()
@@ -55,6 +57,7 @@ func TestKillEndsTheCallsOfAPausedNode(t *testing.T) {
 
 // Over TCP a leader that loses its role confirms the writes that wait for a majority.
 func TestADeposedLeaderConfirmsNoAppend(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster, nodes := startNodes(t, server.Config{Dialect: server.Dialect261()})
 		old, _ := cluster.Leader()

@@ -13,6 +13,7 @@ import (
 )
 
 func TestAdminManagesAGroupOnAll(t *testing.T) {
+	t.Parallel()
 	for _, atomPub := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			const all = eventstore.AllStreams

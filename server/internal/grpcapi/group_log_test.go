@@ -22,6 +22,7 @@ func groupPosition(p eventstore.Position) string {
 }
 
 func TestAGroupOnAllContinuesInsideATransactionAfterARestart(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{DB: dir})
@@ -56,6 +57,7 @@ func TestAGroupOnAllContinuesInsideATransactionAfterARestart(t *testing.T) {
 }
 
 func TestAGroupOnAllMovesItsCheckpointWithoutMatches(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
 		g.add("other", 3000, 0) // more than a group reads in one turn
@@ -73,6 +75,7 @@ func TestAGroupOnAllMovesItsCheckpointWithoutMatches(t *testing.T) {
 }
 
 func TestAGroupFromTheEndOfAllMovesWhenItIsLoaded(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
 		g.ok(g.change("Create", `all{end{} no_filter{}}`, ""))
@@ -85,6 +88,7 @@ func TestAGroupFromTheEndOfAllMovesWhenItIsLoaded(t *testing.T) {
 }
 
 func TestIdleGroupsOnAllWriteNothing(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{Projections: true})
 		g.ok(g.change("Create", groupFromAll, ""))
@@ -103,6 +107,7 @@ func TestIdleGroupsOnAllWriteNothing(t *testing.T) {
 }
 
 func TestAGroupOnAllDeliversMoreThanItsBuffer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
 		g.add("s-before", 1, 1)
@@ -119,6 +124,7 @@ func TestAGroupOnAllDeliversMoreThanItsBuffer(t *testing.T) {
 }
 
 func TestHTTPShowsAGroupOnAll(t *testing.T) {
+	t.Parallel()
 	for _, dialect := range []server.Dialect{server.Dialect41(), server.Dialect2310()} {
 		synctest.Test(t, func(t *testing.T) {
 			g := startGroupTest(t, server.Config{Dialect: dialect})
@@ -134,6 +140,7 @@ func TestHTTPShowsAGroupOnAll(t *testing.T) {
 }
 
 func TestAGroupOnAllMovesToTheNextLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
 		cluster, err := server.StartCluster(3, server.Config{Listen: network.Listen})

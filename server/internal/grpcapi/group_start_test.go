@@ -12,6 +12,7 @@ import (
 )
 
 func TestAGroupThatStartsWhereNoRecordBeginsDropsItsConsumers(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	from := func(p int64) string { return fmt.Sprintf("all{position{commit:%d prepare:%[1]d}}", p) }
 	dropped := func(t *testing.T, g *groupTest) {

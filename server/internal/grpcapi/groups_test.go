@@ -160,6 +160,7 @@ func (r groupReader) endsWith(code rpc.Code, exception string) {
 }
 
 func TestTCPAndGRPCConsumersShareAGroup(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
 		g.ok(g.change("Create", groupFromS, ""))
@@ -189,6 +190,7 @@ func TestTCPAndGRPCConsumersShareAGroup(t *testing.T) {
 }
 
 func TestAStalledConsumerLeavesItsGroup(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
 		g.add("s", 40, 8<<10)
@@ -202,6 +204,7 @@ func TestAStalledConsumerLeavesItsGroup(t *testing.T) {
 }
 
 func TestAnOrdinaryUserSeesAndConsumesGroupsOnStreams(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
 		g.ok(g.change("Create", groupFromS, ""))
@@ -221,6 +224,7 @@ func TestAnOrdinaryUserSeesAndConsumesGroupsOnStreams(t *testing.T) {
 }
 
 func TestGroupRequestsThatAreRefused(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
 		for source, code := range map[string]rpc.Code{

@@ -48,6 +48,7 @@ func without(streams, hidden []string) []string {
 }
 
 func TestAllHidesTheStreamsThatRealServersHide(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		dialect      server.Dialect
 		grpc         bool
@@ -120,6 +121,7 @@ func TestAllHidesTheStreamsThatRealServersHide(t *testing.T) {
 }
 
 func TestHiddenEventsCountOnlyForCheckpoints(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{Dialect: server.Dialect261()}, func(t *testing.T, c streamsClient) {
 		visible := c.fill("a", 1)
 		first := c.fill(hiddenStreams[1], 1)
@@ -138,6 +140,7 @@ func TestHiddenEventsCountOnlyForCheckpoints(t *testing.T) {
 }
 
 func TestASubscriptionContinuesAfterAHiddenEvent(t *testing.T) {
+	t.Parallel()
 	for _, overGRPC := range []bool{false, true} {
 		withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(t *testing.T, c streamsClient) {
 			g := c.connectOver(overGRPC)

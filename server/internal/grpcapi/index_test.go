@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -34,6 +35,7 @@ func position(commit, prepare uint64) string {
 }
 
 func TestWhatAnIndexHas(t *testing.T) {
+	t.Parallel()
 	withStreams(t, kurrent(), func(_ *testing.T, c streamsClient) {
 		for _, stream := range []string{"a-1", "a", "ab-1", "a-b-1", "-1", "$a-1"} {
 			c.fill(stream, 1)
@@ -55,7 +57,9 @@ func TestWhatAnIndexHas(t *testing.T) {
 }
 
 func TestAnIndexOfSeveralPages(t *testing.T) {
-	for _, db := range []string{"", filepath.Join(t.TempDir(), "db")} {
+	t.Parallel()
+	onDisk := filepath.Join(t.TempDir(), "db")
+	for _, db := range testenv.ByLane([]string{onDisk}, []string{"", onDisk}) {
 		withStreams(t, server.Config{Dialect: server.Dialect261(), DB: db}, func(_ *testing.T, c streamsClient) {
 			live := c.index("$idx-ce-a", following).expect("confirmation caught_up")
 			release := c.server.HoldIndexes()
@@ -78,6 +82,7 @@ func TestAnIndexOfSeveralPages(t *testing.T) {
 }
 
 func TestHeldIndexesStayBehindTheLog(t *testing.T) {
+	t.Parallel()
 	withStreams(t, kurrent(), func(t *testing.T, c streamsClient) {
 		c.fill("a", 1)
 		indexed := c.fill("b", 1)
@@ -108,6 +113,7 @@ func TestHeldIndexesStayBehindTheLog(t *testing.T) {
 }
 
 func TestASubscriptionToAnIndexReportsItsLastEvent(t *testing.T) {
+	t.Parallel()
 	withStreams(t, kurrent(), func(t *testing.T, c streamsClient) {
 		caughtUpAt := func(name, start, events string) uint64 {
 			s := c.index(name, start+" subscribe{}").expect("confirmation " + events + " caught_up")
@@ -126,6 +132,7 @@ func TestASubscriptionToAnIndexReportsItsLastEvent(t *testing.T) {
 }
 
 func TestIndexesAfterAScavengeAndARestart(t *testing.T) {
+	t.Parallel()
 	cfg := kurrent()
 	for _, cfg.DB = range []string{"", filepath.Join(t.TempDir(), "db")} {
 		withStreams(t, cfg, func(t *testing.T, c streamsClient) {
@@ -151,6 +158,7 @@ func TestIndexesAfterAScavengeAndARestart(t *testing.T) {
 }
 
 func TestAnIndexOf260SkipsEntriesAfterARestart(t *testing.T) {
+	t.Parallel()
 	for dialect, last := range map[server.Dialect]int{server.Dialect260(): 1999, server.Dialect261(): 2000} {
 		cfg := server.Config{Dialect: dialect, DB: filepath.Join(t.TempDir(), "db")}
 		withStreams(t, cfg, func(_ *testing.T, c streamsClient) { c.fill("a", 2001) })
@@ -167,6 +175,7 @@ func TestAnIndexOf260SkipsEntriesAfterARestart(t *testing.T) {
 
 // Unlike a read of the log, that of an index is served also if the client requires the leader.
 func TestEachNodeHasItsOwnIndexes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster, nodes := startNodes(t, kurrent())
 		id, _ := cluster.Leader()
@@ -189,6 +198,7 @@ func TestEachNodeHasItsOwnIndexes(t *testing.T) {
 
 // The transaction on a-1 writes before the append to a-2, and commits after it.
 func TestAnIndexKnowsATransactionByItsPreparePosition(t *testing.T) {
+	t.Parallel()
 	withStreams(t, kurrent(), func(t *testing.T, c streamsClient) {
 		live := c.index("$idx-ce-a", following).expect("confirmation caught_up")
 		tx, err := c.overTCP().StartTransaction(t.Context(), "a-1", eventstore.Any)
@@ -206,6 +216,7 @@ func TestAnIndexKnowsATransactionByItsPreparePosition(t *testing.T) {
 }
 
 func TestIndexesThatDoNotExist(t *testing.T) {
+	t.Parallel()
 	off := kurrent()
 	off.Dialect.NoIndexes = true
 	for name, cfg := range map[string]server.Config{"$idx-user-a": kurrent(), "$idx-all2": kurrent(), "$idx-ce-a": off, "$idx-all": off} {
@@ -221,6 +232,7 @@ func TestIndexesThatDoNotExist(t *testing.T) {
 }
 
 func TestBadRequestsForAnIndex(t *testing.T) {
+	t.Parallel()
 	withStreams(t, kurrent(), func(_ *testing.T, c streamsClient) {
 		for _, start := range []string{position(1, 2), position(1, math.MaxUint64), position(math.MaxInt64+1, 0)} {
 			c.index("$idx-all", start+"count:1").expect("status=2")
@@ -235,6 +247,7 @@ func TestBadRequestsForAnIndex(t *testing.T) {
 }
 
 func TestWhereTheNameOfAnIndexIsAnOrdinaryFilter(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(_ *testing.T, c streamsClient) {
 		c.fill("a", 1)
 		c.fill("$idx-ce-a", 1)

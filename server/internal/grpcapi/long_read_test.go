@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -18,7 +19,8 @@ func TestALongReadThatIsNotReadHoldsLittleMemoryAndNoLock(t *testing.T) {
 		`stream{name{name:"a"} %s}`, "all{%s}",
 		`all{%s} filter{streams{prefixes:"a"} max:32}`, `all{%s} filter{streams{prefixes:"$idx-ce-a"}}`,
 	}
-	for _, db := range []string{"", filepath.Join(t.TempDir(), "db")} {
+	onDisk := filepath.Join(t.TempDir(), "db")
+	for _, db := range testenv.ByLane([]string{onDisk}, []string{"", onDisk}) {
 		withStreams(t, server.Config{Dialect: server.Dialect261(), DB: db}, func(t *testing.T, c streamsClient) {
 			const events = 1000
 			first := c.fill("a", 1)

@@ -14,6 +14,7 @@ import (
 )
 
 func TestANameThatNoTrailerCanHaveEndsACallWithoutAStatus(t *testing.T) {
+	t.Parallel()
 	for _, stream := range []string{"müller", "two\nlines", "a\x7f"} {
 		withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(t *testing.T, c streamsClient) {
 			c.fill(stream, 1)
@@ -26,6 +27,7 @@ func TestANameThatNoTrailerCanHaveEndsACallWithoutAStatus(t *testing.T) {
 }
 
 func TestTheNameOfAGroupIsInATrailerToo(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{Dialect: server.Dialect261()})
 		g.open(groupService+"Delete", g.request(&rpcpb.GroupDelete{}, `options{group:"grün" %s}`, groupOnS)).hasStatus500()
@@ -39,6 +41,7 @@ func TestTheNameOfAGroupIsInATrailerToo(t *testing.T) {
 }
 
 func TestDialectsWithoutGRPCEscapeNamesInTrailers(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
 		require.Equal(t, rpc.OK, c.remove("Tombstone", "müller").code)
 		again := c.remove("Tombstone", "müller")

@@ -68,6 +68,7 @@ func userRequest(login, password string, groups ...string) *rpcpb.UserRequest {
 }
 
 func TestOnlyMethodsThatWorkAreListed(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{})
 		version, methods := c.supported()
@@ -116,6 +117,7 @@ func (c *client) sameGossip() (states []string, priorities []int) {
 }
 
 func TestGossipAgreesWithThatOverHTTP(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cfg := server.Config{AdvertiseHost: "db.example"}
 		states, _ := start(t, cfg).sameGossip()
@@ -131,6 +133,7 @@ func TestGossipAgreesWithThatOverHTTP(t *testing.T) {
 }
 
 func TestUsersAreManaged(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{})
 		c.expect(rpc.OK, usersService+"Create", nil, userRequest("ann", "first", "staff"))
@@ -152,6 +155,7 @@ func TestUsersAreManaged(t *testing.T) {
 }
 
 func TestSystemProjectionsAreSwitched(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{Projections: true})
 		status := func() string {
@@ -179,6 +183,7 @@ func TestSystemProjectionsAreSwitched(t *testing.T) {
 }
 
 func TestOperationsOfASingleNode(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{}) // over TCP this dialect replies to a scavenge at its end, without an id
 		var reply rpcpb.ScavengeReply
@@ -205,6 +210,7 @@ func TestOperationsOfASingleNode(t *testing.T) {
 }
 
 func TestAClusterRefusesWhatItCannotDo(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := startNodes(t, server.Config{})
 		_, methods := nodes[0].supported()
@@ -216,6 +222,7 @@ func TestAClusterRefusesWhatItCannotDo(t *testing.T) {
 }
 
 func TestALeaderResigns(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster, nodes := startNodes(t, server.Config{})
 		old, _ := cluster.Leader()

@@ -12,6 +12,7 @@ import (
 )
 
 func TestCredentialsAreCheckedBeforeTheMethod(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{})
 		require.Equal(t, rpc.Unimplemented, c.call("no.Such/Method", nil, &rpcpb.Empty{}).code)

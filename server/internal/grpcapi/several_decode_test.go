@@ -78,6 +78,7 @@ func FuzzPropertyValue(f *testing.F) {
 }
 
 func TestPropertiesAreBounded(t *testing.T) {
+	t.Parallel()
 	list := func(elements []byte) []byte { return wire.AppendBytes(nil, 6, elements) }
 	element := func(value []byte) []byte { return wire.AppendBytes(nil, 1, value) }
 	value := []byte{wire.Tag(1, protowire.VarintType), 0}

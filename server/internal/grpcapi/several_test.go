@@ -91,6 +91,7 @@ func (c *client) storedPlaces(url string) (places []string) {
 }
 
 func TestSeveralStreamsGetAllOrNothing(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{Dialect: server.Dialect261()})
 		first := withCheck(withCheck(recordsFor("a", "b", "a"), "a", -1), "c", -1)
@@ -127,6 +128,7 @@ func TestSeveralStreamsGetAllOrNothing(t *testing.T) {
 }
 
 func TestASessionKeepsTheDataOfEachRequest(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{Dialect: server.Dialect261()})
 		sizes := map[string]int{"a": 10, "b": 100 << 10, "c": 10, "d": 10}
@@ -149,6 +151,7 @@ func TestASessionKeepsTheDataOfEachRequest(t *testing.T) {
 }
 
 func TestAStreamAndItsMetadataAreUndeletedTogether(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{Dialect: server.Dialect261()})
 		c.expect(rpc.OK, appendRecords, nil, recordsFor("a"))
@@ -166,6 +169,7 @@ func TestAStreamAndItsMetadataAreUndeletedTogether(t *testing.T) {
 }
 
 func TestEventTypesBeyondASCIINeed261(t *testing.T) {
+	t.Parallel()
 	for dialect, want := range map[server.Dialect]rpc.Code{server.Dialect260(): rpc.InvalidArgument, server.Dialect261(): rpc.OK} {
 		synctest.Test(t, func(t *testing.T) {
 			c := start(t, server.Config{Dialect: dialect})
@@ -178,6 +182,7 @@ func TestEventTypesBeyondASCIINeed261(t *testing.T) {
 }
 
 func TestLimitsOfAnAppendToSeveralStreams(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{Dialect: server.Dialect261()})
 		many := func(n int, name func(int) string) *rpcpb.SeveralRequest {
@@ -215,6 +220,7 @@ func TestLimitsOfAnAppendToSeveralStreams(t *testing.T) {
 }
 
 func TestSeveralStreamsAcrossAChangeOfLeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster, nodes := startNodes(t, server.Config{Dialect: server.Dialect261()})
 		var hint rpcpb.OtherLeader

@@ -28,6 +28,7 @@ func (c streamsClient) stranger() streamsClient {
 }
 
 func TestLargeMessagesAreRefusedByTheirHeads(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(t *testing.T, c streamsClient) {
 		const small, large = 256<<10 + 1, 17 << 20
 		for method, size := range map[string]uint32{"Read": 64<<10 + 1, "Delete": small, "Tombstone": small, "Append": large, "BatchAppend": large} {
@@ -41,6 +42,7 @@ func TestLargeMessagesAreRefusedByTheirHeads(t *testing.T) {
 }
 
 func TestAConnectionCarriesAHundredCalls(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
 		stranger := c.stranger()
 		var connections atomic.Int64
@@ -84,6 +86,7 @@ func TestReadersThatDoNotReadHoldLittleMemory(t *testing.T) {
 }
 
 func TestBatchStopsTakingAppendsWhoseRepliesAreNotRead(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(t *testing.T, c streamsClient) {
 		const appends = 300
 		request, err := rpc.AppendMessage(nil, c.part(uuid.New(), strings.Repeat("a", 10<<10), "any{}", true, nil))

@@ -19,6 +19,7 @@ import (
 )
 
 func TestTCPAndGRPCSeeTheSameStreamsAndPositions(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
 		tcp, ctx := c.overTCP(), t.Context()
 		event := eventstore.EventData{Type: "bytes", Data: []byte{0, 255}, Metadata: []byte("m")}
@@ -62,6 +63,7 @@ func TestTCPAndGRPCSeeTheSameStreamsAndPositions(t *testing.T) {
 }
 
 func TestGRPCHasTheRulesOf2310AndTheFormatsOfTheDialect(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{Dialect: server.Dialect394()}, func(t *testing.T, c streamsClient) {
 		events := proposed(2, "t", "{}")
 		position := c.write("a", events)
@@ -82,6 +84,7 @@ func TestGRPCHasTheRulesOf2310AndTheFormatsOfTheDialect(t *testing.T) {
 }
 
 func TestLinksNeedTheRightsOfTheDialect(t *testing.T) {
+	t.Parallel()
 	for dialect, want := range map[server.Dialect]string{server.Dialect41(): "status=7", server.Dialect226(): "0@$secret"} {
 		withStreams(t, server.Config{Dialect: dialect}, func(_ *testing.T, c streamsClient) {
 			c.fill("$secret", 1)
@@ -94,6 +97,7 @@ func TestLinksNeedTheRightsOfTheDialect(t *testing.T) {
 }
 
 func TestReadsGoOnAfterAFullBuffer(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(_ *testing.T, c streamsClient) {
 		c.write("a", proposed(40, "t", strings.Repeat("x", 4<<10)))
 		c.write("a", proposed(2, "t", strings.Repeat("x", 100<<10)))
@@ -115,6 +119,7 @@ func nextBatchReply(o *openCall) string {
 }
 
 func TestBatchKeepsTheOrderOfItsAppends(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
 		const appends = 100
 		o := c.open(streamsService+"BatchAppend", c.part(uuid.New(), "a", "no_stream{}", true, proposed(1, "t", "")))
@@ -131,6 +136,7 @@ func TestBatchKeepsTheOrderOfItsAppends(t *testing.T) {
 }
 
 func TestBatchJoinsAndLimitsParts(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
 		joined, late, large := uuid.New(), uuid.New(), uuid.New()
 		o := c.open(streamsService+"BatchAppend",
@@ -157,6 +163,7 @@ func TestBatchJoinsAndLimitsParts(t *testing.T) {
 }
 
 func TestStreamsOnNodesThatDoNotLead(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
 		cluster, err := server.StartCluster(3, server.Config{Listen: network.Listen})
@@ -195,6 +202,7 @@ func TestStreamsOnNodesThatDoNotLead(t *testing.T) {
 }
 
 func TestARepeatInAnotherOrderSucceeds(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
 		events := proposed(2, "t", "{}")
 		c.write("a", events)
@@ -206,6 +214,7 @@ func TestARepeatInAnotherOrderSucceeds(t *testing.T) {
 }
 
 func TestTrailersEscapeNamesThatAreNotASCII(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
 		const stream = "ä\r\n%"
 		require.Equal(t, rpc.OK, c.remove("Tombstone", stream).code)

@@ -14,6 +14,7 @@ import (
 )
 
 func TestMetadataDecideOnlyWhereASubscriptionBegins(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{Dialect: server.Dialect261()}, func(t *testing.T, c streamsClient) {
 		c.write("$$a", proposed(1, "$metadata", `{"$maxCount":2}`))
 		c.fill("a", 5)
@@ -35,6 +36,7 @@ func TestMetadataDecideOnlyWhereASubscriptionBegins(t *testing.T) {
 }
 
 func TestSubscriptionsGetEachEventOnceWhileOthersWrite(t *testing.T) {
+	t.Parallel()
 	const large = 4100 // the disk stores such an append in portions
 	withStreams(t, server.Config{DB: filepath.Join(t.TempDir(), "db")}, func(t *testing.T, c streamsClient) {
 		tcp, ctx := c.overTCP(), t.Context()
@@ -74,6 +76,7 @@ func TestSubscriptionsGetEachEventOnceWhileOthersWrite(t *testing.T) {
 }
 
 func TestSubscriptionToAllFromACheckpoint(t *testing.T) {
+	t.Parallel()
 	for dialect, want := range map[server.Dialect]string{server.Dialect2310(): "1@a", server.Dialect261(): "0@a 1@a"} {
 		withStreams(t, server.Config{Dialect: dialect}, func(t *testing.T, c streamsClient) {
 			start := c.fill("a", 1)
@@ -93,6 +96,7 @@ func TestSubscriptionToAllFromACheckpoint(t *testing.T) {
 }
 
 func TestSubscriptionEndsWithItsRight(t *testing.T) {
+	t.Parallel()
 	withStreams(t, server.Config{}, func(_ *testing.T, c streamsClient) {
 		s := streamsClient{c.as("", "")}.read(`stream{name{name:"a"} end{}} subscribe{}`).expect("confirmation caught_up")
 		synctest.Wait()
@@ -103,6 +107,7 @@ func TestSubscriptionEndsWithItsRight(t *testing.T) {
 }
 
 func TestASlowSubscriberGoesOnAfterAScavenge(t *testing.T) {
+	t.Parallel()
 	for _, db := range []string{"", filepath.Join(t.TempDir(), "db")} {
 		withStreams(t, server.Config{DB: db}, func(t *testing.T, c streamsClient) {
 			c.write("a", proposed(10, "t", strings.Repeat("x", 40<<10))) // a call holds one of them

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // pythonDefault is the filter that the official Python client sends when it reads $all.
@@ -82,6 +83,9 @@ func TestAMatchIsLimited(t *testing.T) {
 			t.Parallel()
 			p, err := Compile(pattern)
 			require.NoError(t, err)
+			if p.linear != nil { // it takes another second
+				testenv.FullLaneOnly(t)
+			}
 			_, _, err = p.Match(text)
 			require.ErrorIs(t, err, ErrLimit)
 			_, _, err = p.Match("")
@@ -124,7 +128,7 @@ func TestEachCharacterIsInAShorthandOrInItsOpposite(t *testing.T) {
 		require.NoError(t, err)
 		out, err := dotnet.CompileRegexp(`^\` + strings.ToUpper(letter))
 		require.NoError(t, err)
-		for c := range rune(0x10001) {
+		for c := range testenv.ByLane[rune](0x3001, 0x10001) {
 			if in.MatchString(string(c)) == out.MatchString(string(c)) {
 				t.Fatalf(`\%s on %U`, letter, c)
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -31,7 +32,7 @@ func TestStopsResetsAndRestartsInAnyOrder(t *testing.T) { anyOrder(t, true) }
 
 func anyOrder(t *testing.T, stops bool) {
 	t.Helper()
-	for seed := range uint64(100) {
+	for seed := range testenv.ByLane[uint64](30, 100) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		l := openLog(t)
 		l.Dialect.Generation = []core.Generation{core.Generation41, core.Generation2310}[seed%2]

@@ -25,7 +25,8 @@ func (b *bench) canLead(id int) bool {
 // TestPromoteInAnyState promotes nodes after random faults, while leaders write. It always succeeds in a few seconds,
 // and no leader publishes an uncommitted entry meanwhile.
 func TestPromoteInAnyState(t *testing.T) {
-	for seed := range testenv.ByLane[uint64](60, 2000) {
+	t.Parallel()
+	for seed := range testenv.ByLane[uint64](25, 2000) {
 		random := rand.New(rand.NewPCG(seed, 9))
 		size := []int{1, 2, 3, 3, 3, 5}[random.IntN(6)]
 		b := newBench(t, size, seed)

@@ -20,6 +20,7 @@ func (b *bench) slowLine(from, to int, d time.Duration) {
 // TestADeposedLeaderCommitsNothing checks that a node with a promise for an election takes no entries from the old
 // leader, which may still be alive. The old leader would count the node, but the new leader would not have the entries.
 func TestADeposedLeaderCommitsNothing(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 3, seed)
 		b.run(3 * time.Second)
@@ -41,6 +42,7 @@ func TestADeposedLeaderCommitsNothing(t *testing.T) {
 // TestALeaderThatPromisesStays checks that a leader goes on after a promise for an election. It will be elected again,
 // because among the nodes with the newest log it is the one that leads.
 func TestALeaderThatPromisesStays(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 3, seed)
 		b.run(3 * time.Second)
@@ -63,6 +65,7 @@ func TestALeaderThatPromisesStays(t *testing.T) {
 // TestWhoIsElectedAndPromisesLeadsNot checks an elected node that makes a promise for the next election before it
 // begins to lead. It must not begin, because that election does not know what it would write.
 func TestWhoIsElectedAndPromisesLeadsNot(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 3, seed)
 		b.run(3 * time.Second)
@@ -96,6 +99,7 @@ func TestWhoIsElectedAndPromisesLeadsNot(t *testing.T) {
 //	node 3   1 2      -> leads 4 with 1 and 4: x is gone
 //	node 4   1
 func TestWhatAnEarlierLeaderSpreadIsNotCountedAlone(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 5, seed)
 		b.world.Prefer(0, 1)
@@ -159,6 +163,7 @@ func (b *bench) until(is func() bool) {
 
 // TestACoordinatorIsLost checks that the nodes that made promises elect a leader without it.
 func TestACoordinatorIsLost(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 5, seed)
 		b.run(3 * time.Second)
@@ -177,6 +182,7 @@ func TestACoordinatorIsLost(t *testing.T) {
 // TestAReplicaThatHearsNothingOfAnElection checks a replica whose old leader is still alive. The new leader tells it
 // when it learns whom the replica follows.
 func TestAReplicaThatHearsNothingOfAnElection(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 5, seed)
 		b.run(3 * time.Second)

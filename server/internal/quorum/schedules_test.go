@@ -72,6 +72,7 @@ func (b *bench) settle(proposed []*Entry) {
 // TestWhatIsCommittedStays does random things to the nodes, but never removes their disks. Committed entries stay, and
 // in the end all nodes agree.
 func TestWhatIsCommittedStays(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		size := rapid.SampledFrom([]int{1, 2, 3, 3, 3, 5}).Draw(t, "nodes")
 		b := newBench(t, size, rapid.Uint64().Draw(t, "seed"))
@@ -88,7 +89,8 @@ func TestWhatIsCommittedStays(t *testing.T) {
 // TestElectionsInARow checks the milliseconds around elections, in which messages of old leaders may still arrive.
 // Messages are slow here, and things happen while promises are requested, sent and counted.
 func TestElectionsInARow(t *testing.T) {
-	for seed := range testenv.ByLane[uint64](80, 800) {
+	t.Parallel()
+	for seed := range testenv.ByLane[uint64](30, 800) {
 		random := rand.New(rand.NewPCG(seed, 7))
 		size := []int{3, 3, 5}[random.IntN(3)]
 		b := newBench(t, size, seed)

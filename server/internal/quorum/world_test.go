@@ -11,6 +11,7 @@ import (
 )
 
 func TestAClusterStarts(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(50) {
 		b := newBench(t, 3, seed)
 		b.run(3 * time.Second)
@@ -29,6 +30,7 @@ func TestAClusterStarts(t *testing.T) {
 // TestAKilledLeaderIsReplaced checks that this takes as long as in the recordings, and that the old leader joins again.
 // The epoch rises each time.
 func TestAKilledLeaderIsReplaced(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(50) {
 		b := newBench(t, 3, seed)
 		b.run(3 * time.Second)
@@ -52,8 +54,9 @@ func TestAKilledLeaderIsReplaced(t *testing.T) {
 // TestTimesOfAFailover compares times after the end of a leader with twelve recorded ones: until it is seen as dead,
 // until the first node knows the new leader, and until all do.
 func TestTimesOfAFailover(t *testing.T) {
+	t.Parallel()
 	var dead, somewhere, everywhere []time.Duration
-	for seed := range testenv.ByLane[uint64](30, 200) {
+	for seed := range testenv.ByLane[uint64](15, 200) {
 		b := newBench(t, 3, seed)
 		b.run(5*time.Second + time.Duration(seed)*7*time.Millisecond)
 		old := b.leader()
@@ -106,6 +109,7 @@ func TestTimesOfAFailover(t *testing.T) {
 // TestALeaderWithoutReplicasGivesUp checks that this takes some seconds, and that what it accepted meanwhile is not
 // committed.
 func TestALeaderWithoutReplicasGivesUp(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, 3, 1)
 	b.run(3 * time.Second)
 	leader := b.leader()
@@ -134,6 +138,7 @@ func TestALeaderWithoutReplicasGivesUp(t *testing.T) {
 // TestASplitBrain checks that a leader which is cut off goes on for a while, and that its events are lost when it is
 // back. RolledBack has those that it reported as written.
 func TestASplitBrain(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, 3, 2)
 	b.run(3 * time.Second)
 	old := b.leader()
@@ -157,6 +162,7 @@ func TestASplitBrain(t *testing.T) {
 // TestAPausedLeader checks that the others wait for the leader. If it is paused for too long, it finds another leader
 // when it continues.
 func TestAPausedLeader(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, 3, 3)
 	b.run(3 * time.Second)
 	old := b.leader()
@@ -176,6 +182,7 @@ func TestAPausedLeader(t *testing.T) {
 }
 
 func TestClonesCountInNoMajority(t *testing.T) {
+	t.Parallel()
 	b := newBench(t, 3, 4)
 	clone, reader := b.world.Add(false), b.world.Add(true)
 	b.run(3 * time.Second)

@@ -19,10 +19,12 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestMemory(t *testing.T) {
+	t.Parallel()
 	Conformance(t, testenv.ByLane(100, 500), func(testing.TB) store.Store { return store.NewMemory(100) })
 }
 
 func TestDisk(t *testing.T) {
+	t.Parallel()
 	Conformance(t, testenv.ByLane(25, 60), func(tb testing.TB) store.Store { tb.Helper(); return openDisk(tb, tb.TempDir()) })
 }
 
@@ -580,6 +582,7 @@ func testConcurrency(t *testing.T, l *log) {
 }
 
 func TestIDsRememberTheFirstUse(t *testing.T) {
+	t.Parallel()
 	ids := store.NewIDs(store.IDsLimit)
 	ids.Add(id("a", 0), store.Place{Stream: "a", Number: 0})
 	ids.Add(id("a", 0), store.Place{Stream: "b", Number: 7})
@@ -591,6 +594,7 @@ func TestIDsRememberTheFirstUse(t *testing.T) {
 }
 
 func TestIDsForgetTheOldest(t *testing.T) {
+	t.Parallel()
 	ids := store.NewIDs(30 * 10) // room for ten ids of a stream with a name of one character
 	for n := range int64(1000) {
 		ids.Add(id("a", n), store.Place{Stream: "a", Number: n})

@@ -17,6 +17,7 @@ import (
 // TestADamagedIndexLosesNoEventsSilently alters each entry of the index of streams, except the last one of each stream.
 // Then a read of the stream returns an error, and never fewer events. The fast lane alters the first entries only.
 func TestADamagedIndexLosesNoEventsSilently(t *testing.T) {
+	t.Parallel()
 	m := newImage(t, fullImage)
 	path := filepath.Join(t.TempDir(), store.DiskFile)
 	alter := func(file []byte, change func(b *bbolt.Bucket) error) {

@@ -81,6 +81,7 @@ func (a *aheadRun) same() {
 // Events that are written ahead appear together, after the events that others have written meanwhile. The stream may
 // have events already.
 func TestEventsWrittenAheadAppearTogether(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	a := newAheadRun(t, folder)
 	for range 3 {
@@ -103,6 +104,7 @@ func TestEventsWrittenAheadAppearTogether(t *testing.T) {
 
 // The run does not end, because of an error or a crash. The file has nothing of it afterwards.
 func TestEventsWrittenAheadCanBeDropped(t *testing.T) {
+	t.Parallel()
 	full := func(func() error) error { return errors.New("the disk is full") }
 	works := func(commit func() error) error { return commit() }
 	tests := map[string]func(a *aheadRun, folder string){

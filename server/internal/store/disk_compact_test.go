@@ -106,6 +106,7 @@ func needUnix(t *testing.T) {
 }
 
 func TestCompactRemovesTheBytesAndGivesTheRoomBack(t *testing.T) {
+	t.Parallel()
 	eachRename(t, func(t *testing.T, r *compactRun, _ bool) {
 		t.Helper()
 		before := r.file()
@@ -120,6 +121,7 @@ func TestCompactRemovesTheBytesAndGivesTheRoomBack(t *testing.T) {
 
 // A kill leaves the old file and any part of the new one, or only the new one.
 func TestAKillDuringCompactLosesNothing(t *testing.T) {
+	t.Parallel()
 	r := newCompactRun(t)
 	r.disk.Renaming(true, func(from, to string) error {
 		next, err := os.ReadFile(from)
@@ -134,6 +136,7 @@ func TestAKillDuringCompactLosesNothing(t *testing.T) {
 }
 
 func TestACompactThatFailsChangesNothing(t *testing.T) {
+	t.Parallel()
 	eachRename(t, func(t *testing.T, r *compactRun, open bool) {
 		t.Helper()
 		stop := make(chan struct{})
@@ -146,6 +149,7 @@ func TestACompactThatFailsChangesNothing(t *testing.T) {
 }
 
 func TestCompactDuringABackup(t *testing.T) {
+	t.Parallel()
 	eachRename(t, func(t *testing.T, r *compactRun, open bool) {
 		t.Helper()
 		var backup bytes.Buffer
@@ -164,6 +168,7 @@ func TestCompactDuringABackup(t *testing.T) {
 }
 
 func TestReadersRunBesideCompact(t *testing.T) {
+	t.Parallel()
 	eachRename(t, func(t *testing.T, r *compactRun, _ bool) {
 		t.Helper()
 		done := make(chan struct{})
@@ -193,6 +198,7 @@ func TestReadersRunBesideCompact(t *testing.T) {
 
 // Others wait for the lock of the old file, and get it when Compact closes that file.
 func TestCompactLetsNoSecondServerIn(t *testing.T) {
+	t.Parallel()
 	needUnix(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newCompactRun(t)
@@ -214,6 +220,7 @@ func TestCompactLetsNoSecondServerIn(t *testing.T) {
 }
 
 func TestCompactLeavesAReplacedFileAlone(t *testing.T) {
+	t.Parallel()
 	needUnix(t)
 	r := newCompactRun(t)
 	require.NoError(t, os.Remove(r.path))
@@ -224,6 +231,7 @@ func TestCompactLeavesAReplacedFileAlone(t *testing.T) {
 }
 
 func TestCompactKeepsTheModeAndALink(t *testing.T) {
+	t.Parallel()
 	needUnix(t)
 	r := newCompactRun(t)
 	target := filepath.Join(t.TempDir(), "log")
@@ -242,6 +250,7 @@ func TestCompactKeepsTheModeAndALink(t *testing.T) {
 
 // The events of the append need more than one transaction of the copy.
 func TestCompactDuringALargeAppend(t *testing.T) {
+	t.Parallel()
 	a := newAheadRun(t, t.TempDir())
 	a.other()
 	a.portion(1500)

@@ -14,11 +14,12 @@ import (
 // TestCommitsStaySmallAfterALargeScavenge checks that a commit does not write the list of all free pages. The next
 // store still finds the free pages, whether or not this one was closed.
 func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	folder := t.TempDir()
 	d := openDisk(t, folder)
 	l := &log{t: t, Store: d, end: 100}
 	const size = 100_000
-	events := testenv.ByLane[int64](400, 600) // the list is long if 32 MiB are free
+	events := int64(600) // the list is long if 32 MiB are free
 	fill := func() {
 		first := l.head("a", d.Tip().Commit).Last + 1
 		for n := range events {
@@ -35,7 +36,7 @@ func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 	fill()
 	l.scavenge(func(r *store.Record) bool { return r.Number < events-1 })
 	written := d.Measure()
-	for n := range testenv.ByLane[int64](40, 100) {
+	for n := range int64(100) {
 		l.stage("b", n)
 		l.commit()
 		require.Less(t, written(), int64(64<<10), "commit %d", n)
@@ -51,7 +52,7 @@ func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 	require.NoError(t, d.Close())
 	require.NoError(t, openDisk(t, killed).Close())
 	require.True(t, store.HasFreeList(t, killed), "only the first start after the end of a process has to find the free pages")
-	for _, folder := range testenv.ByLane([]string{killed}, []string{folder, killed}) {
+	for _, folder := range []string{folder, killed} {
 		d = openDisk(t, folder)
 		l.Store, l.end = d, end
 		require.Equal(t, want, everything(t, d, d.Tip().Commit, "a", "b"))

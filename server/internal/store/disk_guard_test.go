@@ -10,6 +10,7 @@ import (
 // TestAReadEndsWhileAnotherBegins holds the gate, as a Begin does that waits for a new mapping of the file. The mapping
 // waits for the open read, and so does Close.
 func TestAReadEndsWhileAnotherBegins(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	path := filepath.Join(folder, DiskFile)
 	require.NoError(t, createDisk(folder, path, 100))

@@ -30,6 +30,7 @@ func (l *log) fill(stream string, first, n int64) {
 // TestAScavengeThatIsNotFinished ends the process when a part of the scavenge is applied. No event is damaged,
 // positions stay valid, and the next run does the rest.
 func TestAScavengeThatIsNotFinished(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	d := openDisk(t, folder)
 	l := &log{t: t, Store: d, end: 100}
@@ -71,6 +72,7 @@ func TestAScavengeThatIsNotFinished(t *testing.T) {
 
 // TestAScavengeThatCannotBeWritten checks that it changes nothing and can be repeated.
 func TestAScavengeThatCannotBeWritten(t *testing.T) {
+	t.Parallel()
 	d := openDisk(t, t.TempDir())
 	l := &log{t: t, Store: d, end: 100}
 	l.fill("a", 0, 100)
@@ -90,6 +92,7 @@ func TestAScavengeThatCannotBeWritten(t *testing.T) {
 
 // TestAScavengeMakesRoom checks that new events use the space of removed ones, so that the file does not grow.
 func TestAScavengeMakesRoom(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	d := openDisk(t, folder)
 	l := &log{t: t, Store: d, end: 100}
@@ -98,7 +101,7 @@ func TestAScavengeMakesRoom(t *testing.T) {
 		require.NoError(t, err)
 		return info.Size()
 	}
-	events := testenv.ByLane[int64](1200, 5000)
+	events := testenv.ByLane[int64](600, 5000)
 	l.fill("a", 0, events)
 	full := size()
 	require.Greater(t, full, events*1000)

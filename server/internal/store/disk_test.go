@@ -180,6 +180,7 @@ func TestDiskAndMemoryDoTheSame(t *testing.T) {
 // TestACommitIsOnDiskWhenItReturns checks that readers see nothing while the file is written, and that the file is
 // synced.
 func TestACommitIsOnDiskWhenItReturns(t *testing.T) {
+	t.Parallel()
 	d := openDisk(t, t.TempDir())
 	l := &log{t: t, Store: d, end: 100}
 	require.True(t, d.Syncs())
@@ -202,6 +203,7 @@ func TestACommitIsOnDiskWhenItReturns(t *testing.T) {
 // can be written any more, and older records can be read. After the next start, either all of the commit is there or
 // nothing.
 func TestACommitWhoseEndIsNotKnown(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	d := openDisk(t, folder)
 	l := &log{t: t, Store: d, end: 100}
@@ -223,6 +225,7 @@ func TestACommitWhoseEndIsNotKnown(t *testing.T) {
 }
 
 func TestOneProcessOpensAFolder(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		folder := t.TempDir()
 		d := openDisk(t, folder)
@@ -238,6 +241,7 @@ func TestOneProcessOpensAFolder(t *testing.T) {
 
 // TestUnknownFilesAreRefused checks the errors, and that the files do not change.
 func TestUnknownFilesAreRefused(t *testing.T) {
+	t.Parallel()
 	change := func(do func(tx *bbolt.Tx) error) func(t *testing.T, path string) {
 		return func(t *testing.T, path string) {
 			t.Helper()

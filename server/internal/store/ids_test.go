@@ -38,7 +38,8 @@ func (m *knownIDs) add(id uuid.UUID, p store.Place) {
 // TestIDsFollowTheirModel adds ids, some of them again, until old ones are forgotten. The names of their streams have
 // different lengths, and one is larger than the limit.
 func TestIDsFollowTheirModel(t *testing.T) {
-	for seed := range testenv.ByLane[uint64](4, 20) {
+	t.Parallel()
+	for seed := range testenv.ByLane[uint64](2, 20) {
 		r := rand.New(rand.NewPCG(seed, seed))
 		limit := 1 << (8 + r.IntN(10))
 		ids := store.NewIDs(limit)
@@ -84,6 +85,7 @@ func BenchmarkIDs(b *testing.B) {
 
 // TestIDsAreTakenBack checks that earlier ids stay, and that nothing remains of those that were taken back.
 func TestIDsAreTakenBack(t *testing.T) {
+	t.Parallel()
 	ids := store.NewIDs(30 * 100)
 	for n := range int64(50) {
 		ids.Add(id("a", n), store.Place{Stream: "a", Number: n})

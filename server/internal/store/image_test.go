@@ -154,6 +154,7 @@ func (m *image) pages(t *testing.T) (chosen, spare []int) {
 // record is left out silently, nothing panics, and writes cause no more damage. The fast lane damages one page of each
 // kind.
 func TestDamagedFilesAreNeverReadHalf(t *testing.T) {
+	t.Parallel()
 	t.Run("closed", func(t *testing.T) { damageEachPage(t, newImage(t, closedImage)) })
 	t.Run("killed", func(t *testing.T) { damageEachPage(t, newImage(t, killedImage)) })
 }
