@@ -13,6 +13,7 @@ import (
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
@@ -158,7 +159,7 @@ func TestACheckpointAfterTheOnlyLostEvent(t *testing.T) {
 			require.NoError(t, cfg.Store.Save(t.Context(), "l", es.AfterPosition(lost)))
 			l, err := listener.New(c, cfg, func(context.Context, es.ResolvedEvent) error { return nil })
 			require.NoError(t, err)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), testenv.ByLane(5*time.Second, time.Minute)) // WaitFor polls until then
 			require.ErrorIs(t, l.WaitFor(ctx, "a", 0), listener.ErrBeyondEnd, name)
 			cancel()
 			ctx, cancel = context.WithTimeout(t.Context(), time.Minute)

@@ -64,7 +64,7 @@ func (b *backtracking) match(text string) (found bool, steps int, err error) {
 // inBubble reports whether the caller runs in a testing/synctest bubble, where times have no monotonic reading.
 func inBubble() bool {
 	now := time.Now()
-	return now == now.Round(0) //nolint:staticcheck,revive // Equal ignores that reading
+	return now == now.Round(0) //nolint:staticcheck // Equal ignores that reading
 }
 
 // worstCase returns an upper bound for the steps of a match on a text of some length. It may be infinite.
