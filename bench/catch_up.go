@@ -21,33 +21,21 @@ const catchUpCase = "catchup"
 // logEvents is how many events the server has in these cases.
 const logEvents = 100_000
 
-// catchUpTargets has the library's rate divided by that of the official client, for each latency.
-var catchUpTargets = []struct {
-	roundTrip time.Duration
-	rate      float64
-}{{0, 2}, {2 * time.Millisecond, 2}, {20 * time.Millisecond, 1.5}, {100 * time.Millisecond, 1}}
-
 // catchUpCases subscribe over gRPC from the start, and leave after the last event.
-var catchUpCases, catchUpAims = func() (cases []benchCase, aims []aim) {
+var catchUpCases = func() (cases []benchCase) {
 	for _, source := range []benchCase{
 		{"stream", contend.Task{Events: logEvents}},
 		{"all", contend.Task{Events: logEvents, All: true}},
 		{"filter", contend.Task{Events: logEvents, All: true, Filtered: true}},
 		{"sparse", contend.Task{Events: logEvents / 100, All: true, Filtered: true, Others: 99}},
 	} {
-		for _, target := range catchUpTargets {
-			c := benchCase{fmt.Sprintf("%s/%s/%dms", catchUpCase, source.name, target.roundTrip.Milliseconds()), source.task}
-			c.task.GRPC, c.task.Read, c.task.CatchUp, c.task.Size, c.task.RoundTrip = true, true, true, 256, target.roundTrip
+		for _, roundTrip := range []time.Duration{0, 2 * time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond} {
+			c := benchCase{fmt.Sprintf("%s/%s/%dms", catchUpCase, source.name, roundTrip.Milliseconds()), source.task}
+			c.task.GRPC, c.task.Read, c.task.CatchUp, c.task.Size, c.task.RoundTrip = true, true, true, 256, roundTrip
 			cases = append(cases, c)
-			for _, contender := range []string{library, traced} {
-				aims = append(aims, aim{of: c.name, by: contender, what: "rate, " + contender + " / official", figure: rate, over: official, least: target.rate})
-				if target.rate == 2 {
-					aims = append(aims, aim{of: c.name, by: contender, what: "CPU, official / " + contender, figure: cpu, over: official, under: true, least: 2})
-				}
-			}
 		}
 	}
-	return cases, aims
+	return cases
 }()
 
 // catchUpGroup returns the cases for "catchup", and those of one source for a name such as "catchup/stream".

@@ -27,6 +27,9 @@ type growthSize struct {
 	measure measurement
 }
 
+// nothing is the largest cost per operation that counts as none. The Go runtime and timers allocate a little, too.
+const nothing = 0.01
+
 // growthRow compares a cost at two sizes. Its aim is one of maxRatio and maxLarge.
 type growthRow struct {
 	name, what, unit   string

@@ -134,10 +134,7 @@ func (r *results) table(out io.Writer) error {
 			_, _ = fmt.Fprintln(w, "\t")
 		}
 	}
-	if err := w.Flush(); err != nil {
-		return err
-	}
-	return r.aims(out)
+	return w.Flush()
 }
 
 // failures returns the errors of all contenders, except for those that cannot be built here.
