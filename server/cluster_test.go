@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -186,6 +187,28 @@ func TestALeaderIsKilled(t *testing.T) {
 		require.Equal(t, next, c.leader())
 		require.Equal(t, []int64{0, 1}, c.to(leader).local("s"))
 		require.Empty(t, c.RolledBack())
+	})
+}
+
+// A real cluster took writes again 0.1 s to 1.7 s after its leader was killed (election-times-kill.jsonl). Single elections
+// depend on chance, so the test compares the median. It allows twice as long, because it also waits for the follower.
+func TestAFailoverTakesAsLongAsInARealCluster(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, c *testCluster) {
+		var times []time.Duration
+		for range 11 {
+			killed, began := c.leader(), time.Now()
+			require.NoError(t, c.Kill(killed))
+			c.ready()
+			next := c.leader()
+			c.to(next).appended("s", -2, "")
+			times = append(times, time.Since(began))
+			require.NoError(t, c.Start(killed))
+			c.ready()
+			require.Equal(t, next, c.leader(), "the old leader must come back as a follower")
+		}
+		slices.Sort(times)
+		require.Greater(t, times[len(times)/2], 100*time.Millisecond)
+		require.Less(t, times[len(times)/2], 2*1700*time.Millisecond)
 	})
 }
 

@@ -28,15 +28,6 @@ type line struct {
 	conn string
 	how  string // how the connection ended
 
-	// The fields below are for recordings of a cluster over time.
-	event string
-	nodes []string
-	roles *nodeRoles
-
-	missing, surplus []int64 // event numbers that a subscription has missed, or received in addition
-
-	tally *tally // the number of requests with the same result
-
 	// The fields below are for frames.
 	command messages.Command
 	flags   byte
@@ -47,16 +38,6 @@ type line struct {
 	http    *httpPair // for a request over HTTP
 	// made is true for a request that the recording does not show. Then the recording need not have the reply either.
 	made bool
-}
-
-// nodeRoles has the name of the node in each role.
-type nodeRoles struct{ leader, slave1, slave2 string }
-
-// tally is the number of writes with the same result that were all stored, or all not stored.
-type tally struct {
-	result string
-	stored bool
-	count  int
 }
 
 type lineKind int
@@ -153,26 +134,13 @@ func parseJSON(b []byte) (line, error) {
 		Sent                  *string `json:"body_sent"`
 		Status                int
 		Headers               map[string]string
-
-		Nodes                  []string // for a cluster
-		Master, Slave1, Slave2 string
-		Result, Stored         any
-		Missing, Surplus       []int64
-		Count                  int
 	}
 	if err := json.Unmarshal(b, &in); err != nil {
 		return line{}, err
 	}
 	l := line{n: in.N, ms: in.Ms, conn: in.Conn, how: in.How, kind: remark}
 	if in.Event != "" {
-		l.event, l.nodes, l.missing, l.surplus = in.Event, in.Nodes, in.Missing, in.Surplus
-		if in.Master != "" {
-			l.roles = &nodeRoles{in.Master, in.Slave1, in.Slave2}
-		}
 		switch {
-		case in.Event == "tally":
-			result, _ := in.Result.(string)
-			l.tally = &tally{result, in.Stored == "in stream", in.Count}
 		case in.Event == "connected":
 			l.kind = connected
 		case in.Event == "connection ended" && strings.HasPrefix(in.How, "server closed"):

@@ -208,7 +208,7 @@ func TestWhatRecordingsTell(t *testing.T) {
 	require.Equal(t, []string{"line 14 cannot be played, and the manifest does not leave it out"}, p.problems)
 	require.Empty(t, p.found)
 
-	rec := &recording{outs: []leftOut{{lineRange{14, 14}, 5, "HTTP"}}}
+	rec := &recording{words: []inWords{{lineRange{14, 14}, "HTTP", true}}}
 	p = newPlayer(t, eventstoretest.Run(t, eventstoretest.ForceEmbedded()), rec, lines)
 	p.play()
 	require.Empty(t, p.problems)

@@ -16,46 +16,10 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// An entry in the manifest must be necessary. It fails if the server can play the lines, or if the difference no
-// longer exists.
+// An entry in the manifest must fail if the difference no longer exists.
 func TestEntriesMustBeTrue(t *testing.T) {
-	problems := func(path string, change func(*recording)) []string {
-		rec, lines := recorded(t, path)
-		change(rec)
-		p := newPlayer(t, eventstoretest.Run(t, eventstoretest.ForceEmbedded()), rec, lines)
-		p.wait = 3 * time.Second
-		p.play()
-		return append(p.problems, rec.unlisted(nil)...)
-	}
-	out := func(from, to int) func(*recording) {
-		return func(r *recording) {
-			r.outs, r.diffs = append(r.outs, leftOut{lineRange{from, to}, 3, "no reason"}), nil
-		}
-	}
-	require.Equal(t, []string{
-		"frames 36-41, left out until step 3 (no reason): the server now replies to frame 37 (ReadEvent) with ReadEventCompleted; delete the entry",
-		"frames 36-41, left out until step 3 (no reason): the server now replies to frame 40 (ReadEvent) with ReadEventCompleted; delete the entry",
-	}, problems(basic, out(36, 41)))
-	require.Equal(t, []string{"frames 1-2, left out until step 3 (no reason): these lines have no request"}, problems(basic, out(1, 2)))
-	require.Equal(t, []string{"the manifest lists a difference that no longer exists: frame 14: message: recorded absent, ours \"\""},
-		problems("cluster-4.1.4/identify.jsonl", func(r *recording) {
-			r.diffs = append(r.diffs, expected{difference{14, "message", absent, `""`}, "no reason"})
-		}))
-}
-
-// An entry that leaves out a request without a reply fails when the server supports the command, because the server
-// no longer refuses it.
-func TestEntryOfACommandWithoutAnAnswer(t *testing.T) {
-	lines, err := parseVectors([]byte("connection\n> 12000000c30000000000000000000000000000000004\n" +
-		"> 170000000300000102030405060708090a0b0c0d0e0f68656c6c6f\n< 170000000400000102030405060708090a0b0c0d0e0f68656c6c6f\n"))
-	require.NoError(t, err)
-	rec := &recording{outs: []leftOut{{lineRange{2, 2}, 5, "no reason"}}}
-	p := newPlayer(t, eventstoretest.Run(t, eventstoretest.ForceEmbedded()), rec, lines)
-	p.play()
-	require.Empty(t, p.found)
-	require.Equal(t, []string{
-		"frames 2-2, left out until step 5 (no reason): the server now accepts frame 2 (UnsubscribeFromStream); delete the entry",
-	}, p.problems)
+	rec := &recording{diffs: []expected{{difference{14, "message", absent, `""`}, "no reason"}}}
+	require.Equal(t, []string{"the manifest lists a difference that no longer exists: frame 14: message: recorded absent, ours \"\""}, rec.unlisted(nil))
 }
 
 // Replies that depend on the recorded server are not compared. The entry fails if nothing differs.
@@ -116,33 +80,28 @@ func TestCutFrames(t *testing.T) {
 // The manifest must have an entry for each file, a file for each entry, and no invalid entries.
 func TestManifestIsComplete(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
-		"good": {"# said\n\nfile\ta/b.jsonl\treplay\nout\ta/b.jsonl\t1-2\t3\twhy\ndiff\ta/b.jsonl\t1\tresult\tx\t*\twhy\n" +
+		"good": {"# said\n\nfile\ta/b.jsonl\treplay\napart\ta/b.jsonl\t1-2\twhy\ndiff\ta/b.jsonl\t1\tresult\tx\t*\twhy\n" +
 			"words\ta/b.jsonl\t3\twhy\nbytes\ta/b.jsonl\t4\t0.5\t00ff\twhy\n", ""},
-		"no entry":            {"# nothing\n", "a/b.jsonl is not in the manifest"},
-		"no file":             {"file\ta/b.jsonl\tparse\nfile\tc.jsonl\tparse\n", "c.jsonl is in the manifest, but the file does not exist"},
-		"twice":               {"file\ta/b.jsonl\tparse\nfile\ta/b.jsonl\tparse\n", "manifest.tsv:2: a/b.jsonl has two entries of the kind file"},
-		"no mode":             {"file\ta/b.jsonl\tplay\n", `manifest.tsv:1: unknown mode "play"`},
-		"mode missing":        {"file\ta/b.jsonl\n", "manifest.tsv:1: entries of the kind file need 3 columns, got 2"},
-		"no reason":           {"file\ta/b.jsonl\treplay\nout\ta/b.jsonl\t1-2\t3\t\n", "manifest.tsv:2: a column is empty"},
-		"no such kind":        {"fil\ta/b.jsonl\tparse\n", `manifest.tsv:1: unknown kind "fil", expected one of file, out, words, apart, loose, beats, race, own, before, bytes, diff, rule, chance`},
-		"no pattern":          {"rule\t.*\t(\t.*\t.*\twhy\n", "manifest.tsv:1: error parsing regexp: missing closing ): `(?s)^(()$`"},
-		"not replayed":        {"file\ta/b.jsonl\tparse\nout\ta/b.jsonl\t1-2\t3\twhy\n", "manifest.tsv:2: a/b.jsonl is not played"},
-		"out without a file":  {"out\ta/b.jsonl\t1-2\t3\twhy\n", "manifest.tsv:1: a/b.jsonl has no entry of the kind file before this line"},
-		"overlap":             {"file\ta/b.jsonl\treplay\nout\ta/b.jsonl\t1-5\t3\tw\nout\ta/b.jsonl\t2-3\t3\tw\n", "manifest.tsv:3: the range 2-3 overlaps another one"},
-		"backward":            {"file\ta/b.jsonl\treplay\nout\ta/b.jsonl\t5-2\t3\twhy\n", "manifest.tsv:2: invalid range 5-2"},
-		"no range":            {"file\ta/b.jsonl\treplay\nout\ta/b.jsonl\tall\t3\twhy\n", `manifest.tsv:2: invalid range "all"`},
-		"no step":             {"file\ta/b.jsonl\treplay\nout\ta/b.jsonl\t5\tx\twhy\n", `manifest.tsv:2: invalid step "x"`},
-		"no range of words":   {"file\ta/b.jsonl\ttimed\nwords\ta/b.jsonl\tall\twhy\n", `manifest.tsv:2: invalid range "all"`},
-		"own overlaps":        {"file\ta/b.jsonl\ttimed\nown\ta/b.jsonl\t2-3\tw\nrace\ta/b.jsonl\t1-5\tw\n", "manifest.tsv:3: the range 1-5 overlaps another one"},
-		"words overlap":       {"file\ta/b.jsonl\ttimed\nout\ta/b.jsonl\t2-3\t3\tw\nwords\ta/b.jsonl\t1-5\tw\n", "manifest.tsv:3: the range 1-5 overlaps another one"},
-		"a race of words":     {"file\ta/b.jsonl\ttimed\nwords\ta/b.jsonl\t2-3\tw\nrace\ta/b.jsonl\t3-4\tw\n", "manifest.tsv:3: the range 3-4 overlaps another one"},
-		"before it":           {"file\ta/b.jsonl\tprojections\nbefore\ta/b.jsonl\ta-1 $$a-2\tt\t{}\t-\twhy\n", ""},
-		"before the time":     {"file\ta/b.jsonl\ttimed\nbefore\ta/b.jsonl\ta\tt\t-\t-\twhy\n", "manifest.tsv:2: a/b.jsonl cannot have entries of the kind before"},
-		"invalid bytes":       {"file\ta/b.jsonl\treplay\nbytes\ta/b.jsonl\t1\t5\t0\twhy\n", "manifest.tsv:2: encoding/hex: odd length hex string"},
-		"chance by frames":    {"file\ta/b.jsonl\treplay\nchance\ta/b.jsonl\ta\tb\tw\n", "manifest.tsv:2: a/b.jsonl has the mode replay and cannot have entries of the kind chance"},
-		"a race over time":    {"file\ta/b.jsonl\ttimeline\nrace\ta/b.jsonl\t1-2\tw\n", "manifest.tsv:2: a/b.jsonl has the mode timeline and cannot have entries of the kind race"},
-		"chance over time":    {"file\ta/b.jsonl\tgossip\nchance\ta/b.jsonl\ta\tb\tw\n", ""},
-		"the same difference": {"file\ta/b.jsonl\treplay\ndiff\ta/b.jsonl\t1\tf\tx\ty\tw\ndiff\ta/b.jsonl\t1\tf\tx\ty\tw\n", "manifest.tsv:3: the difference of frame 1, f is listed twice"},
+		"no entry":             {"# nothing\n", "a/b.jsonl is not in the manifest"},
+		"no file":              {"file\ta/b.jsonl\tparse\nfile\tc.jsonl\tparse\n", "c.jsonl is in the manifest, but the file does not exist"},
+		"twice":                {"file\ta/b.jsonl\tparse\nfile\ta/b.jsonl\tparse\n", "manifest.tsv:2: a/b.jsonl has two entries of the kind file"},
+		"no mode":              {"file\ta/b.jsonl\tplay\n", `manifest.tsv:1: unknown mode "play"`},
+		"mode missing":         {"file\ta/b.jsonl\n", "manifest.tsv:1: entries of the kind file need 3 columns, got 2"},
+		"no reason":            {"file\ta/b.jsonl\treplay\napart\ta/b.jsonl\t1-2\t\n", "manifest.tsv:2: a column is empty"},
+		"no such kind":         {"fil\ta/b.jsonl\tparse\n", `manifest.tsv:1: unknown kind "fil", expected one of file, words, apart, loose, beats, race, own, before, bytes, diff, rule`},
+		"no pattern":           {"rule\t.*\t(\t.*\t.*\twhy\n", "manifest.tsv:1: error parsing regexp: missing closing ): `(?s)^(()$`"},
+		"not replayed":         {"file\ta/b.jsonl\tparse\napart\ta/b.jsonl\t1-2\twhy\n", "manifest.tsv:2: a/b.jsonl is not played"},
+		"entry without a file": {"apart\ta/b.jsonl\t1-2\twhy\n", "manifest.tsv:1: a/b.jsonl has no entry of the kind file before this line"},
+		"overlap":              {"file\ta/b.jsonl\treplay\napart\ta/b.jsonl\t1-5\tw\napart\ta/b.jsonl\t2-3\tw\n", "manifest.tsv:3: the range 2-3 overlaps another one"},
+		"backward":             {"file\ta/b.jsonl\treplay\napart\ta/b.jsonl\t5-2\twhy\n", "manifest.tsv:2: invalid range 5-2"},
+		"no range":             {"file\ta/b.jsonl\treplay\napart\ta/b.jsonl\tall\twhy\n", `manifest.tsv:2: invalid range "all"`},
+		"own overlaps":         {"file\ta/b.jsonl\ttimed\nown\ta/b.jsonl\t2-3\tw\nrace\ta/b.jsonl\t1-5\tw\n", "manifest.tsv:3: the range 1-5 overlaps another one"},
+		"words overlap":        {"file\ta/b.jsonl\ttimed\napart\ta/b.jsonl\t2-3\tw\nwords\ta/b.jsonl\t1-5\tw\n", "manifest.tsv:3: the range 1-5 overlaps another one"},
+		"a race of words":      {"file\ta/b.jsonl\ttimed\nwords\ta/b.jsonl\t2-3\tw\nrace\ta/b.jsonl\t3-4\tw\n", "manifest.tsv:3: the range 3-4 overlaps another one"},
+		"before it":            {"file\ta/b.jsonl\tprojections\nbefore\ta/b.jsonl\ta-1 $$a-2\tt\t{}\t-\twhy\n", ""},
+		"before the time":      {"file\ta/b.jsonl\ttimed\nbefore\ta/b.jsonl\ta\tt\t-\t-\twhy\n", "manifest.tsv:2: a/b.jsonl cannot have entries of the kind before"},
+		"invalid bytes":        {"file\ta/b.jsonl\treplay\nbytes\ta/b.jsonl\t1\t5\t0\twhy\n", "manifest.tsv:2: encoding/hex: odd length hex string"},
+		"the same difference":  {"file\ta/b.jsonl\treplay\ndiff\ta/b.jsonl\t1\tf\tx\ty\tw\ndiff\ta/b.jsonl\t1\tf\tx\ty\tw\n", "manifest.tsv:3: the difference of frame 1, f is listed twice"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -184,22 +143,8 @@ func TestReadmesTell(t *testing.T) {
 	}
 }
 
-// Bytes that are one frame are handled like a request. For other bytes the player does not ask the server.
-func TestRawFramesCanBeLeftOut(t *testing.T) {
-	lines, err := parseJSONL([]byte(`{"n": 1, "event": "connected", "conn": "a"}
-{"n": 2, "conn": "a", "dir": "c2s", "raw": "120000000300546981117bad09518ba015d6de3970f1", "rawlen": 22, "note": "a ping"}
-{"n": 3, "conn": "a", "dir": "s2c", "cmd": 4, "name": "Pong", "flags": 0, "corr": "546981117bad09518ba015d6de3970f1", "auth": null, "payload": ""}
-{"n": 4, "conn": "a", "dir": "c2s", "raw": "1200000003", "rawlen": 5, "note": "no frame"}
-{"n": 5, "conn": "a", "dir": "c2s", "raw": "12000000d200c766c804b33869c20e1ed1173cae8dc5", "rawlen": 22, "note": "FilteredSubscribeToStream, empty payload"}
-`))
-	require.NoError(t, err)
-	rec := &recording{outs: []leftOut{{lineRange{2, 2}, 3, "a"}, {lineRange{4, 5}, 3, "b"}}}
-	p := newPlayer(t, eventstoretest.Run(t, eventstoretest.ForceEmbedded()), rec, lines)
-	p.play()
-	require.Empty(t, p.found)
-	require.Equal(t, []string{"frames 2-2, left out until step 3 (a): the server now replies to frame 2 (Ping) with Pong; delete the entry"}, p.problems)
-
-	_, err = parseJSONL([]byte(`{"n": 1, "conn": "a", "dir": "c2s", "raw": "1200", "rawlen": 22, "note": "not all of it"}`))
+func TestRawBytesMustBeComplete(t *testing.T) {
+	_, err := parseJSONL([]byte(`{"n": 1, "conn": "a", "dir": "c2s", "raw": "1200", "rawlen": 22, "note": "not all of it"}`))
 	require.EqualError(t, err, "line 1: got 2 bytes, but rawlen is 22")
 }
 

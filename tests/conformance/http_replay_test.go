@@ -137,7 +137,7 @@ func replayHTTP(t *testing.T, rec *recording) {
 	for _, problem := range append(problems, rec.unlisted(found)...) {
 		t.Error(problem)
 	}
-	t.Logf("%d of %d recorded replies compared, %d ranges left out, %d differences in the manifest", compared, len(pairs), len(rec.outs)+len(rec.words), len(rec.diffs))
+	t.Logf("%d of %d recorded replies compared, %d ranges left out, %d differences in the manifest", compared, len(pairs), len(rec.words), len(rec.diffs))
 }
 
 // withoutProjections reports whether the recorded server ran without projections: that of 20.10.5.
@@ -158,12 +158,6 @@ type httpPlayer struct {
 }
 
 func (p *httpPlayer) play(rec *recording, pairs []httpPair) (problems []string, found []difference, compared int) {
-	for _, o := range rec.outs {
-		if !slices.ContainsFunc(pairs, func(x httpPair) bool { return o.has(x.n) }) {
-			problems = append(problems, o.String()+": these lines have no request")
-		}
-	}
-	outs := make(map[int]bool, len(rec.outs)) // by their index: whether all replies are as recorded
 	owns := make(map[int]bool, len(rec.owns))
 	for _, w := range rec.words {
 		if !slices.ContainsFunc(pairs, func(x httpPair) bool { return w.has(x.n) }) {
@@ -181,11 +175,6 @@ func (p *httpPlayer) play(rec *recording, pairs []httpPair) (problems []string, 
 			p.waitForScavenge(id)
 		}
 		differences := p.differences(x, ours)
-		if out := slices.IndexFunc(rec.outs, func(o leftOut) bool { return o.has(x.n) }); out >= 0 {
-			same, seen := outs[out]
-			outs[out] = len(differences) == 0 && (same || !seen)
-			continue
-		}
 		compared++
 		if at := slices.IndexFunc(rec.owns, func(o own) bool { return o.has(x.n) }); at >= 0 {
 			head := slices.DeleteFunc(slices.Clone(differences), func(d difference) bool { return strings.HasPrefix(d.field, "body") })
@@ -193,11 +182,6 @@ func (p *httpPlayer) play(rec *recording, pairs []httpPair) (problems []string, 
 			differences = head
 		}
 		found = append(found, differences...)
-	}
-	for i, same := range outs {
-		if same {
-			problems = append(problems, rec.outs[i].String()+": all replies are as recorded; delete the entry")
-		}
 	}
 	for i, differs := range owns {
 		if !differs {
@@ -299,8 +283,7 @@ func jsonOf(text string) (v any, ok bool) {
 	return v, json.Unmarshal([]byte(text), &v) == nil
 }
 
-// An entry in the manifest must fail if the server supports all its requests, or if nothing differs. Lines with an
-// unknown format must fail too.
+// An entry in the manifest must fail if nothing differs. Lines with an unknown format must fail too.
 func TestHTTPEntriesMustBeTrue(t *testing.T) {
 	const text = `=== a remark
 
@@ -338,12 +321,6 @@ func TestHTTPEntriesMustBeTrue(t *testing.T) {
 	require.Equal(t, []difference{
 		{12, "reason", "No Such Method", "Method Not Allowed"}, {12, "body", `"{\"b\":\n 1}"`, `""`},
 	}, found)
-	problems, found = play(&recording{outs: []leftOut{{lineRange{3, 3}, 5, "w"}, {lineRange{12, 12}, 5, "x"}, {lineRange{1, 2}, 5, "y"}}})
-	require.Empty(t, found)
-	require.Equal(t, []string{
-		"frames 1-2, left out until step 5 (y): these lines have no request",
-		"frames 3-3, left out until step 5 (w): all replies are as recorded; delete the entry",
-	}, problems)
 	problems, found = play(&recording{owns: []own{{lineRange{3, 3}, "w"}, {lineRange{12, 12}, "x"}}})
 	require.Equal(t, []string{"frames 3-3, depends on the recorded server (w): nothing differs; delete the entry"}, problems)
 	require.Equal(t, []difference{{12, "reason", "No Such Method", "Method Not Allowed"}}, found)

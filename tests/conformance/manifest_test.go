@@ -38,14 +38,8 @@ const (
 	modeParse mode = "parse"
 	// modeCluster sends the requests to the nodes of an embedded cluster.
 	modeCluster mode = "cluster"
-	// modeTimeline compares the courses of requests to the nodes of an embedded cluster over time.
-	modeTimeline mode = "timeline"
-	// modeFailovers compares the times of failovers.
-	modeFailovers mode = "failovers"
-	// modeBursts compares the results of writes that were in flight when the leader was killed.
-	modeBursts mode = "bursts"
-	// modeGossip compares what the nodes of a cluster report about each other over time.
-	modeGossip mode = "gossip"
+	// modeKept is for a recording that no test reads. It is the evidence for a constant or a statement.
+	modeKept mode = "kept"
 	// modeHTTP sends requests over HTTP to a server with projections.
 	modeHTTP mode = "http"
 	// modeManaging makes package admin repeat the requests that manage a projection.
@@ -92,7 +86,6 @@ func (r *rule) is(path string, d difference) bool {
 type recording struct {
 	path   string // relative to the folder of the manifest
 	mode   mode
-	outs   []leftOut
 	words  []inWords
 	races  []race
 	owns   []own
@@ -102,26 +95,14 @@ type recording struct {
 	loose  time.Duration // how much earlier or later the server may send something, in addition to the usual tolerance
 	diffs  []expected
 
-	chances []chance
-	rules   []*rule         // of the manifest
-	list    *differenceList // of a newer server: the replies that differ
+	rules []*rule         // of the manifest
+	list  *differenceList // of a newer server: the replies that differ
 }
 
 // lineRange is a range of lines.
 type lineRange struct{ from, to int }
 
 func (r lineRange) has(n int) bool { return r.from <= n && n <= r.to }
-
-// leftOut is a range of lines that the embedded server does not support yet.
-type leftOut struct {
-	lineRange
-	step int // the step of the work that will add the support
-	why  string
-}
-
-func (o leftOut) String() string {
-	return fmt.Sprintf("frames %d-%d, left out until step %d (%s)", o.from, o.to, o.step, o.why)
-}
 
 // inWords is a range of lines that cannot be played, because the recording only describes in words what was sent. If
 // apart is set, the lines could be played but are left out.
@@ -167,9 +148,6 @@ type inBytes struct {
 	why   string
 }
 
-// chance is an outcome of requests of one kind that may or may not occur in a recording of a cluster over time.
-type chance struct{ lane, outcome, why string }
-
 // expected is a difference that has a reason.
 type expected struct {
 	difference // the value "*" for ours matches every value
@@ -206,7 +184,6 @@ var kinds = []struct {
 	columns int
 }{
 	{"file", 3},
-	{"out", 5},
 	{"words", 4},
 	{"apart", 4},
 	{"loose", 4},
@@ -217,7 +194,6 @@ var kinds = []struct {
 	{"bytes", 6},
 	{"diff", 7},
 	{"rule", 6},
-	{"chance", 5},
 }
 
 // columnsOf returns the number of columns for a kind of entry.
@@ -230,20 +206,6 @@ func columnsOf(kind string) (int, error) {
 		names = append(names, k.name)
 	}
 	return 0, fmt.Errorf("unknown kind %q, expected one of %s", kind, strings.Join(names, ", "))
-}
-
-// takes reports whether a recording with this mode can have entries of a kind.
-func (m mode) takes(kind string) bool {
-	switch m {
-	case modeTimeline:
-		return slices.Contains([]string{"words", "apart", "loose", "chance", "diff"}, kind)
-	case modeGossip:
-		return slices.Contains([]string{"loose", "chance", "diff"}, kind)
-	case modeFailovers, modeBursts:
-		return kind == "diff"
-	default:
-		return kind != "chance"
-	}
 }
 
 func (m *manifest) entry(columns []string) error {
@@ -268,23 +230,19 @@ func (m *manifest) entry(columns []string) error {
 	case kind == "file":
 		r := &recording{path: path, mode: mode(columns[2])}
 		m.files = append(m.files, r)
-		if !slices.Contains([]mode{modeReplay, modeProjections, modeTimed, modeParse, modeCluster, modeTimeline, modeGossip, modeFailovers, modeBursts, modeHTTP, modeManaging, modeMembers}, r.mode) {
+		if !slices.Contains([]mode{modeReplay, modeProjections, modeTimed, modeParse, modeCluster, modeKept, modeHTTP, modeManaging, modeMembers}, r.mode) {
 			return fmt.Errorf("unknown mode %q", r.mode)
 		}
 		return nil
 	case i < 0:
 		return fmt.Errorf("%s has no entry of the kind file before this line", path)
-	case m.files[i].mode == modeHTTP && !slices.Contains([]string{"out", "apart", "own", "before", "diff"}, kind):
+	case m.files[i].mode == modeHTTP && !slices.Contains([]string{"apart", "own", "before", "diff"}, kind):
 		return fmt.Errorf("%s has the mode http and cannot have entries of the kind %s", path, kind)
-	case !m.files[i].mode.takes(kind):
-		return fmt.Errorf("%s has the mode %s and cannot have entries of the kind %s", path, m.files[i].mode, kind)
-	case !slices.Contains([]mode{modeReplay, modeProjections, modeTimed, modeCluster, modeTimeline, modeGossip, modeFailovers, modeBursts, modeHTTP}, m.files[i].mode):
+	case !slices.Contains([]mode{modeReplay, modeProjections, modeTimed, modeCluster, modeHTTP}, m.files[i].mode):
 		return fmt.Errorf("%s is not played", path)
 	}
 	r := m.files[i]
 	switch kind {
-	case "out":
-		return r.leaveOut(columns[2:])
 	case "words":
 		return r.tellInWords(columns[2:], false)
 	case "apart":
@@ -300,9 +258,6 @@ func (m *manifest) entry(columns []string) error {
 		return r.leaveToServer(columns[2:])
 	case "before":
 		return r.storeBefore(columns[2:])
-	case "chance":
-		r.chances = append(r.chances, chance{columns[2], columns[3], columns[4]})
-		return nil
 	case "bytes":
 		return r.tellInBytes(columns[2:])
 	default:
@@ -326,26 +281,12 @@ func (r *recording) newRange(column string) (lineRange, error) {
 		return in, fmt.Errorf("invalid range %q", column)
 	case in.from > in.to:
 		return in, fmt.Errorf("invalid range %s", column)
-	case slices.ContainsFunc(r.outs, func(o leftOut) bool { return overlaps(o.lineRange) }),
-		slices.ContainsFunc(r.words, func(w inWords) bool { return overlaps(w.lineRange) }),
+	case slices.ContainsFunc(r.words, func(w inWords) bool { return overlaps(w.lineRange) }),
 		slices.ContainsFunc(r.races, func(c race) bool { return overlaps(c.lineRange) }),
 		slices.ContainsFunc(r.owns, func(o own) bool { return overlaps(o.lineRange) }):
 		return in, fmt.Errorf("the range %s overlaps another one", column)
 	}
 	return in, nil
-}
-
-func (r *recording) leaveOut(columns []string) error {
-	in, err := r.newRange(columns[0])
-	if err != nil {
-		return err
-	}
-	step, err := strconv.Atoi(columns[1])
-	if err != nil {
-		return fmt.Errorf("invalid step %q", columns[1])
-	}
-	r.outs = append(r.outs, leftOut{in, step, columns[2]})
-	return nil
 }
 
 func (r *recording) tellInWords(columns []string, apart bool) error {

@@ -58,8 +58,8 @@ func (p *player) play() {
 		if fromClient := l.kind == request || l.kind == rawBytes; fromClient && len(p.pending) > 0 {
 			p.settle()
 		}
-		switch _, played := p.last[l.exchange()]; {
-		case p.skip(l, played):
+		switch {
+		case p.skip(l):
 		case l.kind == connected:
 			p.settle()
 			if p.ended[l.conn] { // a new connection with the same name
@@ -75,7 +75,7 @@ func (p *player) play() {
 			p.request(l)
 		case l.kind == reply && l.command == messages.HeartbeatRequest:
 			p.beats[l.exchange()] = true
-		case l.kind == reply && !p.out[l.exchange()]:
+		case l.kind == reply:
 			p.pending = append(p.pending, l)
 		case l.kind == rawBytes:
 			p.settle()
@@ -213,8 +213,6 @@ func (p *player) request(l *line) {
 	p.t.Helper()
 	x := l.exchange()
 	switch {
-	case p.out[x]: // the exchange was left out
-		return
 	case l.command == messages.HeartbeatResponse && p.beats[x]:
 		return
 	case p.ended[l.conn]: // the client did not know yet

@@ -1,7 +1,6 @@
 package conformance_test
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"testing"
@@ -12,9 +11,7 @@ import (
 
 // playing has what all players share: the recording, its entries in the manifest, and the results.
 //
-// Some lines cannot be played yet. The manifest leaves them out, with all replies to the requests in these lines. For
-// each such range the player asks the server on a separate connection whether it still does not support the request.
-// Requests that the recording only describes in words are always left out, unless the manifest has their bytes.
+// Requests that the recording only describes in words are left out, unless the manifest has their bytes.
 type playing struct {
 	t     testing.TB
 	srv   dialer
@@ -24,7 +21,6 @@ type playing struct {
 
 	known *learned
 	probe *peer
-	out   map[exchange]bool      // exchanges that are left out
 	asked map[string]messages.ID // the last request of each connection
 	owned map[exchange]int       // the index in owns
 	owns  []bool                 // whether something differs, for each entry of the kind own
@@ -45,7 +41,7 @@ func (l *line) exchange() exchange { return exchange{l.conn, l.id} }
 func newPlaying(tb testing.TB, srv dialer, rec *recording, lines []line) *playing {
 	tb.Helper()
 	p := &playing{
-		t: tb, srv: srv, rec: rec, wait: 10 * time.Second, known: newLearned(), out: map[exchange]bool{},
+		t: tb, srv: srv, rec: rec, wait: 10 * time.Second, known: newLearned(),
 		asked: map[string]messages.ID{}, owned: map[exchange]int{}, owns: make([]bool, len(rec.owns)),
 	}
 	p.lines = p.withBytes(lines)
@@ -87,53 +83,9 @@ func (p *playing) withBytes(lines []line) []line {
 	return lines
 }
 
-// skip reports whether the manifest leaves out a line. It then asks the server whether this is still necessary. The
-// parameter played says whether the exchange of the line has already started.
-func (p *playing) skip(l *line, played bool) bool {
-	p.t.Helper()
-	if slices.ContainsFunc(p.rec.words, func(w inWords) bool { return w.has(l.n) }) {
-		return true
-	}
-	i := slices.IndexFunc(p.rec.outs, func(o leftOut) bool { return o.has(l.n) })
-	if i < 0 {
-		return false
-	}
-	if isFrame := l.kind == request || l.kind == rawBytes && l.whole; isFrame && !played && !p.out[l.exchange()] {
-		p.out[l.exchange()] = true
-		if !l.made {
-			p.ask(l, &p.rec.outs[i])
-		}
-	}
-	return true
-}
-
-// ask sends a request that is left out, to find out whether the server supports it now.
-func (p *playing) ask(l *line, why *leftOut) {
-	p.t.Helper()
-	probe := p.asker()
-	id := probe.id()
-	frame := bytes.Clone(l.body)
-	if l.kind == request {
-		body, err := p.known.request(l)
-		if err != nil {
-			p.problem("%s: %v", l, err)
-			return
-		}
-		frame = l.encode(body)
-	}
-	copy(frame[idAt:], id[:])
-	// If the server does not know the command, its reply comes before the pong.
-	pinged := probe.id()
-	probe.write(slices.Concat(frame, probe.frame(pinged, ping(""))))
-	a, err := probe.take(p.wait, func(a serverFrame) bool { return a.id == id || a.id == pinged })
-	switch {
-	case err != nil:
-		p.problem("%s: no reply to %s: %v", why, l, err)
-	case a.id == pinged:
-		p.problem("%s: the server now accepts %s; delete the entry", why, l)
-	case !unsupported(l.command, a):
-		p.problem("%s: the server now replies to %s with %s; delete the entry", why, l, a.command)
-	}
+// skip reports whether the manifest leaves out a line.
+func (p *playing) skip(l *line) bool {
+	return slices.ContainsFunc(p.rec.words, func(w inWords) bool { return w.has(l.n) })
 }
 
 // asker returns a separate connection that does not belong to the recording.
@@ -143,15 +95,6 @@ func (p *playing) asker() *peer {
 		p.probe = dialPeer(p.t, p.srv)
 	}
 	return p.probe
-}
-
-// idAt is the offset of the correlation id in a frame.
-const idAt = 6
-
-// unsupported reports whether the embedded server does not support the command.
-func unsupported(command messages.Command, a serverFrame) bool {
-	return a.command == messages.BadRequest &&
-		string(a.body) == fmt.Sprintf("Could not unwrap network package for command %d.\n", byte(command))
 }
 
 // bodyOf returns the body of a request with the values of this run. If its reply depends on the recorded server, its
@@ -193,13 +136,6 @@ func (p *playing) lastWords(conn string, c *peer) {
 
 // coverage checks that each entry in the manifest has an effect.
 func (p *playing) coverage() {
-	for _, left := range p.rec.outs {
-		if !slices.ContainsFunc(p.lines, func(l line) bool {
-			return left.has(l.n) && (l.kind == beyond || l.kind == rawBytes || l.kind == request && p.out[l.exchange()])
-		}) {
-			p.problem("%s: these lines have no request", left)
-		}
-	}
 	for k, o := range p.rec.owns {
 		if !p.owns[k] {
 			p.problem("%s: nothing differs; delete the entry", o)

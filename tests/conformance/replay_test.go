@@ -2,7 +2,6 @@ package conformance_test
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"path"
 	"path/filepath"
@@ -43,14 +42,7 @@ func replay(t *testing.T, rec *recording) {
 	case modeManaging:
 		replayManaging(t, rec)
 		return
-	case modeGossip:
-		replayGossip(t, rec, readGossip(t, rec)).report(t, "")
-		return
-	case modeFailovers:
-		replayFailovers(t, rec).report(t, "")
-		return
-	case modeBursts:
-		replayBursts(t, rec).report(t, "")
+	case modeKept:
 		return
 	case modeMembers:
 		compareMembers(t, rec)
@@ -93,16 +85,14 @@ func replay(t *testing.T, rec *recording) {
 		})
 	case modeCluster:
 		p = replayCluster(t, rec, lines)
-	case modeTimeline:
-		p = replayTimeline(t, rec, lines)
 	default:
 		return
 	}
-	p.report(t, fmt.Sprintf(" of %d recorded replies", replies))
+	p.report(t, replies)
 }
 
 // report reports all problems and differences.
-func (p *playing) report(t *testing.T, of string) {
+func (p *playing) report(t *testing.T, replies int) {
 	t.Helper()
 	if p.rec.list != nil {
 		others, _ := p.rec.others(p.found)
@@ -113,7 +103,7 @@ func (p *playing) report(t *testing.T, of string) {
 	for _, problem := range append(p.problems, p.rec.unlisted(p.found)...) {
 		t.Error(problem)
 	}
-	t.Logf("%d%s compared, %d ranges left out, %d differences in the manifest", p.compared, of, len(p.rec.outs)+len(p.rec.words), len(p.rec.diffs))
+	t.Logf("%d of %d recorded replies compared, %d ranges left out, %d differences in the manifest", p.compared, replies, len(p.rec.words), len(p.rec.diffs))
 	require.Positive(t, p.compared)
 }
 

@@ -65,7 +65,7 @@ func (p *timedPlayer) play() {
 		p.now = max(p.now, scaled(l))
 		c := p.conns[l.conn]
 		switch {
-		case p.skip(l, false):
+		case p.skip(l):
 		case p.rec.beats && (l.command == messages.HeartbeatRequest || l.command == messages.HeartbeatResponse): // the peer replies
 		case l.kind == remark, l.kind == silence, l.kind == stuck: // all frames that come later are additional ones
 		case l.kind == connected:
@@ -77,9 +77,7 @@ func (p *timedPlayer) play() {
 		case c == nil:
 			p.problem("line %d: the connection %q was not opened", l.n, l.conn)
 		case l.kind == reply:
-			if !p.out[l.exchange()] {
-				p.pending = append(p.pending, l)
-			}
+			p.pending = append(p.pending, l)
 		default:
 			p.settle(l.conn)
 			p.sleep(p.now)
@@ -160,9 +158,6 @@ func (p *timedPlayer) write(c *timedConn, l *line, b []byte) {
 
 func (p *timedPlayer) request(c *timedConn, l *line) {
 	p.t.Helper()
-	if p.out[l.exchange()] {
-		return
-	}
 	body, err := p.bodyOf(l)
 	if err != nil {
 		p.problem("%s: %v", l, err)
