@@ -52,46 +52,22 @@ func TestTheACLOfAll(t *testing.T) {
 	require.Empty(t, n.who("$all", access.Delete))
 }
 
-// TestSettings checks that the lists in $settings apply between those of a stream and the built-in ones, as soon as
-// they are written.
-func TestSettings(t *testing.T) {
+// TestDefaultAccessLists in the conformance tests has the rest. It writes only JSON, and cannot delete a real server's settings.
+func TestUnusualSettings(t *testing.T) {
 	n := run(t)
 	p := n.adminPeer(t)
-	p.metadata("own", `{"$acl":{"$w":"g"}}`)
-	set := func(contentType int32, data string) {
-		t.Helper()
-		a := p.call(&messages.Append{Stream: "$settings", Expected: core.ExpectAny, Events: []messages.NewEvent{
-			{ID: uuid.New(), Type: "t", ContentType: contentType, Data: []byte(data)},
-		}})
-		require.Equal(t, messages.WriteEventsCompleted, a.command)
-	}
-	const lists = `{"$userStreamAcl":{"$r":"u","$mr":[]},"$systemStreamAcl":{"$r":["g"],"$w":"$all"},"other":1}`
-	for _, contentType := range []int32{0, 1} {
-		set(contentType, lists)
-		require.Equal(t, []string{"u", "admin"}, n.who("s", access.Read))
-		require.Equal(t, adminsOf, n.who("$$s", access.Read))
-		require.Equal(t, public, n.who("s", access.Write))
-		require.Equal(t, []string{"u", "admin"}, n.who("own", access.Write))
-		require.Equal(t, []string{"u", "admin"}, n.who("own", access.Read), "what its own list does not say")
-		require.Equal(t, []string{"u", "admin"}, n.who("$s", access.Read))
-		require.Equal(t, public, n.who("$s", access.Write))
-		require.Equal(t, []string{"u", "admin"}, n.who("$all", access.Read))
-		require.Empty(t, n.who("$all", access.Write))
-		set(contentType, "{}")
-		require.Equal(t, public, n.who("s", access.Read))
-		require.Equal(t, adminsOf, n.who("$s", access.Read))
-	}
-	for _, void := range []string{
-		"not json", "", "[]", "null", `{"$userStreamAcl":null}`, `{"$userStreamAcl":{"$r":"u"},"$systemStreamAcl":5}`,
-		`{"$userStreamAcl":{"$r":"u","$x":"u"}}`, `{"$userStreamAcl":{"$r":null}}`,
-	} {
-		set(1, lists)
-		set(1, void)
-		require.Equal(t, public, n.who("s", access.Read), void)
-		require.Equal(t, adminsOf, n.who("$s", access.Read), void)
-	}
-	set(1, lists+"text behind it")
+	const lists = `{"$userStreamAcl":{"$r":"u","$mr":[]},"$systemStreamAcl":{"$r":["g"],"$w":"$all"}}`
+	p.admin("$settings", messages.NewEvent{ID: uuid.New(), Type: "t", Data: []byte(lists)})
 	require.Equal(t, []string{"u", "admin"}, n.who("s", access.Read))
+	require.Equal(t, adminsOf, n.who("$$s", access.Read))
+	require.Equal(t, public, n.who("$s", access.Write))
+	require.Equal(t, []string{"u", "admin"}, n.who("$all", access.Read))
+	require.Empty(t, n.who("$all", access.Write))
+	for _, void := range []string{"", "[]", "null", `{"$userStreamAcl":{"$r":null}}`} {
+		p.admin("$settings", event("t", void, ""))
+		require.Equal(t, public, n.who("s", access.Read), void)
+		p.admin("$settings", event("t", lists, ""))
+	}
 	p.delete("$settings", core.ExpectAny, true)
 	require.Equal(t, public, n.who("s", access.Read))
 }

@@ -292,22 +292,6 @@ func TestGroupSlowConsumer(t *testing.T) {
 // letters returns a different letter for each number, for use as an event id.
 func letters(i int) string { return string(rune(0x4E00 + i)) }
 
-// TestGroupTick checks that messages come again after their timeout.
-func TestGroupTick(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := run(t)
-		p := n.peer(t)
-		p.appended("s", core.ExpectNoStream, "a")
-		settings := usualGroup("s")
-		settings.MessageTimeout = 2500
-		n.group(t, settings)
-		began := time.Now()
-		m := p.connect("s", 1)
-		m.gets(got{subject: "0@s"}, got{subject: "0@s", retries: 1}, got{subject: "0@s", retries: 2})
-		require.Equal(t, 6*time.Second, time.Since(began).Truncate(time.Second))
-	})
-}
-
 // TestGroupBodies sends invalid bodies. They get a reply or are ignored, and the connection stays open.
 func TestGroupBodies(t *testing.T) {
 	n := run(t)

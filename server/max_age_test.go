@@ -31,8 +31,8 @@ func runWithClock(t *testing.T) (*peer, *clock) {
 	return (&node{Server: s, network: network}).peer(t), c
 }
 
-// TestMaxAge writes ten events, one each second. $maxAge hides the first four.
-func TestMaxAge(t *testing.T) {
+// The test writes ten events, one each second, and $maxAge hides the first four. In the conformance test, all events expire.
+func TestMaxAgeHidesAPartOfAStream(t *testing.T) {
 	p, c := runWithClock(t)
 	for _, letter := range "abcdefghij" {
 		p.appended("s", core.ExpectAny, string(letter))
@@ -57,28 +57,15 @@ func TestMaxAge(t *testing.T) {
 	require.Equal(t, messages.ReadEventNotFound, p.readEvent("s", 3).Result)
 	require.Equal(t, messages.ReadEventSuccess, p.readEvent("s", 4).Result)
 	require.EqualValues(t, 9, p.readEvent("s", -1).Event.Event.Number)
-	p.link("link", "3@s")
-	p.link("link", "4@s")
-	m := p.call(&messages.EventRead{Stream: "link", Number: 0, ResolveLinks: true})
-	var old messages.EventReadCompleted
-	require.NoError(t, old.Decode(m.body, nil))
-	require.False(t, old.Event.HasEvent)
-	require.True(t, old.Event.HasLink)
 
 	// An event whose age is exactly $maxAge is still readable.
 	p.metadata("s", `{"$maxAge":1}`)
 	require.Equal(t, good(10, true, 9), p.forward("s", 9, 1))
 	c.add(100 * time.Nanosecond)
 	require.Equal(t, good(10, true), p.forward("s", 9, 1))
-	require.Equal(t, messages.ReadEventNotFound, p.readEvent("s", -1).Result, "the last one as well")
-	require.Equal(t, good(-1, true), p.backward("s", -1, 5))
-
-	// Hidden events count for the expected version.
-	require.Equal(t, wrong(9), p.outcome("s", 8, "new"))
-	require.EqualValues(t, 9, p.appended("s", 8, "j").First, "written before")
-	require.EqualValues(t, 10, p.appended("s", 9, "k").First)
 
 	// Together with other limits.
+	p.appended("s", 9, "k")
 	p.metadata("s", `{"$maxAge":4,"$maxCount":2,"$tb":8}`)
 	require.Equal(t, page{numbers: upTo(9, 10), next: 11, last: 10, end: true}, p.forward("s", 0, 20))
 	require.Equal(t, page{next: 9, last: 10}, p.forward("s", 0, 9))

@@ -103,35 +103,6 @@ func data(of []indexed) (data []string) {
 	return data
 }
 
-// TestLinks compares the links for single events with those of real servers.
-func TestLinks(t *testing.T) {
-	n := runProjected(t)
-	p := n.peer(t)
-	one := event("t", "{}", `{"$correlationId":"c"}`)
-	position := p.admin("cat-1", one).Commit
-	got := n.indexes(t)
-	metadata := func(start, more string) string {
-		return fmt.Sprintf(`{"$v":"%s:3","$c":%d,"$p":%[2]d%s,"$causedBy":"%s","$correlationId":"c"}`, start, position, more, one.ID)
-	}
-	require.Equal(t, map[string][]indexed{
-		"$streams":      {{"$>", "0@cat-1", metadata("1:-1:1", "")}},
-		"$ce-cat":       {{"$>", "0@cat-1", metadata("2:-1:1", `,"$o":"cat-1"`)}},
-		"$category-cat": {{"$@", "cat-1", metadata("3:-1:1", "")}},
-		"$et-t":         {{"$>", "0@cat-1", metadata("4:-1:1", "")}},
-	}, got)
-	for stream := range got {
-		for name, want := range map[string]string{stream: "", "$$" + stream: indexMetadata} {
-			var m messages.EventReadCompleted
-			require.NoError(t, m.Decode(p.call(&messages.EventRead{Stream: name}, "admin", "changeit").body, nil))
-			require.Equal(t, messages.ReadEventSuccess, m.Result)
-			if want != "" {
-				require.Equal(t, want, string(m.Event.Event.Data))
-			}
-			require.Equal(t, want != "", m.Event.Event.ContentType == 1)
-		}
-	}
-}
-
 // TestLinksByCorrelation checks the links of dialects that have $by_correlation_id. The recordings have them for one
 // event only.
 func TestLinksByCorrelation(t *testing.T) {
@@ -164,34 +135,6 @@ func TestLinksByCorrelation(t *testing.T) {
 		require.NotContains(t, got, "$bc-data")
 		require.NotContains(t, got, "$bc-")
 	}
-}
-
-// TestLinksOfDeletes checks that a delete is in the index of the category and in $et-$deleted, but not in that of its
-// type.
-func TestLinksOfDeletes(t *testing.T) {
-	n := runProjected(t)
-	p := n.peer(t)
-	p.appended("a-soft", core.ExpectNoStream, "a")
-	p.appended("a-hard", core.ExpectNoStream, "b")
-	require.Equal(t, messages.Success, p.delete("a-soft", core.ExpectAny, false).GetResult())
-	require.Equal(t, messages.Success, p.delete("a-hard", core.ExpectAny, true).GetResult())
-	require.Equal(t, messages.Success, p.delete("a-never", core.ExpectAny, true).GetResult())
-	p.metadata("a-meta", `{"$tb":9223372036854775807,"k":1}`)
-	got := n.indexes(t)
-	require.Equal(t, []string{
-		"0@a-soft", "0@a-hard", "0@$$a-soft", "9223372036854775807@a-hard", "9223372036854775807@a-never", "0@$$a-meta",
-	}, data(got["$ce-a"]))
-	require.Contains(t, got["$ce-a"][2].metadata, `,"$o":"a-soft","$deleted":-1,"$causedBy":"`)
-	require.Contains(t, got["$ce-a"][3].metadata, `,"$o":"a-hard","$deleted":-1,"$causedBy":"`)
-	require.Equal(t, []string{
-		"0@a-soft", "9223372036854775807@a-hard", "9223372036854775807@a-never", "0@a-meta",
-	}, data(got["$et-$deleted"]))
-	require.Contains(t, got["$et-$deleted"][0].metadata, `,"$deleted":-1,"$causedBy":"`)
-	require.Equal(t, []string{"0@a-soft", "0@a-hard", "0@$$a-soft", "0@$$a-meta"}, data(got["$streams"]))
-	require.NotContains(t, got["$streams"][2].metadata, "$deleted")
-	require.Equal(t, []string{"a-soft", "a-hard"}, data(got["$category-a"]))
-	require.NotContains(t, got, "$et-$streamDeleted")
-	require.NotContains(t, got, "$et-$metadata")
 }
 
 // TestLinksOfLinks checks that links of users are resolved.

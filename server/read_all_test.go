@@ -2,8 +2,8 @@ package server
 
 import (
 	"fmt"
-	"math"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -98,75 +98,31 @@ func TestReadAllToBothEnds(t *testing.T) {
 	}
 }
 
-// TestReadAllPositions checks reads from the ends of the log, and the embedded server's own error texts for positions
-// without a record.
-func TestReadAllPositions(t *testing.T) {
+// The conformance tests cannot know the end of a real server's log, or the rest of its error texts.
+func TestReadAllBetweenRecords(t *testing.T) {
 	n := run(t)
 	p := n.peer(t)
 	begin := n.core.Store.Tip().End
 	p.appended("s", core.ExpectAny, "abc")
-	at := p.tail(begin).prepares
-	end := n.core.Store.Tip().End
-	e0, e1, e2 := "0@s", "1@s", "2@s"
-	failed := func(commit, prepare int64, text string) allPage {
-		return allPage{
-			result: messages.ReadAllError, begin: store.Position{Commit: commit, Prepare: prepare},
-			next: store.Position{Commit: -1, Prepare: -1}, text: text,
-		}
-	}
-	beyond := func(position int64) string { return fmt.Sprintf(textBeyondTheEnd, position, end) }
+	at, end := p.tail(begin).prepares, n.core.Store.Tip().End
 	begins := func(position int64) string { return fmt.Sprintf(textNoRecordBegins, position) }
 	ends := func(position int64) string { return fmt.Sprintf(textNoRecordEnds, position) }
-	type want struct {
-		events []string
-		text   string
-	}
 	for _, test := range []struct {
 		commit, prepare   int64
-		forward, backward want
+		forward, backward string // the events, or the error
 	}{
-		{0, 0, want{[]string{e0, e1, e2}, ""}, want{}},
-		{0, math.MaxInt64, want{[]string{e0, e1, e2}, ""}, want{}},
-		{at[0], at[0], want{[]string{e0, e1, e2}, ""}, want{}},
-		{at[0], 0, want{[]string{e0, e1, e2}, ""}, want{}},
-		{at[1] + 1, at[1] + 1, want{nil, begins(at[1] + 1)}, want{nil, ends(at[1] + 1)}},
-		{at[1] + 1, at[1], want{nil, begins(at[1] + 1)}, want{nil, ends(at[1] + 1)}},
-		{at[1] - 1, at[1] - 1, want{nil, begins(at[1] - 1)}, want{nil, ends(at[1] - 1)}},
-		{at[2], at[2] + 1, want{}, want{[]string{e1, e0}, ""}},
-		{at[2] + 1, at[2] + 1, want{}, want{nil, ends(at[2] + 1)}}, // after the last commit, forward does not check the position
-		{end, end, want{}, want{[]string{e2, e1, e0}, ""}},
-		{end, 0, want{}, want{[]string{e1, e0}, ""}},
-		{end + 1, end + 1, want{}, want{nil, beyond(end + 1)}},
-		{math.MaxInt64, math.MaxInt64, want{}, want{nil, beyond(math.MaxInt64)}},
-		{1, 1, want{nil, begins(1)}, want{}},
-		{5, 5, want{nil, begins(5)}, want{}},
-		{7, 7, want{nil, begins(7)}, want{}},
-		{8, 8, want{nil, begins(8)}, want{nil, ends(8)}},
-		{begin - 1, begin - 1, want{nil, begins(begin - 1)}, want{nil, ends(begin - 1)}},
+		{at[1] - 1, at[1] - 1, begins(at[1] - 1), ends(at[1] - 1)},
+		{at[2] + 1, at[2] + 1, "", ends(at[2] + 1)}, // after the last commit, forward does not check the position
+		{end, end, "", "2@s 1@s 0@s"},
+		{end, 0, "", "1@s 0@s"},
+		{end + 1, end + 1, "", fmt.Sprintf(textBeyondTheEnd, end+1, end)},
+		{7, 7, begins(7), ""},
+		{8, 8, begins(8), ends(8)},
 	} {
-		for _, backward := range []bool{false, true} {
-			want := test.forward
-			if backward {
-				want = test.backward
-			}
+		for backward, want := range map[bool]string{false: test.forward, true: test.backward} {
 			got := p.all(messages.AllRead{Commit: test.commit, Prepare: test.prepare, Count: 10, Backward: backward})
-			where := fmt.Sprintf("(%d, %d) backward %t", test.commit, test.prepare, backward)
-			if want.text != "" {
-				require.Equal(t, failed(test.commit, test.prepare, want.text), got, where)
-				continue
-			}
-			require.Equal(t, messages.ReadAllSuccess, got.result, "%s: %s", where, got.text)
-			require.Equal(t, want.events, withoutUsers(got.events), where)
-			if len(got.events) == 0 {
-				require.Equal(t, got.begin, got.next, where)
-			}
+			require.Equal(t, want, got.text+strings.Join(withoutUsers(got.events), " "), "%+v", test)
 		}
-	}
-	for body, m := range map[string]messages.AllRead{
-		"\x08\x00\x10\x00\x20\x00\x28\x00": {Backward: true, Count: 3}, // fields 6 and 7 are missing
-		"\x08\x03\x10\x04\x20\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x28\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x30\x02\x3a\x31" + textReadTooBig: {Commit: 3, Prepare: 4, Count: maxReadCount + 1},
-	} {
-		require.Equal(t, body, string(p.call(&m, "admin", "changeit").body))
 	}
 }
 

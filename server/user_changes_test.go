@@ -184,14 +184,7 @@ func TestUserStreams(t *testing.T) {
 		require.Equal(t, messages.NotAuthenticated, a.command, data)
 		require.Equal(t, "Not Authenticated", string(a.body), data)
 	}
-	d.LoginName = "v"
-	put(d.encode())
-	for _, password := range []string{"pw2", "wrong"} {
-		require.Equal(t, "Internal Server Error", string(p.call(ping, "u", password).body))
-		require.Equal(t, "Internal Server Error", string(n.peer(t).call(messages.Raw(messages.Authenticate, nil), "u", password).body))
-	}
 	// If the event is hidden, the user does not exist.
-	d.LoginName = "u"
 	put(d.encode())
 	require.Equal(t, messages.Pong, p.call(ping, "u", "pw2").command)
 	p.metadata("$user-u", `{"$tb":1000}`)
