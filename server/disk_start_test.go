@@ -47,9 +47,9 @@ func filled(t *testing.T, events int) string {
 // TestAStartDoesNotReadTheLog checks that a start with many events reads about as many pages as one with few. The
 // memory is the same too, even after reads and writes. EVENTS sets the number of events.
 func TestAStartDoesNotReadTheLog(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	const few = 10_000 // not less, because the system may map megabytes around each page that is read
-	many := testenv.ByLane(50_000, 100_000)
-	writes := testenv.ByLane(50, 3000)
+	many, writes := 100_000, 3000
 	if s := os.Getenv("EVENTS"); s != "" {
 		n, err := strconv.Atoi(s)
 		require.NoError(t, err, "EVENTS")

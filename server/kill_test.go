@@ -32,7 +32,8 @@ import (
 // to it. Every acknowledged event has to be there once, in order and with its number, and every other append completely
 // or not at all. KILLS is the number of kills. SEED selects the plan; the timing still varies.
 func TestKilledServersKeepWhatTheyAcknowledged(t *testing.T) {
-	plan := kills.Make(t, testenv.ByLane(3, 10))
+	t.Parallel() // the test mostly waits
+	plan := kills.Make(t, testenv.ByLane(2, 10))
 	k := newKilling(t, plan, correctStore)
 	for range plan.Kills {
 		require.NoError(t, k.round(t))
@@ -52,6 +53,7 @@ func TestKilledServersKeepWhatTheyAcknowledged(t *testing.T) {
 
 // TestKillsDuringScavengesLoseNothing does the same with a server that scavenges, and so replaces its file, all the time.
 func TestKillsDuringScavengesLoseNothing(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	plan := kills.Make(t, testenv.ByLane(2, 10))
 	k := newKilling(t, plan, scavengingStore)
 	for range plan.Kills {

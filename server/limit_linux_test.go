@@ -36,6 +36,7 @@ func limitFiles(size uint64) error {
 // events can be read. With more room, writes succeed again. The next server has all acknowledged events and none of the
 // refused ones.
 func TestAFileThatMayNotGrow(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	ctx, folder := t.Context(), t.TempDir()
 	p := startServed(ctx, t, smallStore, folder)
 	require.NotEmpty(t, p.addr, "it did not start: %s", &p.stderr)

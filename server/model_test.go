@@ -531,12 +531,12 @@ func follow(t *testing.T, r *rapid.T, steps []modelStep) {
 
 // TestTheServerFollowsItsModel compares the server with the model for random writes, repeated ids, deletes, metadata,
 // transactions and scavenges. SEEDS is the number of runs of 20 checks, and SEED selects one.
-func TestTheServerFollowsItsModel(t *testing.T) { followModel(t, "20", testenv.ByLane(2, 20)) }
+func TestTheServerFollowsItsModel(t *testing.T) { followModel(t, "20", testenv.ByLane(1, 20)) }
 
 // TestTheServerOnDiskFollowsItsModel does the same with a log on disk.
 func TestTheServerOnDiskFollowsItsModel(t *testing.T) {
 	t.Setenv(string(onDisk), "1")
-	followModel(t, "5", testenv.ByLane(1, 4))
+	followModel(t, testenv.ByLane("2", "5"), testenv.ByLane(1, 4))
 }
 
 func followModel(t *testing.T, checks string, seeds int) {

@@ -129,7 +129,7 @@ func TestReadAllBetweenRecords(t *testing.T) {
 // TestReadAllOverAFrame checks that a page that is too large for a frame is sent too, and ends with the first event
 // that is too much. Virtual time prevents heartbeats.
 func TestReadAllOverAFrame(t *testing.T) {
-	testenv.FullLaneOnly(t) // TestPageOverAFrame stays in the fast lane
+	testenv.FullLaneOnly(t) // TestPageOverAFrameIsSentInEveryDialect stays in the fast lane
 	synctest.Test(t, func(t *testing.T) {
 		n := run(t)
 		p := n.peer(t)

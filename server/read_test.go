@@ -67,6 +67,7 @@ func (p *peer) oversize(m messages.Request, credentials ...string) []byte {
 // TestPageOverAFrame checks that a page that is too large for a frame is sent too, and ends with the first event that
 // is too much. Virtual time prevents heartbeats.
 func TestPageOverAFrame(t *testing.T) {
+	testenv.FullLaneOnly(t) // the next test stays in the fast lane
 	synctest.Test(t, func(t *testing.T) {
 		n := run(t)
 		p := n.peer(t)
@@ -82,7 +83,7 @@ func TestPageOverAFrame(t *testing.T) {
 			{messages.StreamRead{From: 1, Count: 9, ResolveLinks: true}, []int64{1, 2, 3, 4, 5}, 6, true},
 			{messages.StreamRead{From: -1, Count: 9, Backward: true}, []int64{5, 4, 3, 2, 1}, 0, false},
 		}
-		for _, test := range testenv.ByLane(tests[:1], tests) {
+		for _, test := range tests {
 			test.ask.Stream = "s"
 			var got messages.StreamPage
 			require.NoError(t, got.Decode(p.oversize(&test.ask)))

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -288,6 +289,7 @@ func TestTracesThatCannotBeWritten(t *testing.T) {
 
 // TestScavengeFreesMemory removes 99 of 100 events, and expects that about a hundredth of the memory remains.
 func TestScavengeFreesMemory(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	synctest.Test(t, func(t *testing.T) {
 		t.Setenv(string(onDisk), "") // on disk there is no memory to free
 		n := run(t)

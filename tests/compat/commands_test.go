@@ -24,6 +24,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -33,6 +34,7 @@ import (
 // "exit" and the exit code if that is not 0. After a tab, it can have a regular expression that the output must match, and
 // after another tab the standard input. The first line can name a dialect. The server then also runs projections.
 func TestCommandLines(t *testing.T) {
+	testenv.FullLaneOnly(t) // it links the program and starts it for each line
 	t.Parallel()
 	dir := t.TempDir()
 	program := filepath.Join(dir, "eventstore")

@@ -60,6 +60,7 @@ func clientOf(t *testing.T, target string) *eventstore.Client {
 // The client must find the leader by gossip, and also with the hint of a follower. It must connect to a follower if
 // it prefers one.
 func TestClusterRoles(t *testing.T) {
+	parallelIfEmbedded(t)
 	target, members, _ := clusterNodes(t)
 	ctx := testContext(t)
 	leader := eventstore.State{Phase: eventstore.Connected, Addr: members[0].TCP}
@@ -100,6 +101,7 @@ func TestClusterRoles(t *testing.T) {
 // The leader is stopped. A writer with exact expected versions and a subscription must continue with the next leader.
 // No event may be lost or stored twice.
 func TestClusterLosesItsLeader(t *testing.T) {
+	parallelIfEmbedded(t)
 	if realcluster.Named(t) != nil && !realcluster.Controlled() {
 		skipUntested(t, "the test stops the leader of the cluster, and %s does not name a program for that", realcluster.Control)
 	}

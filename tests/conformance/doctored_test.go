@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -172,15 +173,15 @@ func TestReplayFindsWhatIsWrong(t *testing.T) {
 
 // The comparison must notice that the server does not close a connection.
 func TestReplaySeesAConnectionThatStaysOpen(t *testing.T) {
-	t.Parallel() // the test waits for a frame that does not come
 	lines, err := parseVectors([]byte("connection\n> 170000000300000102030405060708090a0b0c0d0e0f68656c6c6f\n" +
 		"< 170000000400000102030405060708090a0b0c0d0e0f68656c6c6f\nclosed\n"))
 	require.NoError(t, err)
-	p := newPlayer(t, eventstoretest.Run(t, eventstoretest.ForceEmbedded()), &recording{}, lines)
-	p.wait = 3 * time.Second
-	p.play()
-	require.Empty(t, p.problems)
-	require.Equal(t, []difference{{4, "connection", "closed", "open"}}, p.found)
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlayer(t, eventstoretest.Run(t, eventstoretest.InMemory()), &recording{}, lines)
+		p.play()
+		require.Empty(t, p.problems)
+		require.Equal(t, []difference{{4, "connection", "closed", "open"}}, p.found)
+	})
 }
 
 // This test plays each kind of line that is not a frame.

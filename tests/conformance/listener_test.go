@@ -199,6 +199,7 @@ func TestListenerParks(t *testing.T) {
 
 // A listener must return an error if the checkpoint is after an event that does not exist, and only then.
 func TestListenerBeyondTheEnd(t *testing.T) {
+	parallelIfEmbedded(t)
 	ctx := testContext(t)
 	srv := serve(t)
 	client := srv.Client(t)

@@ -63,11 +63,8 @@ func TestReplayNewer(t *testing.T) {
 		rec.path = path.Join(newerName, rec.path)
 		rec.list, rec.rules = list, m.rules
 		t.Run(rec.path, func(t *testing.T) {
-			if base := path.Base(rec.path); (base == "slow-reader.jsonl" || base == "writes.jsonl") && !strings.Contains(rec.path, "23.10") {
-				testenv.FullLaneOnly(t) // these take seconds, and the newest version has the same cases
-			}
-			if strings.Contains(rec.path, "21.10") || strings.Contains(rec.path, "22.10") {
-				testenv.FullLaneOnly(t) // the fast lane has the oldest and the newest version
+			if !strings.Contains(rec.path, "23.10") && !strings.Contains(rec.path, "26.1") {
+				testenv.FullLaneOnly(t) // the older versions have the same cases
 			}
 			t.Parallel() // most of the time goes into waiting
 			replay(t, rec)

@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/realcluster"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -23,6 +25,14 @@ func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
+}
+
+// parallelIfEmbedded is for a test that mostly waits, but needs a real server or cluster for itself.
+func parallelIfEmbedded(t *testing.T) {
+	t.Helper()
+	if testenv.TCP.Get() == "" && realcluster.Nodes.Get() == "" {
+		t.Parallel()
+	}
 }
 
 // numbered returns n events whose data are their event numbers, starting with first.
