@@ -158,6 +158,23 @@ func TestTheSameWriteTwiceInOneSegment(t *testing.T) {
 	}
 }
 
+func TestEachWaitingWriteTimesOutAtItsOwnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, began := run(t).peer(t), time.Now()
+		var copies []messages.ID
+		for _, stream := range []string{"a", "b"} {
+			request, second := &messages.Append{Stream: stream, Expected: core.ExpectAny, Events: events(stream)}, p.id()
+			p.write(slices.Concat(frame(t, p.id(), request), frame(t, second, request)))
+			copies = append(copies, second)
+			time.Sleep(time.Second)
+		}
+		for i, want := range []time.Duration{2 * time.Second, 3 * time.Second} {
+			require.Equal(t, messages.CommitTimeout, p.result(copies[i]))
+			require.Equal(t, want, time.Since(began))
+		}
+	})
+}
+
 // TestWhatTimesOutIsForgottenWithItsConnection checks that the end of the connection does no harm to a request that
 // waits for its timeout.
 func TestWhatTimesOutIsForgottenWithItsConnection(t *testing.T) {
