@@ -9,7 +9,6 @@ const (
 	forwardTimeout         = 4300 * time.Millisecond
 	groupsStream           = "$persistentSubscriptionConfig"
 	headerResolveLinks     = "ES-ResolveLinkTos"
-	indexMetadata          = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 	maxEventSize           = 16<<20 - 10_000
 	maxGroups              = 1000
 	maxPattern             = 4 << 10
@@ -42,6 +41,5 @@ const (
 	maxConnections         = 1000
 	spareConnections       = 50
 	maxShareRequests       = 4096
-	textOutOfBounds        = "Index was outside the bounds of the array."
 	textTrusted            = "Trusted writes aren't accepted over the external TCP interface"
 )

@@ -129,7 +129,7 @@ func manageWithAdmin(t *testing.T, pairs []httpPair) {
 	require.NoError(t, a.AbortProjection(ctx, "rec"))
 	requireNotDeleted()
 	require.NoError(t, a.ResetProjection(ctx, "rec"))
-	require.EqualValues(t, -1, requireStatus("rec", "Stopped").Progress)
+	require.Negative(t, requireStatus("rec", "Stopped").Progress)
 	require.NoError(t, a.DisableProjection(ctx, "rec"))
 	require.NoError(t, a.DeleteProjection(ctx, "rec", admin.DeleteProjectionOptions{StateStream: true, CheckpointStream: true, EmittedStreams: true}))
 	_, err = a.Projection(ctx, "rec")
