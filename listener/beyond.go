@@ -46,7 +46,8 @@ func changedError(err error, name string) error {
 			"and run the listener again", err, name)
 	}
 	return fmt.Errorf("%w; the database was restored or replaced, or events were lost in a failover: correct the read model, "+
-		"save a checkpoint from before the change as %q with Store.Save, and run the listener again", err, name)
+		"save a checkpoint from before the change as %q with Store.Save, and run the listener again; "+
+		"after a copy to another server, save the result of \"eventstore translate\" instead", err, name)
 }
 
 // isOtherHistory reports whether an error says that the checkpoint does not belong to the events of the server.
