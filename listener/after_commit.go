@@ -54,7 +54,7 @@ func (c *committed) run(ctx context.Context, log *slog.Logger, name string) {
 				return nil
 			})
 			if err != nil {
-				log.LogAttrs(ctx, slog.LevelError, "a function of AfterCommit panicked", slog.String("listener", name), slog.Any("err", err))
+				log.LogAttrs(ctx, slog.LevelError, "a function of AfterCommit panicked", slog.String("listener", name), slog.Any("err", err), invoke.Stack(err))
 			}
 		}
 	}

@@ -222,7 +222,7 @@ func (h *holder) holdFailed(ctx context.Context, s *step) (progress, error) {
 	}
 	h.hasFailed[key] = true
 	h.cfg.Logger.WarnContext(ctx, "a listener holds the events of a key", slog.String("listener", h.cfg.Name), slog.String("key", key),
-		slog.String("event", e.Target), slog.Int("attempts", s.attempts), slog.Any("err", s.lastError))
+		slog.String("event", e.Target), slog.Int("attempts", s.attempts), slog.Any("err", s.lastError), invoke.Stack(s.lastError))
 	h.problems.report(eventsHeld, e.err())
 	return p, nil
 }

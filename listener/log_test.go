@@ -57,6 +57,21 @@ func panicking(context.Context, eventstore.ResolvedEvent) error { panic("a mista
 
 const givenUp = `msg="a listener gave up on an event" listener=s event=0@s attempts=2 err="the handler panicked: a mistake" recorded_in=skipped-s`
 
+func TestAPanicIsLoggedWithItsStack(t *testing.T) {
+	for message, policy := range map[string]listener.Policy{
+		"has a problem": listener.RetryForever, "holds": listener.RetryThenHold(2),
+		"gave up": listener.RetryThenSkip(2), "stopped with an error": listener.RetryThenStop(2),
+	} {
+		bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
+			write(t, c, 0, 1)
+			l, err := kinds["tx"](c, listener.Config{Stream: "s", OnFailure: policy}, panicking)
+			require.NoError(t, err)
+			_ = runFor(t, l, 2*time.Second)
+			require.Regexp(t, `msg="[^"]*`+message+`.* stack=".*listener_test.panicking`, log.String())
+		})
+	}
+}
+
 func TestEachKindLogsASkippedEvent(t *testing.T) {
 	for name, kind := range kinds {
 		t.Run(name, func(t *testing.T) {

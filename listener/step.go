@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/logtopic"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
@@ -135,7 +136,7 @@ func (s *step) skip(ctx context.Context) error {
 	s.cfg.Logger.LogAttrs(logtopic.With(ctx, logtopic.SkippedEvent), slog.LevelWarn, "a listener gave up on an event",
 		slog.String("listener", s.cfg.Name),
 		slog.String("event", fmt.Sprintf("%d@%s", o.Number, o.Stream)), slog.Int("attempts", s.attempts),
-		slog.Any("err", s.lastError), slog.String("recorded_in", s.failures.stream))
+		slog.Any("err", s.lastError), slog.String("recorded_in", s.failures.stream), invoke.Stack(s.lastError))
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/logtopic"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
@@ -21,7 +22,7 @@ var (
 	// does not apply.
 	ErrStoreUnavailable = errors.New("the store is not available")
 	// ErrCommitRefused means that the database refused to commit what a handler wrote. See [TxStore].
-	ErrCommitRefused = errors.New("the store has refused the transaction")
+	ErrCommitRefused = errors.New("the database has refused what the handler wrote")
 )
 
 // storeError is an error of the store. It says nothing about the events, so that Config.OnFailure does not apply.
@@ -182,9 +183,9 @@ func (ps *problems) report(p problem, err error) {
 	ctx := logtopic.With(context.Background(), problemTopics[p])
 	switch {
 	case event != "":
-		log.WarnContext(ctx, "a listener has a problem", name, what, slog.String("event", event), began, slog.Any("err", err), then)
+		log.WarnContext(ctx, "a listener has a problem", name, what, slog.String("event", event), began, slog.Any("err", err), then, invoke.Stack(err))
 	case p != leaseTaken:
-		log.WarnContext(ctx, "a listener has a problem", name, what, began, slog.Any("err", err), then)
+		log.WarnContext(ctx, "a listener has a problem", name, what, began, slog.Any("err", err), then, invoke.Stack(err))
 	case isNew: // a warning, because the default logger drops lower levels, and the owner may have crashed
 		log.WarnContext(ctx, "a listener is waiting", name, what, began, then, slog.String("advice", ps.cfg.leaseAdvice()))
 	default: // the owner is alive, and waiting is the usual state of all instances but one
@@ -196,7 +197,7 @@ func (ps *problems) report(p problem, err error) {
 // and drop its result. A closed client is how programs end.
 func logEnd(log *slog.Logger, err error) {
 	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
-		log.Error("a listener or fan-out stopped with an error", slog.Any("err", err))
+		log.Error("a listener or fan-out stopped with an error", slog.Any("err", err), invoke.Stack(err))
 	}
 }
 

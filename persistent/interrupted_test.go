@@ -128,10 +128,17 @@ func TestFailingHandlersAreLoggedAfterGrowingPauses(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		calls := 0
-		require.NoError(t, g.Run(ctx, 1, func(context.Context, *persistent.Message) error { calls++; return errors.New("no route to the bank") }))
+		require.NoError(t, g.Run(ctx, 1, func(context.Context, *persistent.Message) error {
+			calls++
+			if calls == 1 {
+				panic("a mistake")
+			}
+			return errors.New("no route to the bank")
+		}))
 		require.NoError(t, g.Close())
 		require.Greater(t, calls, 1000)
 		require.Equal(t, 6, strings.Count(log.String(), `notice=Failed`), "after 0, 1, 3, 7, 15 and 31 minutes")
 		require.Contains(t, log.String(), `err="no route to the bank"`)
+		require.Regexp(t, `a mistake" stack=".*interrupted_test.go`, log.String())
 	})
 }

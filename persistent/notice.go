@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 )
 
 // Kind identifies what a [Notice] reports.
@@ -107,7 +109,7 @@ func (s *Subscription) logProblem(n Notice) {
 	s.mu.Unlock()
 	if due {
 		s.loggerOf(n.Message).Warn("a persistent subscription has a problem",
-			slog.String("notice", n.Kind.String()), slog.Time("since", since), slog.Any("err", n.Err))
+			slog.String("notice", n.Kind.String()), slog.Time("since", since), slog.Any("err", n.Err), invoke.Stack(n.Err))
 	}
 }
 

@@ -157,8 +157,10 @@ func (s *Subscription) ackOrNack(ctx context.Context, m *Message, err error) {
 	case !errors.As(err, &nack) && ctx.Err() != nil:
 		s.returnToRecv(m)
 	case nack == nil:
+		failed := Notice{Kind: NoticeFailed, Err: err, Message: m}
+		s.logProblem(failed) // first, because the nack logs only the text of err, and not the stack of a panic
 		s.retryOrPark(ctx, m, s.cfg.RetryDelay, err.Error())
-		s.notify(Notice{Kind: NoticeFailed, Err: err, Message: m})
+		s.notify(failed)
 	case nack.action() == ActionRetry && nack.Delay > 0:
 		s.retryOrPark(ctx, m, nack.Delay, nack.Reason)
 	case nack.action() == ActionRetry:

@@ -3,6 +3,7 @@ package invoke
 
 import (
 	"errors"
+	"log/slog"
 	"runtime/debug"
 
 	"github.com/goeventstore/eventstore"
@@ -20,4 +21,13 @@ func Handler(handler func() error) (err error) {
 		}
 	}()
 	return handler()
+}
+
+// Stack returns the stack trace of a panic for a log message. For another error it returns an attribute that handlers ignore.
+func Stack(err error) slog.Attr {
+	var panicked *eventstore.PanicError
+	if !errors.As(err, &panicked) {
+		return slog.Attr{}
+	}
+	return slog.String("stack", string(panicked.Stack))
 }
