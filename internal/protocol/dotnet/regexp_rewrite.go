@@ -10,7 +10,7 @@ import (
 )
 
 // token matches the parts of a pattern that rewrite needs to tell apart.
-var token = regexp.MustCompile(`(?s)^(?:\\[pP]\{[\w-]+\}|\\c.|\\?.)`)
+var token = regexp.MustCompile(`(?s)^(?:\\[pP]\{[\w-]+\}|\\u[[:xdigit:]]{4}|\\c.|\\?.)`)
 
 var posixClass = regexp.MustCompile(`^\[:\^?[a-z]+:\]`)
 
@@ -90,5 +90,27 @@ func ExpandUnicode(pattern string) string {
 			return block.inClass()
 		}
 		return "[" + block.inClass() + "]"
+	})
+}
+
+var surrogate = regexp.MustCompile(`^\\u[dD][89a-fA-F]`)
+
+// ForRegexp2 is ExpandUnicode for the engine regexp2. That searches and compares literals and classes as strings of Go, in
+// which all halves of characters become U+FFFD. So each half joins a large range of its own, which no text in UTF-16 has.
+func ForRegexp2(pattern string) string {
+	const first = 0xF0000
+	previous, last := "", first+1000
+	return rewrite(ExpandUnicode(pattern), func(part string, inClass bool) string {
+		endsRange := inClass && previous == "-"
+		previous = part
+		if endsRange || !surrogate.MatchString(part) {
+			return part
+		}
+		last++
+		members := fmt.Sprintf("%c-%c%s", first, last, part)
+		if inClass {
+			return members
+		}
+		return "[" + members + "]"
 	})
 }

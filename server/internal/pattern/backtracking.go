@@ -32,7 +32,7 @@ func compileBacktracking(pattern string) (b *backtracking, err error) {
 			b, err = nil, fmt.Errorf("parser panic: %v", cause)
 		}
 	}()
-	pattern = dotnet.ExpandUnicode(pattern)
+	pattern = dotnet.ForRegexp2(pattern)
 	tree, err := syntax.Parse(pattern, syntax.ParseOptions{})
 	if invalid := new(syntax.Error); errors.As(err, &invalid) { // its text repeats the whole pattern
 		return nil, fmt.Errorf(string(invalid.Code), invalid.Args...)

@@ -40,6 +40,8 @@ var cases = []struct {
 	{`^[[:alpha:]]$`, true, []string{"a]", ":]"}, []string{"a"}},
 	{`^(a+)+$`, true, []string{"aa"}, []string{strings.Repeat("a", 20) + "!"}},
 	{pythonDefault, false, []string{"Placed", "$", "Results", "PersistentConfig"}, []string{"$>", "Result", "PersistentConfig1"}},
+	{`(?:aba|😀+)(?!x)`, false, []string{"😀", "b😀"}, []string{"😁", "😀x", "\ufffd\ufffd"}},
+	{`^(?!a😀b)a😁b|^[😀]{2}\uD83D[\uDE00-\uDE02]$`, false, []string{"a😁b", "😀😁"}, []string{"a😀b", "😀😃"}},
 	{`(?<=Ge)ä`, false, []string{"Geändert"}, []string{"ä"}},
 	{`(?i)^(\w+)-\1$`, false, []string{"twice-TWICE"}, []string{"a-b"}},
 	{`^(?>a+)a|^b{1001}$`, false, []string{strings.Repeat("b", 1001)}, []string{"aaa"}},

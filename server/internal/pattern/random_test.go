@@ -65,7 +65,7 @@ func compareWithRegexp2(t *testing.T, seed uint64, texts ...string) {
 	t.Helper()
 	g := generator{rand.New(rand.NewPCG(seed, 0))}
 	pattern := g.pattern()
-	reference, err := regexp2.Compile(dotnet.ExpandUnicode(pattern))
+	reference, err := regexp2.Compile(dotnet.ForRegexp2(pattern))
 	require.NoError(t, err, pattern)
 	translated, err := dotnet.CompileRegexp(pattern)
 	if err != nil {
