@@ -263,10 +263,17 @@ func TestResultsOfTheWriterThatFailTheCommand(t *testing.T) {
 	}
 }
 
+// Events and states each have their own list.
 func TestAllowedTypes(t *testing.T) {
+	es := run(t).Client(t)
+	others := []string{"google.protobuf.StringValue"}
 	allowed := []string{"google.protobuf.StringValue", "google.protobuf.Int64Value"}
-	n := start(t, run(t).Client(t), chief.Config{CheckTypes: true, EventTypes: allowed, StateTypes: allowed})
-	require.Equal(t, int64(5), balanceOf(n.ok("7", "5").GetState()))
+	_, err := start(t, es, chief.Config{CheckTypes: true, EventTypes: others, StateTypes: allowed}).process(t.Context(), "7", "5")
+	requireStatus(t, err, codes.InvalidArgument, "invalid event")
+	_, err = start(t, es, chief.Config{CheckTypes: true, EventTypes: allowed, StateTypes: others}).process(t.Context(), "7", "5")
+	requireStatus(t, err, codes.InvalidArgument, "invalid state")
+	n := start(t, es, chief.Config{CheckTypes: true, EventTypes: allowed, StateTypes: allowed})
+	require.Equal(t, int64(5), balanceOf(n.ok("7", "5").GetState()), "the refused commands have stored nothing")
 }
 
 func TestConfigsThatAreNotValid(t *testing.T) {
