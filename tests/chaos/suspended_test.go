@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -25,10 +26,6 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
-
-// suspendTime is how long a process is suspended. It is longer than the timeout of heartbeats, which is shorter in the
-// fast lane.
-var suspendTime = testenv.ByLane(1500*time.Millisecond, 5*time.Second)
 
 // startProcess starts this program again to run one test, which does nothing unless it is started in this way.
 func startProcess(t *testing.T, test, argument string) (p *exec.Cmd, lines *bufio.Scanner) {
@@ -62,11 +59,11 @@ func nextLine(t *testing.T, lines *bufio.Scanner, prefix string) string {
 	return ""
 }
 
-func suspendProcess(t *testing.T, p *exec.Cmd) {
+// awaitIncrease waits until a counter has grown.
+func awaitIncrease(t *testing.T, counter *atomic.Int64, what string) {
 	t.Helper()
-	require.NoError(t, p.Process.Signal(syscall.SIGSTOP))
-	time.Sleep(suspendTime)
-	require.NoError(t, p.Process.Signal(syscall.SIGCONT))
+	before := counter.Load()
+	require.Eventually(t, func() bool { return counter.Load() > before }, time.Minute, time.Millisecond, what)
 }
 
 // TestServerProcess is the server process of TestAServerThatStandsStill.
@@ -94,11 +91,11 @@ func countDials(dials *atomic.Int64) eventstore.Option {
 func TestAServerThatStandsStill(t *testing.T) {
 	t.Parallel()
 	p, lines := startProcess(t, "TestServerProcess", "")
-	var dials atomic.Int64
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var dials, appends atomic.Int64
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	short := []eventstore.Option{eventstore.WithHeartbeat(100*time.Millisecond, 400*time.Millisecond)}
-	c, err := eventstore.Connect(ctx, nextLine(t, lines, "serves "), append(testenv.ByLane(short, nil), countDials(&dials))...)
+	c, err := eventstore.Connect(ctx, nextLine(t, lines, "serves "), countDials(&dials),
+		eventstore.WithHeartbeat(100*time.Millisecond, 400*time.Millisecond), eventstore.WithMaxAttempts(1000)) // a busy machine causes more attempts
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close()) }()
 	var want []uuid.UUID
@@ -115,20 +112,17 @@ func TestAServerThatStandsStill(t *testing.T) {
 			}
 			want = append(want, e.ID)
 			next = r.Last
+			appends.Add(1)
 		}
 		appended <- nil
 	}()
-	time.Sleep(200 * time.Millisecond) // so that the client is in the middle of its appends
+	awaitIncrease(t, &appends, "an append")
 	require.NoError(t, p.Process.Signal(syscall.SIGSTOP))
-	time.Sleep(suspendTime)
-	for dials.Load() == 1 && ctx.Err() == nil { // a client that has stood still itself gives the server more time
-		time.Sleep(10 * time.Millisecond)
-	}
+	awaitIncrease(t, &dials, "a new connection")
 	require.NoError(t, p.Process.Signal(syscall.SIGCONT))
-	require.NoError(t, c.Ping(ctx))
+	awaitIncrease(t, &appends, "an append after the suspension")
 	enough.Store(true)
 	require.NoError(t, <-appended)
-	require.Greater(t, dials.Load(), int64(1))
 	var stored []uuid.UUID
 	for e, err := range c.ReadStream(ctx, stream, eventstore.Start) {
 		require.NoError(t, err)
@@ -145,15 +139,16 @@ func TestClientProcess(t *testing.T) {
 	var dials atomic.Int64
 	c, err := eventstore.Connect(t.Context(), os.Getenv("CHAOS_ARGUMENT"), countDials(&dials))
 	require.NoError(t, err)
+	continued := make(chan os.Signal, 1)
+	signal.Notify(continued, syscall.SIGCONT)
 	fmt.Println("\nconnected")
-	ended := make(chan struct{})
-	go func() { _, _ = os.Stdin.Read(make([]byte, 1)); close(ended) }()
-	for start := time.Now(); time.Since(start) < suspendTime+2*time.Second; {
+	for len(continued) == 0 {
 		require.NoError(t, c.Ping(t.Context()))
-		time.Sleep(10 * time.Millisecond)
+	}
+	for range 10 {
+		require.NoError(t, c.Ping(t.Context()))
 	}
 	fmt.Printf("\nconnections %d\n", dials.Load())
-	<-ended
 	require.NoError(t, c.Close())
 }
 
@@ -176,8 +171,9 @@ func TestAClientThatStandsStill(t *testing.T) {
 	}()
 	p, lines := startProcess(t, "TestClientProcess", "tcp://"+l.Addr().String())
 	nextLine(t, lines, "connected")
-	time.Sleep(200 * time.Millisecond) // so that the client is in the middle of its calls
-	suspendProcess(t, p)
+	require.NoError(t, p.Process.Signal(syscall.SIGSTOP))
+	time.Sleep(5 * time.Second) // longer than the timeout of heartbeats
+	require.NoError(t, p.Process.Signal(syscall.SIGCONT))
 	require.Equal(t, "1", nextLine(t, lines, "connections "))
 }
 
@@ -238,11 +234,12 @@ func largeAppends(t *testing.T) bool {
 		_, err := p.Wait(ctx)
 		require.NoError(t, err)
 	}
-	require.NoError(t, c.Close())                                                                           // after this nothing writes to the log
-	if text := log.String(); strings.Contains(text, "stood still") || strings.Contains(text, "suspended") { // logged by package conn
-		t.Log("this machine paused:\n" + log.String())
+	require.NoError(t, c.Close()) // after this nothing writes to the log
+	text := log.String()
+	if strings.Contains(text, "process stalled") { // logged by package conn
+		t.Log("this machine paused:\n" + text)
 		return false
 	}
-	require.EqualValues(t, 1, dials.Load(), log.String())
+	require.EqualValues(t, 1, dials.Load(), text)
 	return true
 }
