@@ -75,7 +75,7 @@ func TestOutagesCostNoEvent(t *testing.T) {
 	const migration = `BEGIN; ALTER TABLE effects ADD COLUMN more TEXT`
 	for name, c := range map[string]struct{ settings, begin, end, says string }{
 		"statement_timeout":  {" statement_timeout=100", migration, `COMMIT`, statementTimeout},
-		"lock_timeout":       {" lock_timeout=50", migration, `COMMIT`, "lock timeout"},
+		"lock_timeout":       {" lock_timeout=50", migration, `COMMIT`, lockTimeout},
 		"locked rows":        {" statement_timeout=100", `BEGIN; INSERT INTO effects (seq, n) SELECT i, 0 FROM generate_series(2, 9999) i`, `ROLLBACK`, statementTimeout},
 		"missing permission": {"", `REVOKE INSERT ON effects FROM CURRENT_USER`, `GRANT INSERT ON effects TO CURRENT_USER`, "permission denied"},
 		"full disk":          {"", failInserts("disk_full"), `DROP FUNCTION fail CASCADE`, "53100"},

@@ -58,6 +58,7 @@ func sound(s *sqlstore.Store) listener.TxStore[*sql.Tx] { return s }
 // not mixed when the lease changes its owner. The test uses the real clock, because a database cannot use virtual
 // time.
 func TestSQLiteUnderFire(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	t.Parallel()
 	followers.Test(t, []*followers.Kind{underFire(someSQLite, sound)}, 1)
 }

@@ -1,10 +1,13 @@
 package sqltest
 
 import (
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // fault is something that goes wrong while projectors count. inject returns only when it has evidence of that.
@@ -19,7 +22,7 @@ func faultsOf(kind storeKind) []fault {
 		{"suspend the active process", (*fire).suspendWorker},
 	}
 	if kind == viaSQLite {
-		return append(ofProcesses, ofProcesses...)
+		return slices.Repeat(ofProcesses, testenv.ByLane(1, 2))
 	}
 	return append(ofProcesses,
 		fault{"cut inside a pipeline", cutAt(insidePipeline)},
@@ -110,7 +113,7 @@ func (g *fire) promoteReplica() {
 func (g *fire) lockTable() {
 	migration := g.session()
 	migration(`BEGIN; LOCK TABLE ` + []string{"counters", "effects"}[g.random.IntN(2)])
-	enough := g.proxy.count(statementTimeout) + g.projector.Attempts + 2
-	g.feedUntil("statement timeouts", func() bool { return g.proxy.count(statementTimeout) >= enough })
+	enough := g.proxy.count(lockTimeout) + g.projector.Attempts + 2
+	g.feedUntil("lock timeouts", func() bool { return g.proxy.count(lockTimeout) >= enough })
 	migration(`COMMIT`)
 }

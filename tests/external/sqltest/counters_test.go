@@ -114,7 +114,7 @@ func newFire(t *testing.T, p projector, random *rand.Rand, processes int) *fire 
 	} else {
 		g.server = pg.Run(t)
 		g.fixture = fixtureOn(t, p.Kind, g.server)
-		g.source += " statement_timeout=150"
+		g.source += " lock_timeout=150" // unlike statement_timeout, it lets a busy machine finish its statements
 		g.badTypes = badInPostgres
 	}
 	g.exec(`CREATE TABLE counters (id BIGINT PRIMARY KEY, total BIGINT NOT NULL)`)

@@ -30,6 +30,7 @@ func storeEvents(t *testing.T, d database) {
 }
 
 func TestEventsInSQLite(t *testing.T) {
+	t.Parallel()
 	for name, pragmas := range map[string][]string{
 		"as recommended":          usual,
 		"without busy_timeout":    {"busy_timeout(0)", "journal_mode(wal)", "synchronous(off)"},
@@ -52,6 +53,7 @@ func TestEventsInSQLite(t *testing.T) {
 }
 
 func TestEventsInPostgres(t *testing.T) {
+	t.Parallel()
 	d := postgres(t)
 	d.source += " default_transaction_isolation=serializable" // the storage does not use it
 	storeEvents(t, d)

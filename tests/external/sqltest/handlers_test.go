@@ -128,7 +128,7 @@ func TestARebuildInSQLiteLetsOthersWrite(t *testing.T) {
 	for range 3 {
 		before := rebuild.Status().Handled
 		f.await("more of the rebuild", func() bool { return rebuild.Status().Handled > before })
-		f.exec(`INSERT INTO history VALUES (-1)`) // fails after its busy_timeout of 5 s
+		f.exec(`INSERT INTO history VALUES (-1)`) // fails after its busy_timeout
 		f.write(1)
 		f.requireExact()
 	}

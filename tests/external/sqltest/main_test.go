@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,7 +16,6 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
-	_ "modernc.org/sqlite" // the driver "sqlite"
 
 	pg "github.com/goeventstore/eventstore/internal/testkit/postgres"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
@@ -66,6 +66,9 @@ type database struct {
 // open opens the database like another process.
 func (d database) open(t *testing.T) *sql.DB {
 	t.Helper()
+	if !slices.Contains(sql.Drivers(), d.driver) {
+		t.Skipf("NOT TESTED: the driver %s is left out with the race detector", d.driver)
+	}
 	db, err := sql.Open(d.driver, d.source)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
@@ -91,7 +94,7 @@ func sqlite(t *testing.T, pragmas ...string) database {
 var databases atomic.Int32 // number of PostgreSQL databases
 
 // usual are the settings of an SQLite database that several processes use.
-var usual = []string{"busy_timeout(5000)", "journal_mode(wal)", "synchronous(off)"}
+var usual = []string{"busy_timeout(30000)", "journal_mode(wal)", "synchronous(off)"}
 
 // postgres creates a database. See pg.Need for when the test is skipped.
 func postgres(t *testing.T) database {

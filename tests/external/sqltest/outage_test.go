@@ -83,6 +83,7 @@ func TestLostConnectionsAreNoFailuresOfEvents(t *testing.T) {
 // sql.Open without settings: SQLite does not wait for readers, and has no write-ahead log. A report reads nearly all
 // the time.
 func TestReadersAreNoFailuresOfEvents(t *testing.T) {
+	t.Parallel()
 	d := sqlite(t, "busy_timeout(0)")
 	reader := d.open(t)
 	_, err := reader.ExecContext(t.Context(), `CREATE TABLE balances AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 50) SELECT i FROM n`)

@@ -326,7 +326,7 @@ func TestSwitchingBetweenTheStores(t *testing.T) {
 	stopPrevious := func() {}
 	for _, kind := range []storeKind{viaSQL, viaQueue, viaSQL, viaQueue} {
 		f.kind = kind
-		l, err := f.open("").newTx(f.client, shortLease(), apply)
+		l, err := f.open("").newTx(f.client, strict(), apply)
 		require.NoError(t, err)
 		f.run(l)
 		f.write(200)

@@ -15,6 +15,7 @@ import (
 )
 
 func TestPartitionsLeaveAConnectionForTheirLeases(t *testing.T) {
+	t.Parallel()
 	each(t, "a pool of three", []storeKind{viaQueue}, func(t *testing.T, f *fixture) {
 		f.write(40)
 		store, open := f.open(" pool_max_conns=3"), make(chan struct{})

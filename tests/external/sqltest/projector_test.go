@@ -10,7 +10,6 @@ import (
 	"os"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -129,9 +128,6 @@ func (p projector) run(ctx context.Context) error {
 		return err
 	}
 	store, err := p.Kind.open(ctx, p.Source)
-	for sqltx.State(err) == "57014" { // a busy machine has exceeded statement_timeout
-		store, err = p.Kind.open(ctx, p.Source)
-	}
 	if err != nil {
 		return err
 	}

@@ -278,6 +278,7 @@ func (p *proxy) redirect(socket string) {
 const (
 	readOnly         = "25006"
 	statementTimeout = "statement timeout"
+	lockTimeout      = "lock timeout"
 )
 
 // count returns how many errors of the server have this text in their code or message.

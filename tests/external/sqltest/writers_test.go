@@ -130,6 +130,7 @@ func updateAtOnce(t *testing.T, writers []*eventWriter, seed uint64) {
 
 // Several writers change one stream in SQLite. It has no faults of connections, but all writers wait for each other.
 func TestEventsOfSeveralWritersInSQLite(t *testing.T) {
+	t.Parallel()
 	for _, mode := range []string{"wal", "delete"} {
 		t.Run(mode, func(t *testing.T) {
 			d := sqlite(t, "busy_timeout(0)", "journal_mode("+mode+")", "synchronous(off)")
@@ -216,6 +217,7 @@ func (l *lossy) arm(on bool) {
 // Several writers change one stream while their connections break. No event is lost or stored twice, and each writer sees the
 // right state. After a lost reply to a COMMIT, the storage finds out whether the events are stored.
 func TestEventsWithLostConnections(t *testing.T) {
+	t.Parallel()
 	d, seed := postgres(t), kills.Make(t, 0).Seed
 	network, writers := newLossy(t, d, seed), make([]*eventWriter, 4)
 	for i := range writers {
@@ -230,6 +232,7 @@ func TestEventsWithLostConnections(t *testing.T) {
 // PostgreSQL is stopped and started again, or crashes, while several writers change one stream. No event is lost or stored
 // twice, and each writer sees the right state. The environment variable KILLS is the number of restarts.
 func TestEventsWithRestartsOfPostgres(t *testing.T) {
+	t.Parallel()
 	c := pg.Run(t)
 	d, plan := database{sqlstore.Postgres, "pgx", c.Source("postgres")}, kills.Make(t, testenv.ByLane(2, 6))
 	writers, stored, stop := make([]*eventWriter, 4), make(chan struct{}), make(chan struct{})
