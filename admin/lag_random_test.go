@@ -25,6 +25,9 @@ func TestLagEqualsACountOfTheWaitingMessages(t *testing.T) {
 		dialect, err := server.ParseDialect(name)
 		require.NoError(t, err)
 		for j, stream := range []string{"jobs-é", eventstore.AllStreams} {
+			if testenv.ByLane((i+j)%4 != 1, false) { // the fast lane has a quarter of the pairs
+				continue
+			}
 			for seed := range faultnet.Seeds(t, testenv.ByLane(1, 10)) {
 				t.Run(fmt.Sprintf("%s/%s/seed=%d", name, stream, seed), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {

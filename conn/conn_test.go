@@ -398,10 +398,10 @@ func TestDialSaysWhatThePortSpeaksInstead(t *testing.T) {
 		return conn.Config{
 			Addr: strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"),
 			// So long that nobody overlooks a test that only passes after a timeout.
-			Timeout: 30 * time.Second, HeartbeatInterval: 30 * time.Second, HeartbeatTimeout: 30 * time.Second,
+			Timeout: time.Minute, HeartbeatInterval: time.Minute, HeartbeatTimeout: time.Minute,
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()

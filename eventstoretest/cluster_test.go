@@ -13,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // inCluster runs a test with a cluster of three nodes, in virtual time.
@@ -73,6 +74,9 @@ func TestFollowerWithoutAValidHint(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "no address" && name != "the other follower" {
+				testenv.FullLaneOnly(t)
+			}
 			inCluster(t, func(t *testing.T, s *eventstoretest.ClusterServer) {
 				leader, followers := s.Leader(), s.Followers()
 				wrong := followers[0]

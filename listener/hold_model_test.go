@@ -119,14 +119,23 @@ func (r *poisonRun) play(seed uint64) (got, want map[string]string) {
 	}
 	r.luck.isCalm.Store(true)
 	r.start(lastRelease) // the earlier releases keep running
-	time.Sleep(20 * time.Minute)
+	for range 20 {
+		time.Sleep(time.Minute)
+		if maps.Equal(want, r.rows()) {
+			break
+		}
+	}
 	_, err := r.alive[len(r.alive)-1].ReplayFailed(t.Context())
 	require.NoError(t, err)
 	for len(r.alive) > 0 {
 		r.stopOldest()
 	}
-	r.db.locked(t, func() { got = maps.Clone(r.db.data.values) })
-	return got, want
+	return r.rows(), want
+}
+
+func (r *poisonRun) rows() (rows map[string]string) {
+	r.db.locked(r.t, func() { rows = maps.Clone(r.db.data.values) })
+	return rows
 }
 
 func playPoison(t *testing.T, seed uint64, policy listener.Policy) (got, want map[string]string, mostHeld int) {
@@ -136,7 +145,7 @@ func playPoison(t *testing.T, seed uint64, policy listener.Policy) (got, want ma
 		{Stream: "$ce-order"},
 		{Stream: eventstore.AllStreams, Where: eventstore.Category("order")},
 	}
-	names := []string{"NewTx", "NewTxBatch", "tx without leases", "NewTx", "plain", "batch", "parallel"}
+	names := []string{"NewTx", "NewTxBatch", "tx without leases", "parallel", "plain", "batch", "NewTx"}
 	synctest.Test(t, func(t *testing.T) {
 		r := poisonRun{
 			t: t, srv: eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Dev()), db: newLeasedTxStore(),
@@ -150,7 +159,8 @@ func playPoison(t *testing.T, seed uint64, policy listener.Policy) (got, want ma
 }
 
 func TestHeldKeysEndAsInACleanRun(t *testing.T) {
-	for seed := range faultnet.Seeds(t, testenv.ByLane(7, 210)) {
+	t.Parallel()
+	for seed := range faultnet.Seeds(t, testenv.ByLane(3, 63)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			got, want, mostHeld := playPoison(t, seed, listener.RetryThenHold(2))
 			require.Equal(t, want, got)

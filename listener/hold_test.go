@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -190,6 +191,9 @@ func TestAListenerBlocksInsteadOfHoldingTooMuch(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "events" {
+				testenv.FullLaneOnly(t)
+			}
 			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 				keys, events := fill(t, c)
 				writeTypes(t, c, "order-last", "placed")

@@ -181,7 +181,7 @@ func TestAListenerGoesOnWhenTheAttemptsOfTheClientAreSpent(t *testing.T) {
 			return eventstoretest.Pass
 		})
 		srv.Cut()
-		time.Sleep(time.Minute)
+		time.Sleep(testenv.ByLane(15*time.Second, time.Minute))
 		end()
 		write(t, writer, 0, 5)
 		time.Sleep(time.Minute)

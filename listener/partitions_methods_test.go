@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -348,7 +349,7 @@ func TestOneReportCoversAllPartitions(t *testing.T) {
 		order, err := report.Position().Compare(written.Checkpoint())
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, order, 0)
-		time.Sleep(time.Hour)
+		time.Sleep(testenv.ByLane(5*time.Minute, time.Hour))
 		_, later := lastReport(t, m.client, "l")
 		require.Equal(t, number, later, "nothing has happened")
 

@@ -20,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -486,7 +487,7 @@ func TestAnIdleInstanceWritesNoMoreWithPartitions(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			from, err := m.client.LastEvent(t.Context(), eventstore.AllStreams)
 			require.NoError(t, err)
-			time.Sleep(30 * time.Minute)
+			time.Sleep(testenv.ByLane(5*time.Minute, 30*time.Minute))
 			for e, err := range m.client.ReadAll(t.Context(), from.Checkpoint(), eventstore.RawLinks()) {
 				require.NoError(t, err)
 				if e.Event.Type == "checkpoint" {

@@ -282,6 +282,7 @@ var probedStates = map[string]func(*testing.T, *replicas){
 	},
 }
 
+// The fast lane has each state with one source, and for the other sources the states in which they differ most.
 func TestEachInstanceKnowsTheReadModel(t *testing.T) {
 	for protocol, version := range map[string]string{"TCP": "", "gRPC": "26.1"} {
 		for name, source := range probedSources() {
@@ -289,7 +290,9 @@ func TestEachInstanceKnowsTheReadModel(t *testing.T) {
 				cannotLag := state == "server lags" && source.hold == nil
 				lacksIndexes := source.needsGRPC && version == ""
 				isRepetition := version != "" && !source.needsGRPC && name != "Category"
-				if cannotLag || lacksIndexes || testenv.ByLane(isRepetition, false) {
+				isMainState := state == "rebuilding" || state == "server lags"
+				isMainCase := isMainState || name == "$ce- with Where"
+				if cannotLag || lacksIndexes || testenv.ByLane(isRepetition || !isMainCase, false) {
 					continue
 				}
 				t.Run(protocol+"/"+name+"/"+state, func(t *testing.T) {

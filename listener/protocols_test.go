@@ -24,6 +24,9 @@ func TestACheckpointContinuesOverTheOtherProtocol(t *testing.T) {
 		for kind, filter := range map[string]eventstore.Filter{"all": {}, "filtered": eventstore.StreamPrefix("order")} {
 			for first, protocol := range []string{"TCP", "gRPC"} {
 				t.Run(fmt.Sprintf("%s %s, %s first", version, kind, protocol), func(t *testing.T) {
+					if (version == "26.1") != (protocol == "gRPC") {
+						testenv.FullLaneOnly(t)
+					}
 					synctest.Test(t, func(t *testing.T) { changeProtocols(t, dialect, filter, first) })
 				})
 			}

@@ -18,11 +18,13 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/restore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/storetest"
 )
 
 func TestStores(t *testing.T) {
+	t.Parallel() // the tests of leases mostly wait
 	t.Run("memory", func(t *testing.T) {
 		s := listener.MemoryStore()
 		storetest.Run(t, func(*testing.T) listener.Store { return s })
@@ -33,12 +35,11 @@ func TestStores(t *testing.T) {
 		storetest.Run(t, func(*testing.T) listener.Store { return listener.FileStore(dir) })
 	})
 	t.Run("stream", func(t *testing.T) {
-		t.Parallel() // the tests of leases mostly wait
 		srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 		storetest.Run(t, func(t *testing.T) listener.Store { return listener.StreamStore(srv.Client(t), "checkpoint-") })
 	})
 	t.Run("the store of other tests", func(t *testing.T) {
-		t.Parallel()
+		testenv.FullLaneOnly(t)
 		s := newLeasedTxStore()
 		storetest.RunTx(t, func(*testing.T) listener.TxStore[*txData] { return s }, storetest.Effects[*txData]{
 			Put: func(_ context.Context, tx *txData, key, value string) error {

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -158,18 +159,15 @@ func TestReaderErrorsForBadFrames(t *testing.T) {
 // A peer that announces 64 MiB and sends little must not make the reader allocate 64 MiB.
 func TestReaderGrowsOnlyWithReceivedBytes(t *testing.T) {
 	wire := append([]byte{0, 0, 0, 4}, make([]byte, 1000)...)
-	var r *messages.Reader
-	allocated := testing.Benchmark(func(b *testing.B) {
-		b.Helper()
-		b.ReportAllocs()
-		for b.Loop() {
-			r = messages.NewReader(bytes.NewReader(wire), 64)
-			if _, err := r.Next(); !errors.Is(err, io.ErrUnexpectedEOF) {
-				b.Fatal(err)
-			}
-		}
-	}).AllocedBytesPerOp()
-	require.Less(t, allocated, int64(16<<10))
+	const readers = 100
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range readers {
+		_, err := messages.NewReader(bytes.NewReader(wire), 64).Next()
+		require.ErrorIs(t, err, io.ErrUnexpectedEOF)
+	}
+	runtime.ReadMemStats(&after)
+	require.Less(t, (after.TotalAlloc-before.TotalAlloc)/readers, uint64(16<<10))
 }
 
 type mute struct{}

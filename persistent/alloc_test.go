@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 )
@@ -91,7 +92,7 @@ func TestAllocLeftOut(t *testing.T) {
 	g := fed(t, eventstore.StreamPrefix("other-"))
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	for g.Stats().Filtered < 50_000 {
+	for g.Stats().Filtered < testenv.ByLane[int64](10_000, 50_000) {
 		silent(t, g, 20*time.Millisecond)
 	}
 	runtime.ReadMemStats(&after)

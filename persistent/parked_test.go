@@ -33,6 +33,7 @@ func TestHandlersParkAtTheLastRetry(t *testing.T) {
 		"20.10, Config.MaxRetries": {server.Dialect20(), 2, byClient},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel() // it waits for the retries
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			test.dialect.TLS = false

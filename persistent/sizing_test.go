@@ -161,7 +161,7 @@ func (o *outcome) busy(l load) float64 {
 
 func TestTheDefaultsKeepHandlersBusyAndRepeatNothing(t *testing.T) {
 	const ms, s = time.Millisecond, time.Second
-	for _, takes := range testenv.ByLane([]time.Duration{ms, s, 20 * s}, []time.Duration{ms, 10 * ms, 100 * ms, s, 2 * s, 4 * s, 10 * s, 20 * s}) {
+	for _, takes := range testenv.ByLane([]time.Duration{ms, 20 * s}, []time.Duration{ms, 10 * ms, 100 * ms, s, 2 * s, 4 * s, 10 * s, 20 * s}) {
 		for _, handlers := range testenv.ByLane([]int{1, 12}, []int{1, 8, 12, 64}) {
 			for _, failing := range testenv.ByLane([]int{1}, []int{0, 1}) {
 				for _, roundTrip := range testenv.ByLane([]time.Duration{20 * ms}, []time.Duration{0, 20 * ms}) {
@@ -174,7 +174,7 @@ func TestTheDefaultsKeepHandlersBusyAndRepeatNothing(t *testing.T) {
 						l.isBad = onePercent
 					}
 					t.Run(fmt.Sprintf("%d handlers of %v, %d%% fail, round trip %v", handlers, takes, failing, roundTrip), func(t *testing.T) {
-						inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
+						inWorlds(t, testenv.ByLane(bothProtocols[:1], bothProtocols), func(t *testing.T, w *world) {
 							o := w.work(l)
 							t.Logf("busy %.2f, most retries %d, most messages %d", o.busy(l), o.mostRetries, o.mostHeld)
 							require.GreaterOrEqual(t, o.busy(l), 0.8)
@@ -205,7 +205,8 @@ func TestChangingHandlerTimesRepeatNothing(t *testing.T) {
 			return time.Millisecond << rand.New(rand.NewPCG(uint64(n), 1)).IntN(15)
 		},
 	} {
-		for _, l := range []load{{handlers: 1}, {handlers: 4, workers: 2}} {
+		loads := []load{{handlers: 4, workers: 2}, {handlers: 1}}
+		for _, l := range testenv.ByLane(loads[:1], loads) {
 			l.events, l.roundTrip, l.takes, l.isBad = testenv.ByLane(1500, 5000), 20*time.Millisecond, takes, onePercent
 			t.Run(fmt.Sprintf("%s, %d handlers", name, l.handlers), func(t *testing.T) {
 				inWorlds(t, testenv.ByLane([]setup{grpc261}, everywhere), func(t *testing.T, w *world) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -111,7 +112,9 @@ func TestStorageAfterReopeningTheFile(t *testing.T) {
 }
 
 // Two storages have the same bucket. Each gets the events of the other one.
-func TestFollowingEventsOfAnotherStorage(t *testing.T) {
+func TestFollowingEventsOfAnotherStorage(t *testing.T) { synctest.Test(t, followAnotherStorage) }
+
+func followAnotherStorage(t *testing.T) {
 	db := open(t, filepath.Join(t.TempDir(), "test.db"))
 	defer func() { require.NoError(t, db.Close()) }()
 	one, err := boltstorage.New(db, "bank")

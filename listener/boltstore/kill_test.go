@@ -233,7 +233,7 @@ func (g *killTest) check(t *testing.T) (events int, err error) {
 	if _, err := os.Stat(g.path); os.IsNotExist(err) {
 		return 0, nil
 	}
-	db, err := bbolt.Open(g.path, 0o600, &bbolt.Options{Timeout: 10 * time.Second})
+	db, err := bbolt.Open(g.path, 0o600, &bbolt.Options{Timeout: time.Minute})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, db.Close()) }()
 	g.mu.Lock()

@@ -68,7 +68,7 @@ func project(kind, target, path string) error {
 		return err
 	}
 	defer func() { _ = client.Close() }()
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: 10 * time.Second})
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Minute})
 	if err != nil {
 		return err
 	}

@@ -236,6 +236,9 @@ func randomFaults(t *testing.T, srv *eventstoretest.Server, seed uint64, oneOf, 
 
 func TestTheOrderOfAppendsSurvivesRandomFaults(t *testing.T) {
 	forOrderCases(t, func(t *testing.T, o orderCase) {
+		if o.exact == o.batches {
+			testenv.FullLaneOnly(t)
+		}
 		for seed := range faultnet.Seeds(t, testenv.ByLane(1, 3)) {
 			synctest.Test(t, func(t *testing.T) {
 				srv := eventstoretest.Run(t, reorderingServer()...)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
@@ -138,11 +139,11 @@ func heapBytes() int64 {
 // The stated bound: a page of 500 events for each reader, 32 MiB for all readers together, and 16 MiB for each of four gRPC calls.
 // Without the shared limits, each subscription would have more than 3 MB.
 func TestAThousandSubscriptionsThatCatchUpStayWithinTheirMemory(t *testing.T) {
+	subscriptions := testenv.ByLane(80, 1000)
 	const (
-		subscriptions = 1000
-		taken         = 510 // past the first page
-		page          = 500 * (wireSize + 200)
-		connection    = 64 << 10 // for the call of a subscription, in the client and in the server
+		taken      = 510 // past the first page
+		page       = 500 * (wireSize + 200)
+		connection = 64 << 10 // for the call of a subscription, in the client and in the server
 	)
 	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
 		w.write(t, stream, 50_000, eventSize)

@@ -40,6 +40,10 @@ func TestALongReadOutlivesItsCalls(t *testing.T) {
 			"pause":   func(*proxy) { time.Sleep(time.Minute) },
 		} {
 			for _, opts := range [][]es.ReadOption{nil, {es.StreamPrefix(stream)}, {es.Category("account")}} {
+				isMainCase := opts == nil || name == "reset"
+				if testenv.ByLane(!isMainCase, false) {
+					continue
+				}
 				c, p := w.behindProxy(t)
 				source := es.AllStreams
 				if opts == nil {

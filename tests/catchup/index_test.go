@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
@@ -64,7 +65,7 @@ func TestAReadOfAnIndexLosesNothing(t *testing.T) {
 				checkpoints = append(checkpoints, page.Next, e.Checkpoint(), es.AtPosition(e.Position)) // Next is (C, 0)
 			}
 		}
-		for _, size := range []int{1, 3, 500} {
+		for _, size := range testenv.ByLane([]int{3}, []int{1, 3, 500}) {
 			for edge, opts := range map[es.Checkpoint][]es.ReadOption{es.Start: {es.PageSize(size)}, es.End: {es.PageSize(size), es.Backward()}} {
 				for _, from := range append(slices.Clone(checkpoints), edge) {
 					want := mustNames(t, w.writer.ReadAll(ctx, from, append(opts, es.StreamPrefix("account-"))...))

@@ -9,6 +9,7 @@ import (
 
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
@@ -54,6 +55,9 @@ func TestRoundTripsOfACatchUp(t *testing.T) {
 				return listened(ctx, c, listener.Config{Stream: es.AllStreams, Where: where})
 			}, 8},
 		} {
+			if testenv.ByLane(tt.name != "ReadStream" && tt.name != "a listener with a filter", false) {
+				continue
+			}
 			for target, most := range map[string]int{w.AdminURL(): overTCP, w.grpc(): tt.grpc} {
 				c := w.far(t, target, es.WithHooks(new(calls)))
 				begun, trips := time.Now(), 0

@@ -72,15 +72,16 @@ func readTogether(t *testing.T, readers, n int, read func(reader int) events) {
 
 // The client's own limits do not apply to raw calls, so this shows that the other tests of this file can fail.
 func TestWhenTheServerClosesAConnectionWithPendingPages(t *testing.T) {
-	for _, tt := range []struct {
+	cases := []struct {
 		dialect       server.Dialect
 		pages, closes int
 	}{
-		{server.Dialect394(), 2, 0},
 		{server.Dialect41(), 1, 0}, // the page that is being sent does not count
 		{server.Dialect41(), 2, 1},
+		{server.Dialect394(), 2, 0},
 		{server.Dialect2310(), 1, 1},
-	} {
+	}
+	for _, tt := range testenv.ByLane(cases[:2], cases) {
 		inWorld(t, tt.dialect, func(t *testing.T, w *world) {
 			w.write(t, stream, 12, 1<<20-1000)
 			c := w.onSlowLine(t)

@@ -388,7 +388,10 @@ func TestCutEverywhere(t *testing.T) {
 			require.Greater(t, len(places), 20)
 			kinds := []faultnet.Kind{faultnet.Cut, faultnet.Reset, faultnet.HalfClose}
 			for i, at := range places {
-				for _, kind := range testenv.ByLane(kinds[i%len(kinds):][:1], kinds) { // the fast lane has one kind for each place
+				for k, kind := range kinds {
+					if testenv.ByLane(i%9 != 3*k, false) { // the fast lane has every third place, with the kinds in turn
+						continue
+					}
 					t.Run(fmt.Sprintf("%v %v", kind, at), func(t *testing.T) {
 						var line *faultnet.Network
 						runScenario(t, s, time.Minute, func(inner faultnet.Dialer) *faultnet.Network {

@@ -28,7 +28,7 @@ func (p *groupPlan) run(t *testing.T, frameFilter frameFilter, join joiner) (r *
 // the right retry count. It must respect the windows and the order of the strategy.
 func TestGroupsUnderFire(t *testing.T) {
 	var events, deliveries, repeated, faults, joins int
-	for seed := range faultnet.Seeds(t, testenv.ByLane(10, 20)) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(5, 20)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			r := newGroupPlan(seed).run(t, nil, joinReal)
 			events += len(r.ids) * len(r.groups)

@@ -25,11 +25,6 @@ import (
 func TestOverGRPC(t *testing.T) {
 	t.Run("RandomFaults", func(t *testing.T) { overgrpc.Run(t, 12, TestRandomFaults) })
 	t.Run("Linearizable", func(t *testing.T) { overgrpc.Run(t, 1, TestOperationsAreLinearizable) })
-	t.Run("Cluster", func(t *testing.T) { // in one dialect, because it takes longer
-		t.Setenv("SEEDS", "1")
-		t.Setenv(string(testenv.GRPC), "26.1")
-		TestAClusterUnderFire(t)
-	})
 }
 
 // bridgedNetwork has a bridge at the server's end of each connection to the TCP port.

@@ -147,7 +147,7 @@ func (e elections) writers(c, anyNode *eventstore.Client) []func(ctx context.Con
 // Writers of each kind are at work while the leader resigns or is killed. All of their calls succeed.
 func TestEachEventIsStoredOnceAcrossFailovers(t *testing.T) {
 	const rounds, writers, calls = 3, 10, 4
-	for seed := range faultnet.Seeds(t, testenv.ByLane(2, 40)) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withElections(t, func(t *testing.T, e elections) {
 				random := rand.New(rand.NewPCG(seed, 0))
@@ -202,7 +202,7 @@ func TestEachEventIsStoredOnceAcrossFailovers(t *testing.T) {
 func TestAReadAtANewLeaderShowsTheLastWrite(t *testing.T) {
 	withElections(t, func(t *testing.T, e elections) {
 		c := e.eagerClient(t)
-		for round := range 3 {
+		for round := range testenv.ByLane(1, 3) {
 			w, err := c.AppendOne(t.Context(), "s", eventstore.Any, eventstore.EventData{Type: "t"})
 			require.NoError(t, err)
 			killed := e.loseLeader()

@@ -19,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
@@ -83,7 +84,7 @@ func TestOperationsBehindAProxyAreLinearizable(t *testing.T) {
 // Pending appends are stored once and in order. Each subscription gets each event once, and a worker at least once.
 func TestEventsPassAFaultyProxy(t *testing.T) {
 	const rounds, pending = 40, 5
-	for seed := range faultnet.Seeds(t, 4) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 4)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dialect := []server.Dialect{server.Dialect2310(), server.Dialect261()}[seed%2]

@@ -14,15 +14,16 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// liveEvents returns the number of events for the test below: the environment variable EVENTS, or 50,000.
+// liveEvents returns the number of events for the test below: the environment variable EVENTS, if it is set.
 func liveEvents(t *testing.T) int {
 	t.Helper()
 	s := os.Getenv("EVENTS")
 	if s == "" {
-		return 50_000
+		return testenv.ByLane(20_000, 50_000)
 	}
 	n, err := strconv.Atoi(s)
 	require.NoError(t, err, "EVENTS")

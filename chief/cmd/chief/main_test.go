@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"flag"
 	"io"
 	"net"
 	"net/http"
@@ -36,6 +37,10 @@ func TestMain(m *testing.M) {
 			os.Exit(exitFailed)
 		}()
 		main()
+	}
+	// The parallel tests mostly wait, so more of them can run than there are processors.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
 	}
 	goleak.VerifyTestMain(m)
 }

@@ -310,7 +310,12 @@ func TestTheProgramCannotStart(t *testing.T) {
 	require.Contains(t, fail(t, exitFailed, append(environ, "COS_PORT="+port), "serve"), "choose another port with COS_PORT")
 	require.Contains(t, fail(t, exitFailed, append(environ, "COS_SERVER_PROTOCOL=both", "COS_HTTP_PORT="+port), "serve"), "choose another port with COS_HTTP_PORT")
 	require.Contains(t, fail(t, exitFailed, environ, "serve", "--health", addr), "choose another port with --health")
+}
 
+func TestTheProgramCannotStartWithAWrongPassword(t *testing.T) {
+	testenv.FullLaneOnly(t) // the client tries again for 3 s
+	t.Parallel()
+	environ := []string{"COS_PORT=0", "COS_WRITE_SIDE_HOST=127.0.0.1", "COS_WRITE_SIDE_PORT=1", "LOG_LEVEL=off"}
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	wrong := strings.Replace(srv.URL(), "changeit", "s3cret", 1)
 	text := fail(t, exitFailed, environ, "serve", "--health", "off", "--connect", wrong)

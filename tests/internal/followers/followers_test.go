@@ -7,6 +7,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -18,7 +19,7 @@ func TestMain(m *testing.M) {
 // Each follower must get all events in order, whatever fails. A subscription delivers each event once. A listener
 // handles each event at least once, and its checkpoint never covers an event that was not handled.
 func TestFollowersUnderFire(t *testing.T) {
-	Test(t, Kinds(), 3)
+	Test(t, Kinds(), testenv.ByLane(1, 3))
 }
 
 // This test runs one seed over gRPC. The step grpc of .ci/run runs many.
