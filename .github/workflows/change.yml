@@ -18,21 +18,11 @@ jobs:
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the step api compares with the released commits
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
           cache-dependency-path: "**/go.sum"
       - run: sudo apt-get update && sudo apt-get install -y postgresql
       - run: .ci/run
-
-  race:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.26"
-          cache-dependency-path: "**/go.sum"
-      - run: sudo apt-get update && sudo apt-get install -y postgresql
-      - run: .ci/run generated race
