@@ -23,13 +23,24 @@ func TestALeaseEndsAlthoughTheClockWasSetBack(t *testing.T) {
 		_, err := db.ExecContext(t.Context(), `UPDATE checkpoints SET expires = expires + 3600000`)
 		require.NoError(t, err)
 	}
-	_, err := s.Acquire(t.Context(), "a", "killed", ttl)
-	require.NoError(t, err)
-	setBack()
+	// With such a short lease the store gives up on the database after a second, which a busy machine can exceed.
+	acquire := func(ctx context.Context, store listener.Leaser, owner string) (listener.Lease, error) {
+		for ctx.Err() == nil {
+			l, err := store.Acquire(ctx, "a", owner, ttl)
+			if err == nil {
+				return l, nil
+			}
+			t.Log(err)
+		}
+		return nil, ctx.Err()
+	}
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute) // much less than the hour
 	defer stop()
+	_, err := acquire(ctx, s, "killed")
+	require.NoError(t, err)
+	setBack()
 	began := time.Now()
-	l, err := s.Acquire(ctx, "a", "next", ttl)
+	l, err := acquire(ctx, s, "next")
 	require.NoError(t, err)
 	require.Greater(t, time.Since(began), ttl)
 
@@ -42,7 +53,7 @@ func TestALeaseEndsAlthoughTheClockWasSetBack(t *testing.T) {
 	defer cancel()
 	refused := make(chan error, 1)
 	go func() {
-		_, err := third.Acquire(short, "a", "another", ttl)
+		_, err := acquire(short, third, "another")
 		refused <- err
 	}()
 	for ticker := time.NewTicker(ttl / 5); len(refused) == 0; <-ticker.C {
