@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -114,16 +115,21 @@ func TestAppendNamesTheEncodingOfAFile(t *testing.T) {
 	require.Zero(t, code, stderr)
 	require.Len(t, succeed(t, "", "read", "marked", to), 2)
 	for input, want := range map[string]string{
-		"{\"city\":\"Z\xfcrich\"}\n":        "line 1 is not UTF-8 (probably Latin-1 or Windows-1252): save the file as UTF-8",
-		"{\x00}\x00\n\x00":                  "line 1 is UTF-16 without a byte-order mark, or binary data: save the file as UTF-8",
-		"\xff\xfe{\x00}\x00\n\x00{":         "standard input: line 2: the input ends in the middle of a character",
-		"1\n" + strings.Repeat("x", 64<<20): "line 2 is longer than 64 MiB: write each event on one line; earlier lines were stored",
+		"{\"city\":\"Z\xfcrich\"}\n": "line 1 is not UTF-8 (probably Latin-1 or Windows-1252): save the file as UTF-8",
+		"{\x00}\x00\n\x00":           "line 1 is UTF-16 without a byte-order mark, or binary data: save the file as UTF-8",
+		"\xff\xfe{\x00}\x00\n\x00{":  "standard input: line 2: the input ends in the middle of a character",
 	} {
-		var stderr bytes.Buffer // in this process, because a long line takes seconds through a pipe
-		code := run(t.Context(), []string{"append", "wrong", to}, streams{in: strings.NewReader(input), out: io.Discard, err: &stderr})
+		code, _, stderr := runWith(t, input, "append", "wrong", to)
 		require.Equal(t, exitFailed, code)
-		require.Contains(t, stderr.String(), want)
+		require.Contains(t, stderr, want)
 	}
+}
+
+func TestAppendRefusesALineThatIsTooLong(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	code, _, stderr := runWith(t, "1\n"+strings.Repeat("x", 64<<20), "append", "s", "--connect="+target(t))
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stderr, "line 2 is longer than 64 MiB: write each event on one line; earlier lines were stored")
 }
 
 func TestAppendSaysWhatIsWrongWithJSONAndWhatWasStored(t *testing.T) {

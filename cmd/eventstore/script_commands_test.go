@@ -19,7 +19,7 @@ func init() {
 		require.EventuallyWithT(s, func(c *assert.CollectT) {
 			s.eventstore("", args[1:])
 			require.Regexp(c, "(?m)"+args[0], s.stdout, "%s\n%s", s.where, s.stderr)
-		}, time.Minute, 5*time.Millisecond)
+		}, time.Minute, 25*time.Millisecond)
 	}
 	// now NAME: set a variable to a time after all events so far, and before all later ones.
 	scriptCommands["now"] = func(s *script, _ string, args []string) {

@@ -27,7 +27,7 @@ func TestWorkingGroupsAreNoProblem(t *testing.T) {
 		s.Append("few", 200)
 		s.Append("quiet", 3)
 		s.Append("busy", 2000)
-		time.Sleep(time.Hour)
+		time.Sleep(longAgo)
 		trickle(s, "busy", time.Second)
 		trickle(s, "rare", 25*time.Second)
 		s.Work("few", "slow", taking(time.Second))
@@ -57,7 +57,7 @@ func TestAWorkerThatHangsOnReplayedMessagesIsStalled(t *testing.T) {
 			}
 			return &persistent.NackError{Action: persistent.ActionPark}
 		})
-		time.Sleep(time.Hour)
+		time.Sleep(longAgo)
 		require.NoError(t, s.Admin.ReplayParked(t.Context(), "jobs", "mail"))
 		time.Sleep(time.Second)
 		checker := func() *health.Checker { return &health.Checker{StalledAfter: 10 * time.Second} }
@@ -69,7 +69,7 @@ func TestAWorkerThatHangsOnReplayedMessagesIsStalled(t *testing.T) {
 
 // The server delivers messages again after their timeout, which is no progress.
 func TestGroupsThatFinishNothingAreStalled(t *testing.T) {
-	overBoth(t, func(t *testing.T, s *incidents.Scene) {
+	overTCPOrBoth(t, func(t *testing.T, s *incidents.Scene) {
 		s.Append("few", 20)
 		s.Append("many", 2000)
 		settings := persistent.DefaultSettings()

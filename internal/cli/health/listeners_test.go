@@ -28,9 +28,9 @@ func handling(d time.Duration) listener.Handler {
 func pickNone(eventstore.ResolvedEvent) bool { return false }
 
 func TestWorkingListenersAreNoProblem(t *testing.T) {
-	overBoth(t, func(t *testing.T, s *incidents.Scene) {
+	overTCPOrBoth(t, func(t *testing.T, s *incidents.Scene) {
 		s.Append("old", 100)
-		time.Sleep(time.Hour)
+		time.Sleep(longAgo)
 		trickle(s, "new", 3*time.Second)
 		long := strings.Split(strings.Repeat("a-long-prefix-", 20)+strings.Repeat(",a-long-prefix", 100), ",")
 		want := map[string]string{"slow": "behind"}
@@ -62,7 +62,7 @@ func TestWorkingListenersAreNoProblem(t *testing.T) {
 func TestEventsThatPickLeftOutAreNotWaiting(t *testing.T) {
 	overBoth(t, func(t *testing.T, s *incidents.Scene) {
 		s.Append("order-1", 100)
-		time.Sleep(time.Hour)
+		time.Sleep(longAgo)
 		s.Append("order-1", 1)
 		pickLast := func(e eventstore.ResolvedEvent) bool { return e.Event.Stream == "order-1" && e.Event.Number == 100 }
 		s.Listen(listener.Config{Name: "stream", Stream: "order-1", Pick: pickLast}, handling(20*time.Second))

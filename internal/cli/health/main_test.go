@@ -40,6 +40,19 @@ func overBoth(t *testing.T, f func(*testing.T, *incidents.Scene)) {
 	t.Run("grpc", func(t *testing.T) { inBubble(t, incidents.Options{GRPC: true}, f) })
 }
 
+// overTCPOrBoth is overBoth for a test that is too slow to run twice in the fast lane.
+func overTCPOrBoth(t *testing.T, f func(*testing.T, *incidents.Scene)) {
+	t.Helper()
+	t.Run("tcp", func(t *testing.T) { inBubble(t, incidents.Options{}, f) })
+	t.Run("grpc", func(t *testing.T) {
+		testenv.FullLaneOnly(t)
+		inBubble(t, incidents.Options{GRPC: true}, f)
+	})
+}
+
+// longAgo is an age at which a waiting event is a problem. An idle connection costs CPU for each virtual second.
+const longAgo = 5 * time.Minute
+
 func serverOf(c *eventstore.Client, a *admin.Admin) health.Server {
 	return health.Server{Client: c, Admin: func(context.Context) (*admin.Admin, error) { return a, nil }}
 }

@@ -83,9 +83,9 @@ func failingOn(stream string, isFixed *atomic.Bool) listener.Handler {
 }
 
 func TestWorkingReportersAreNoProblem(t *testing.T) {
-	overBoth(t, func(t *testing.T, s *incidents.Scene) {
+	overTCPOrBoth(t, func(t *testing.T, s *incidents.Scene) {
 		s.Append("old", 100)
-		time.Sleep(time.Hour)
+		time.Sleep(longAgo)
 		trickle(s, "new", 3*time.Second)
 		want := map[string]string{"slow": "behind"}
 		wrapped := struct{ listener.Store }{listener.StreamStore(s.Client, "other.")}
@@ -375,7 +375,7 @@ func TestAHintSaysThatNoListenerReports(t *testing.T) {
 }
 
 func TestAListenerWithPartitionsIsShownOnce(t *testing.T) {
-	overBoth(t, func(t *testing.T, s *incidents.Scene) {
+	overTCPOrBoth(t, func(t *testing.T, s *incidents.Scene) {
 		cfg := listener.Config{Name: "orders", Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Partitions: 4}
 		var kills []func()
 		for range 2 {

@@ -143,6 +143,9 @@ func TestTheOrderSurvivesKillsAndLostConnections(t *testing.T) {
 	for seed := range uint64(testenv.ByLane(1, 40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			overEachProtocol(t, func(t *testing.T, protocol string) {
+				if protocol == "gRPC" {
+					testenv.FullLaneOnly(t) // the fast lane has the proxy that ends calls
+				}
 				random := rand.New(rand.NewPCG(seed, 2))
 				to, from := plainSide(t, []string{"23.10", "4.1"}[seed%2]), plainSide(t, "4.1")
 				from.mix(random)
