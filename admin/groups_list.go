@@ -8,12 +8,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/panics"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
@@ -102,7 +100,7 @@ func (a *Admin) summaries(ctx context.Context, stream string) ([]Group, error) {
 
 // completeList adds what the server's list does not have.
 func (a *Admin) completeList(ctx context.Context, groups []Group) ([]Group, error) {
-	forEach(groups, func(g *Group) {
+	forEach(ctx, groups, func(g *Group) {
 		// After an error, such as for a group that was just deleted, the summary stays and its lag is a lower bound.
 		if whole, err := a.details(ctx, g.Stream, g.Name); err == nil {
 			whole.PerSecond, whole.Consumers = g.PerSecond, nil // each request begins a new measurement of the rates
@@ -126,7 +124,7 @@ func (a *Admin) measureAll(ctx context.Context, groups []Group) error {
 	defer cancel()
 	r := a.newReader(limited)
 	defer r.close()
-	forEach(groups, func(g *Group) {
+	forEach(ctx, groups, func(g *Group) {
 		oldest, next, err := r.parkedRange(limited, g.Stream, g.Name)
 		g.parked, g.counted = max(next-oldest, 0), err == nil
 		r.measure(limited, g)
@@ -142,23 +140,11 @@ const groupsAtOnce = 16
 
 // forEach calls f for each group, concurrently, and waits for the calls. A read calls the hooks of the program, so
 // forEach passes a panic on to its caller, who can recover from it.
-func forEach(groups []Group, f func(*Group)) {
-	var wg sync.WaitGroup
-	var taken atomic.Int64
-	ends := make([]panics.Relay, min(len(groups), groupsAtOnce))
-	for i := range ends {
-		wg.Go(func() {
-			ends[i].Run(func() {
-				for n := taken.Add(1); n <= int64(len(groups)); n = taken.Add(1) {
-					f(&groups[n-1])
-				}
-			})
-		})
-	}
-	wg.Wait()
-	for _, end := range ends {
-		end.Raise()
-	}
+func forEach(ctx context.Context, groups []Group, f func(*Group)) {
+	_ = parallel.Range(context.WithoutCancel(ctx), groupsAtOnce, len(groups), func(_ context.Context, i int) error {
+		f(&groups[i])
+		return nil
+	})
 }
 
 // RestartGroups restarts the server's persistent subscription subsystem. All consumers are dropped, and each group

@@ -93,7 +93,7 @@ func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 	}
 	for _, reason := range reasons {
 		if p.AcceptAccess {
-			p.NoteWith(fmt.Sprintf("%v: %s", ErrMoreReadable, reason))
+			p.NoteText(fmt.Sprintf("%v: %s", ErrMoreReadable, reason))
 		} else {
 			p.refuse(fmt.Errorf("%w: %s", ErrMoreReadable, reason))
 		}

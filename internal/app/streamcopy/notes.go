@@ -1,10 +1,6 @@
 package streamcopy
 
-import (
-	"fmt"
-	"slices"
-	"strings"
-)
+import "strconv"
 
 // What a user should know about a copy that succeeds. Package scope has the notes about the streams of the server.
 const (
@@ -21,55 +17,11 @@ const (
 	noteUnmatched = "nothing in the source matches these excluded names"
 )
 
-// note is a text with the names of the streams or groups that it is about.
-type note struct {
-	text  string
-	names []string
-	named map[string]bool
-	more  bool
-}
-
-// examples is how many names a note has, unless the user has to act on each.
-const examples = 3
-
 // Note adds a name to a note that gives examples.
-func (p *Plan) Note(text, name string) {
-	if n := p.NoteWith(text); len(n.names) < examples {
-		n.add(name)
-	} else if !n.named[name] {
-		n.more = true
-	}
-}
+func (p *Plan) Note(text, name string) { p.notes.Add(text, strconv.Quote(name)) }
 
 // NoteEach adds a name to a note that lists all of them.
-func (p *Plan) NoteEach(text, name string) { p.NoteWith(text).add(name) }
+func (p *Plan) NoteEach(text, name string) { p.notes.AddEach(text, strconv.Quote(name)) }
 
-func (p *Plan) NoteWith(text string) *note {
-	i := slices.IndexFunc(p.notes, func(n *note) bool { return n.text == text })
-	if i < 0 {
-		i, p.notes = len(p.notes), append(p.notes, &note{text: text, named: make(map[string]bool)})
-	}
-	return p.notes[i]
-}
-
-func (n *note) add(name string) {
-	if !n.named[name] {
-		name = strings.Clone(name)
-		n.names, n.named[name] = append(n.names, name), true
-	}
-}
-
-func (n *note) String() string {
-	if len(n.names) == 0 {
-		return n.text
-	}
-	quoted := make([]string, len(n.names))
-	for i, name := range n.names {
-		quoted[i] = fmt.Sprintf("%q", name)
-	}
-	names := strings.Join(quoted, ", ")
-	if n.more {
-		names += " and more"
-	}
-	return n.text + " (" + names + ")"
-}
+// NoteText adds a note without names.
+func (p *Plan) NoteText(text string) { p.notes.Add(text, "") }

@@ -108,7 +108,7 @@ func (p *Plan) account() {
 		case kind == scope.Definitions:
 			p.NoteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.ProjectionPrefix))
 		case o.Stream == eventstore.AllStreams && !p.target.has(o):
-			p.NoteWith("the ACL of $all is not copied; set it on the target with eventstore streams acl '$all'")
+			p.NoteText("the ACL of $all is not copied; set it on the target with eventstore streams acl '$all'")
 		case kind.Fate == scope.LeftBehind && !p.target.has(o):
 			p.NoteEach(kind.Note, o.Stream)
 		}

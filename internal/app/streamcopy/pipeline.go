@@ -104,7 +104,7 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	defer cancel()
 	t.probed = true
 	if t.keepsOrder, err = t.Client.Transport(t.CallOptions()).KeepsOrder(ctx, t.IsAdmin); err == nil && !t.keepsOrder {
-		p.NoteWith(noteNoPipeline)
+		p.NoteText(noteNoPipeline)
 	}
 	return err
 }
@@ -255,9 +255,7 @@ func storedOf(appends []*piped) string {
 }
 
 func (t *ServerSink) storeAlone(ctx context.Context, a *piped) error {
-	limited, cancel := context.WithTimeout(ctx, Patience)
-	defer cancel()
-	written, err := t.Client.AppendOne(limited, a.stream, eventstore.ExpectedVersion(a.number-1), a.event, t.CallOptions())
+	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	if a.position = written.Position.Commit; a.isDelete() && engine.IsConflict(err) { // another run has changed the metadata
 		return t.delete(ctx, a.s)
 	}

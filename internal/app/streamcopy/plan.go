@@ -98,7 +98,7 @@ type Plan struct {
 	ByName  map[string]*Stream
 	streams []*Stream // in the order in which the source has them
 	Round   []*Stream // those that have changed in the source since the last round
-	notes   []*note
+	notes   scope.Notes
 	seed    maphash.Seed
 
 	UpTo        eventstore.Position // the end of the round in the log of the source

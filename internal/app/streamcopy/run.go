@@ -307,7 +307,5 @@ func (p *Plan) summarize(r *Report) {
 	if p.SummarizeGroups != nil {
 		p.SummarizeGroups(r)
 	}
-	for _, n := range p.notes {
-		r.Notes = append(r.Notes, n.String())
-	}
+	r.Notes = append(r.Notes, p.notes.List()...)
 }

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -82,6 +81,13 @@ func Same(ctx context.Context, to, from Server) bool {
 	}
 	last, _ := from.Last(ctx, eventstore.AllStreams)
 	return has(eventstore.AtPosition(last.Position), &last)
+}
+
+// AppendOne appends an event with a time limit.
+func (s Server) AppendOne(ctx context.Context, stream string, expected eventstore.ExpectedVersion, e eventstore.EventData) (eventstore.WriteResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	return s.Client.AppendOne(ctx, stream, expected, e, s.CallOptions())
 }
 
 // errEnough ends a read without an error.
@@ -181,19 +187,5 @@ func EachIndex(ctx context.Context, n int, f func(context.Context, int) error) e
 	if n == 1 {
 		return f(ctx, 0)
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var next atomic.Int64
-	var running sync.WaitGroup
-	for range min(workers, n) {
-		running.Go(func() {
-			for i := int(next.Add(1)); i <= n && ctx.Err() == nil; i = int(next.Add(1)) {
-				if err := f(ctx, i-1); err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
-	running.Wait()
-	return context.Cause(ctx)
+	return parallel.Range(ctx, workers, n, f)
 }

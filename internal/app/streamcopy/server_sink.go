@@ -162,9 +162,7 @@ func hasMetadata(to *State, metadata []byte, meaning bool) bool {
 func (t *ServerSink) setMetadata(
 	ctx context.Context, name string, expected eventstore.ExpectedVersion, metadata []byte,
 ) (eventstore.WriteResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
-	defer cancel()
 	e := eventstore.EventData{ID: uuid.New(), Type: streammeta.EventType, JSON: true, Data: metadata}
 	copy(e.ID[len(e.ID)-len(copiedMark):], copiedMark)
-	return t.Client.AppendOne(ctx, streammeta.Prefix+name, expected, e, t.CallOptions())
+	return t.AppendOne(ctx, streammeta.Prefix+name, expected, e)
 }

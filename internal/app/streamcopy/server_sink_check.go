@@ -37,10 +37,8 @@ func (t *ServerSink) Check(ctx context.Context, p *Plan) error {
 
 // Probe returns the reason why the server would refuse an event of a size, or nil.
 func (t *ServerSink) Probe(ctx context.Context, stream string, of Size) error {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
-	defer cancel()
 	e := eventstore.EventData{Type: strings.Repeat("x", max(int(of.eventType), 1)), Data: make([]byte, of.data), Metadata: make([]byte, of.metadata)}
-	_, err := t.Client.AppendOne(ctx, stream, wrongVersion, e, t.CallOptions())
+	_, err := t.AppendOne(ctx, stream, wrongVersion, e)
 	return unlessConflict(err)
 }
 

@@ -177,7 +177,7 @@ func (f fileSource) Survey(ctx context.Context, p *streamcopy.Plan) error {
 			p.Others[r.Other.Stream], p.OthersKnown = *r.Other, true
 		case r.End != nil:
 			if p.ChecksLinks = r.End.ChecksLinks; !p.OthersKnown {
-				p.NoteWith("the file does not list users or default ACLs; if the old server had any, create them on the target")
+				p.NoteText("the file does not list users or default ACLs; if the old server had any, create them on the target")
 			}
 		case r.Event != nil && p.Selects(r.Event.Stream):
 			s := p.ByName[r.Event.Stream]

@@ -86,10 +86,8 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 }
 
 func (t *serverSink) writeRecord(ctx context.Context, c *groupCopy) error {
-	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
-	defer cancel()
 	c.record.Source, c.recorded = t.source, true
-	_, err := t.Client.AppendOne(ctx, c.streamOf(groupconfig.CopiedSuffix), eventstore.Any, eventstore.JSONEvent(copyRecordType, &c.record), t.CallOptions())
+	_, err := t.AppendOne(ctx, c.streamOf(groupconfig.CopiedSuffix), eventstore.Any, eventstore.JSONEvent(copyRecordType, &c.record))
 	return err
 }
 

@@ -78,10 +78,8 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 
 // findLast finds the last number of a stream that shows no event. Not every server tells it, so findLast appends a filler.
 func (t *serverSink) findLast(ctx context.Context, name string, to *parked) error {
-	limited, cancel := context.WithTimeout(ctx, streamcopy.Patience)
-	defer cancel()
 	filler := eventstore.EventData{ID: uuid.New(), Type: scope.FillerType}
-	written, err := t.Client.AppendOne(limited, name, eventstore.Any, filler, t.CallOptions())
+	written, err := t.AppendOne(ctx, name, eventstore.Any, filler)
 	if err == nil {
 		to.add(&eventstore.Event{Number: int64(written.Last), ID: filler.ID, Type: filler.Type}, false)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
@@ -22,7 +23,7 @@ type permissions struct {
 
 func (d *side) readPermissions(ctx context.Context) (p permissions, err error) {
 	data := map[string]*[]byte{access.SettingsStream: new([]byte), policySettings: &p.policies, streammeta.Prefix + eventstore.AllStreams: nil}
-	err = parallel(ctx, manyReads, slices.Collect(maps.Keys(data)), func(ctx context.Context, name string) error {
+	err = parallel.Each(ctx, manyReads, slices.Collect(maps.Keys(data)), func(ctx context.Context, name string) error {
 		switch e, _, err := d.final(ctx, name); {
 		case e == nil:
 			return err
@@ -60,7 +61,7 @@ func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 		return nil
 	}
 	var both [2]permissions
-	err := parallel(ctx, 2, []*side{v.from, v.to}, func(ctx context.Context, d *side) (err error) {
+	err := parallel.Each(ctx, 2, []*side{v.from, v.to}, func(ctx context.Context, d *side) (err error) {
 		both[d.index], err = d.readPermissions(ctx)
 		return err
 	})
@@ -93,7 +94,7 @@ func (v *Verifier) noteRefused(err error, what string) error {
 	if other != nil || p.kind != isUnreadable {
 		return err
 	}
-	v.notes.add(what+", because "+p.text, "")
+	v.notes.Add(what+", because "+p.text, "")
 	return nil
 }
 
@@ -113,7 +114,7 @@ func (d *side) recordProjected(name string, m *metadata) {
 func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
 	for _, name := range slices.Sorted(maps.Keys(v.to.projected)) {
 		if v.from.projected[name] == nil {
-			v.notes.add("these projection streams have custom metadata only on the target", quote(name))
+			v.notes.Add("these projection streams have custom metadata only on the target", quote(name))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.from.projected)) {

@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -98,7 +99,7 @@ func (d *side) readStamp(ctx context.Context, g *groupconfig.Group) (s stamp, er
 	s.settings = fmt.Sprint(g.Settings, g.From, g.Filter)
 	parked := keyOf(g).parked()
 	last := map[string]*int64{groupconfig.CheckpointStream(g.Stream, g.Name): &s.checkpoint, parked: &s.parked, streammeta.Prefix + parked: &s.replay}
-	err = parallel(ctx, len(last), slices.Collect(maps.Keys(last)), func(ctx context.Context, stream string) (err error) {
+	err = parallel.Each(ctx, len(last), slices.Collect(maps.Keys(last)), func(ctx context.Context, stream string) (err error) {
 		_, *last[stream], err = d.final(ctx, stream)
 		return err
 	})
@@ -114,7 +115,7 @@ func (v *Verifier) RememberGroups(ctx context.Context) {
 	}
 	groups, err := v.readGroups(ctx, v.from)
 	stamps := make([]stamp, len(groups))
-	err = cmp.Or(err, parallel(ctx, manyReads, indexes(groups), func(ctx context.Context, i int) (err error) {
+	err = cmp.Or(err, parallel.Range(ctx, manyReads, len(groups), func(ctx context.Context, i int) (err error) {
 		stamps[i], err = v.from.readStamp(ctx, &groups[i])
 		return err
 	}))
@@ -125,14 +126,6 @@ func (v *Verifier) RememberGroups(ctx context.Context) {
 		}
 		v.remembered.Store(&byKey)
 	}
-}
-
-func indexes[T any](items []T) []int {
-	list := make([]int, len(items))
-	for i := range list {
-		list[i] = i
-	}
-	return list
 }
 
 // group is a group of the source.
@@ -152,7 +145,7 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 		return nil
 	}
 	var stored [2][]groupconfig.Group
-	err := parallel(ctx, 2, []*side{v.from, v.to}, func(ctx context.Context, d *side) (err error) {
+	err := parallel.Each(ctx, 2, []*side{v.from, v.to}, func(ctx context.Context, d *side) (err error) {
 		stored[d.index], err = v.readGroups(ctx, d)
 		return err
 	})
@@ -172,10 +165,10 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 		} else if v.alone && (s != nil && s.inSource || scope.OfServer(key.stream)) {
 			v.add(r, key.String(), differs("it exists only on the target; delete it there, or pass --no-groups"))
 		} else {
-			v.notes.add(noteGroupOnly, key.String())
+			v.notes.Add(noteGroupOnly, key.String())
 		}
 	}
-	err = parallel(ctx, manyGroups, groups, func(ctx context.Context, g *group) (err error) {
+	err = parallel.Each(ctx, manyGroups, groups, func(ctx context.Context, g *group) (err error) {
 		if g.problem, err = v.compareGroup(ctx, g); err != nil {
 			g.problem, err = refused(err)
 		}
@@ -207,7 +200,7 @@ func (v *Verifier) groupsRefused(r *Report, err error) error {
 		}
 	}
 	if err == nil {
-		v.notes.add("the source has no groups, and the target's groups were not verified, because "+p.text, "")
+		v.notes.Add("the source has no groups, and the target's groups were not verified, because "+p.text, "")
 	}
 	return err
 }
@@ -259,7 +252,7 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 	}
 	// A copy leaves a group alone that runs on the target. With a filter, its checkpoint moves even without a consumer.
 	if g.problem == nil && g.places[target].stored && (!v.alone || harmless && g.in[target].Filter != nil) {
-		v.notes.add(noteGroupRuns, g.String())
+		v.notes.Add(noteGroupRuns, g.String())
 		return nil
 	}
 	if remembered := v.remembered.Load(); remembered != nil && p.kind != isUnreadable {
@@ -271,7 +264,7 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 		explained := before.settings != now.settings || harmless && before.checkpoint != now.checkpoint ||
 			g.problem != nil && (before.parked != now.parked || before.replay != now.replay)
 		if explained && (harmless || !v.Stopped) {
-			v.notes.add(noteGroupLater, g.String())
+			v.notes.Add(noteGroupLater, g.String())
 			return nil
 		}
 		if explained {

@@ -93,7 +93,7 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 		if lost, err := d.findEnd(ctx); err != nil {
 			return err
 		} else if lost {
-			v.notes.add(d.String()+" no longer has the last event of its log, because it restarted with different data or ran a scavenge, "+
+			v.notes.Add(d.String()+" no longer has the last event of its log, because it restarted with different data or ran a scavenge, "+
 				"so everything is compared again", "")
 			v.startOver()
 		}
@@ -102,7 +102,7 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 		s.later = false
 	}
 	if v.later = nil; v.to.blind {
-		v.notes.add(noteBlind, "")
+		v.notes.Add(noteBlind, "")
 		if v.newest != nil { // a target that loses events loses the newest
 			v.markChanged(v.newest)
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -102,7 +103,7 @@ func (v *Verifier) compareOrder(ctx context.Context) error {
 	}
 	start := o.read[source].Commit
 	o.read = [2]eventstore.Position{v.from.read, v.to.read}
-	if err := parallel(ctx, 2, walks[:], func(ctx context.Context, w *walk) error { return w.advance(ctx, v) }); err != nil {
+	if err := parallel.Each(ctx, 2, walks[:], func(ctx context.Context, w *walk) error { return w.advance(ctx, v) }); err != nil {
 		return err
 	}
 	from, to := walks[source], walks[target]
@@ -133,7 +134,7 @@ func (v *Verifier) compareOrder(ctx context.Context) error {
 	}
 	for s, want := range from.deletes {
 		if to.deletes[s] > want && !v.Unordered && o.problem == nil {
-			v.notes.add(noteLateDelete, quote(s.name))
+			v.notes.Add(noteLateDelete, quote(s.name))
 		}
 	}
 	return nil

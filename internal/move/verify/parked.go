@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 )
 
 const linkType = "$>"
@@ -44,7 +45,7 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 	if err != nil {
 		return nil, err
 	}
-	return messages, parallel(ctx, manyGroups, indirect, func(ctx context.Context, i int) error {
+	return messages, parallel.Each(ctx, manyGroups, indirect, func(ctx context.Context, i int) error {
 		stream, number := parseLink(messages[i])
 		link, _, err := d.first(ctx, stream, eventstore.At(number))
 		if link != nil && link.Event.Number == number && link.Event.Type == linkType {

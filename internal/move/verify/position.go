@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -76,7 +77,7 @@ func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 			return nil, err
 		}
 		if unknown != "" {
-			v.notes.add(noteGroupPosition+unknown, g.String())
+			v.notes.Add(noteGroupPosition+unknown, g.String())
 			return nil, nil
 		}
 	}
@@ -131,7 +132,7 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 			case link == nil:
 				p.position = afterLog
 			case json.Unmarshal(link.Metadata, &about) != nil || about.Commit == nil:
-				v.notes.add(noteGroupPosition+"their links do not record the positions of the events", g.String())
+				v.notes.Add(noteGroupPosition+"their links do not record the positions of the events", g.String())
 				return nil, nil //nolint:nilerr // the note says it
 			default:
 				if p.position = (eventstore.Position{Commit: *about.Commit, Prepare: about.Prepare}); link.Number < next {
@@ -216,12 +217,12 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 			own = max(own, s.in[target].written)
 		}
 	}
-	return parallel(ctx, manyGroups, joined, func(ctx context.Context, s *stretch) error {
+	return parallel.Each(ctx, manyGroups, joined, func(ctx context.Context, s *stretch) error {
 		err := v.compareStretch(ctx, s.groups, cuts[s.start].after, cuts[s.end].before, categoryOf)
 		for _, g := range s.groups {
 			if g.repeated != "" && g.places[target].position.Commit <= own {
 				g.repeated = ""
-				v.notes.add("groups will receive some events again, because they start before events that exist only on the target", g.String())
+				v.notes.Add("groups will receive some events again, because they start before events that exist only on the target", g.String())
 			}
 		}
 		return err
@@ -262,7 +263,7 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 	for i, g := range groups {
 		gets[i] = g.filter(categoryOf)
 		if where := g.in[source].Filter.Where(); !where.IsZero() && where.CheckMatch() != nil {
-			v.notes.add("the positions of these groups were compared without their filters, which only a server can evaluate", g.String())
+			v.notes.Add("the positions of these groups were compared without their filters, which only a server can evaluate", g.String())
 		}
 	}
 	return read(v.to, func(e event, r *eventstore.ResolvedEvent) {

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -193,22 +191,3 @@ func refused(err error) (*problem, error) {
 
 // manyReads is how many small reads are in flight at the same time.
 const manyReads = 256
-
-// parallel calls f for the items with a number of goroutines, until a call fails.
-func parallel[T any](ctx context.Context, workers int, items []T, f func(context.Context, T) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var next atomic.Int64
-	var running sync.WaitGroup
-	for range min(workers, len(items)) {
-		running.Go(func() {
-			for i := int(next.Add(1)); i <= len(items) && ctx.Err() == nil; i = int(next.Add(1)) {
-				if err := f(ctx, items[i-1]); err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
-	running.Wait()
-	return context.Cause(ctx)
-}

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
-	"sync"
 )
 
 // MaxProblems is the maximum number of problems that a [Report] lists.
@@ -85,7 +83,7 @@ func (v *Verifier) add(r *Report, subject string, p *problem) {
 	case v.alone:
 		r.Unreadable++
 	default: // a copy needs fewer permissions
-		v.notes.add("not verified, because "+p.text, subject)
+		v.notes.Add("not verified, because "+p.text, subject)
 		return
 	}
 	if at < MaxProblems {
@@ -102,43 +100,3 @@ const (
 		"and other clients' writes to the target during the verification"
 	noteLateDelete = "the deletes of these streams come later in the target's $all than in the source's, as they do in copies made by earlier releases"
 )
-
-// examples is how many names a note has.
-const examples = 3
-
-// notes has texts with the names of the first streams or groups that they are about. It is safe for concurrent use.
-type notes struct {
-	mu    sync.Mutex
-	texts []string
-	names map[string][]string // one more than examples, if there are more
-}
-
-// add adds a note. name may be empty.
-func (n *notes) add(text, name string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	names, known := n.names[text]
-	if !known {
-		if n.texts = append(n.texts, text); n.names == nil {
-			n.names = make(map[string][]string)
-		}
-	}
-	if name != "" && len(names) <= examples && !slices.Contains(names, name) {
-		names = append(names, name)
-	}
-	n.names[text] = names
-}
-
-func (n *notes) list() (list []string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, text := range n.texts {
-		if names := n.names[text]; len(names) > examples {
-			text += " (" + strings.Join(names[:examples], ", ") + " and more)"
-		} else if len(names) > 0 {
-			text += " (" + strings.Join(names, ", ") + ")"
-		}
-		list = append(list, text)
-	}
-	return list
-}

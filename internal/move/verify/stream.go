@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -82,10 +83,10 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 		v.show(startOfStreams, startOfOrder, done.Add(1), int64(len(short)+len(long)))
 		return err
 	}
-	if err := parallel(ctx, manyReads, short, compare); err != nil {
+	if err := parallel.Each(ctx, manyReads, short, compare); err != nil {
 		return err
 	}
-	if err := parallel(ctx, fewReads, long, compare); err != nil {
+	if err := parallel.Each(ctx, fewReads, long, compare); err != nil {
 		return err
 	}
 	v.failed = slices.DeleteFunc(v.failed, func(s *stream) bool { return s.changed })
@@ -125,7 +126,7 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 			if err != nil {
 				return nil, err
 			}
-			v.notes.add("stream metadata was not verified, because "+p.text, quote(s.name))
+			v.notes.Add("stream metadata was not verified, because "+p.text, quote(s.name))
 			to.metadata = from.metadata
 		}
 	}

@@ -65,7 +65,7 @@ type Verifier struct {
 	alone      bool                               // no copy has said how far the target must be
 	remembered atomic.Pointer[map[groupKey]stamp] // see RememberGroups
 	progress   Progress
-	notes      notes
+	notes      scope.Notes
 }
 
 // New returns a verifier for a copy on the server to. The user of from needs permission to read $all.
@@ -154,7 +154,7 @@ func (v *Verifier) conclude(ctx context.Context, last bool) (Report, error) {
 		v.count(&r)
 	}
 	v.progress.Done.Store(endOfRound) // the last compared event is seldom the last one of the log
-	r.Events, r.Notes = v.events.Load(), v.notes.list()
+	r.Events, r.Notes = v.events.Load(), v.notes.List()
 	return r, r.err()
 }
 
@@ -174,7 +174,7 @@ func (v *Verifier) checkEnds(ctx context.Context, r *Report) error {
 		case v.Stopped:
 			v.add(r, "stream "+quote(s.name), behind("it changed in the source after the last round, so the writers were not stopped"))
 		default:
-			v.notes.add(noteLater, quote(s.name))
+			v.notes.Add(noteLater, quote(s.name))
 		}
 	}
 	return nil
@@ -185,7 +185,7 @@ func (v *Verifier) count(r *Report) {
 		if s.inSource {
 			r.Streams++
 		} else if !s.later {
-			v.notes.add(noteOnlyTarget, quote(s.name))
+			v.notes.Add(noteOnlyTarget, quote(s.name))
 		}
 	}
 }

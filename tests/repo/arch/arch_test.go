@@ -39,6 +39,7 @@ var table = []row{
 	{pkg: "internal/base/throttle"},
 	{pkg: "internal/base/linked"},
 	{pkg: "internal/base/panics"},
+	{pkg: "internal/base/parallel", imports: []string{"internal/base/panics"}},
 	{pkg: "internal/base/gate"},
 	{pkg: "internal/base/addrtext"},
 	{pkg: "internal/base/localcert"},
@@ -131,7 +132,7 @@ var table = []row{
 	{pkg: "internal/cli/page", imports: []string{".", "admin", "internal/protocol/index", "internal/cli/health", "internal/app/groupconfig", "internal/app/seek", "internal/protocol/servertext"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{
 		".", "persistent", "internal/client/target", "internal/protocol/gossipdoc", "internal/app/groupconfig", "internal/app/backlog",
-		"internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire", "internal/base/panics", "internal/protocol/servertext",
+		"internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire", "internal/base/parallel", "internal/protocol/servertext",
 	}},
 	// listeners
 	{pkg: "listener", imports: []string{
@@ -159,6 +160,7 @@ var table = []row{
 	{pkg: "internal/app/streamcopy", imports: []string{
 		".", "messages", "internal/protocol/access", "internal/app/engine", "internal/protocol/index", "internal/base/pause",
 		"internal/app/streamcopy/scope", "internal/protocol/streammeta", "internal/client/transport", "internal/app/history",
+		"internal/base/parallel",
 	}},
 	{
 		pkg: "internal/move/transfer", tests: []string{"typed"},
@@ -168,7 +170,7 @@ var table = []row{
 		},
 	},
 	{
-		pkg: "internal/move/verify", imports: []string{".", "internal/protocol/access", "internal/app/groupconfig", "internal/base/pause", "internal/app/streamcopy/scope", "internal/protocol/streammeta"},
+		pkg: "internal/move/verify", imports: []string{".", "internal/base/parallel", "internal/protocol/access", "internal/app/groupconfig", "internal/base/pause", "internal/app/streamcopy/scope", "internal/protocol/streammeta"},
 		tests: []string{"admin", "persistent", "internal/app/streamcopy", "internal/move/transfer"},
 	},
 	{

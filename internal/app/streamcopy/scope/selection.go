@@ -1,5 +1,5 @@
 // Package scope decides which streams a move includes: it classifies the streams of a server and applies the user's
-// selection. The copy and its verification share only these rules and [FillerType].
+// selection. The copy and its verification share only these rules, [FillerType] and [Notes].
 package scope
 
 import (
