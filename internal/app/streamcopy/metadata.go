@@ -27,6 +27,7 @@ func withoutRetention(metadata []byte) []byte {
 	return streammeta.Join(append(acl, streammeta.Members(streammeta.Quote(metadata))...))
 }
 
+// RulesOf returns the rules in metadata, which may be empty.
 func RulesOf(metadata []byte) streammeta.Rules {
 	if len(metadata) == 0 {
 		return streammeta.Rules{}

@@ -23,10 +23,12 @@ type Other struct {
 // Others has what a server has of such streams, by their names.
 type Others map[string]Other
 
+// Sorted returns the streams in the order of their names.
 func (o Others) Sorted() []Other {
 	return slices.SortedFunc(maps.Values(o), func(a, b Other) int { return strings.Compare(a.Stream, b.Stream) })
 }
 
+// Names of system streams.
 const (
 	policySettings = "$authorization-policy-settings"
 	ByCategory     = scope.ProjectionPrefix + "$by_category"

@@ -10,6 +10,7 @@ import (
 // ProjectionState says whether a server runs a system projection.
 type ProjectionState int
 
+// The states of a projection.
 const (
 	PerhapsRunning ProjectionState = iota // without its HTTP API, an empty server that has no definitions of projections does not tell
 	Running

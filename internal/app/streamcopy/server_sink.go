@@ -67,6 +67,7 @@ func (t *ServerSink) serverSink() *ServerSink { return t }
 // BetweenRounds implements [Sink].
 func (*ServerSink) BetweenRounds(context.Context, *Plan) error { return nil }
 
+// Store implements [Sink].
 func (t *ServerSink) Store(ctx context.Context, p *Plan, events func() error) error {
 	return t.protecting(ctx, func() error {
 		err := each(ctx, p.Round, func(ctx context.Context, s *Stream) error { return p.tolerate(s, t.prepare(ctx, p, s)) })
@@ -77,6 +78,7 @@ func (t *ServerSink) Store(ctx context.Context, p *Plan, events func() error) er
 	})
 }
 
+// Finish implements [Sink].
 func (t *ServerSink) Finish(ctx context.Context, p *Plan) error {
 	t.checkProjections(ctx, p, true)
 	return t.settleProtections(ctx, p, t.verifiedAt)

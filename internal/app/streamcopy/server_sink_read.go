@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
+// Inspect implements [Sink].
 func (t *ServerSink) Inspect(ctx context.Context, p *Plan) error {
 	if err := t.readOn(ctx, p, "reading the target"); err != nil {
 		return err
@@ -19,6 +20,7 @@ func (t *ServerSink) Inspect(ctx context.Context, p *Plan) error {
 	return t.readTarget(ctx, p)
 }
 
+// Verify implements [Sink].
 func (t *ServerSink) Verify(ctx context.Context, p *Plan) error {
 	err := t.readOn(ctx, p, "verifying")
 	t.verifiedAt = time.Now()

@@ -67,6 +67,7 @@ func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error)
 	})
 }
 
+// Write implements [Sink].
 func (t *ServerSink) Write(ctx context.Context, p *Plan, s *Stream, e *eventstore.Event) error {
 	if len(s.waiting) == 0 && !p.Unordered {
 		if err := t.writeWaiting(ctx, p); err != nil {
@@ -97,6 +98,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	})
 }
 
+// Remove implements [Sink].
 func (t *ServerSink) Remove(ctx context.Context, p *Plan, s *Stream) error {
 	if s.deletes = p.Unordered; s.deletes { // writeAll does it
 		return nil

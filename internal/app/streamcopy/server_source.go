@@ -20,6 +20,7 @@ type ServerSource struct {
 	part span // of the last survey
 }
 
+// Survey implements [Source].
 func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
 	if f.part, err = f.next(ctx, f.part); err != nil {
 		return err
@@ -64,6 +65,7 @@ func (s *Stream) add(p *Plan, r *eventstore.ResolvedEvent, isMetadata bool) {
 	}
 }
 
+// Events implements [Source].
 func (f *ServerSource) Events(ctx context.Context, p *Plan, yield func(*Stream, *eventstore.Event) error) error {
 	return f.scan(ctx, f.part, &p.Select, nil, func(r *eventstore.ResolvedEvent) error {
 		name, isMetadata := StreamOf(r.Event)

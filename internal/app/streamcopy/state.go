@@ -13,10 +13,12 @@ import (
 
 const (
 	tombstoneType = "$streamDeleted"
-	LinkType      = "$>"
+	// LinkType is the event type of a link.
+	LinkType = "$>"
 
-	// The types of the events in a stream of typed.StreamKeys.
-	keyType, ErasedKeyType = "personal-key", "personal-key-erased"
+	// ErasedKeyType and keyType are the types of the events in a stream of typed.StreamKeys.
+	ErasedKeyType = "personal-key-erased"
+	keyType       = "personal-key"
 
 	// copiedMark is the end of the id of each metadata event that a run writes. So a later run can tell metadata that
 	// are out of date from those that somebody has set on the sink.
@@ -40,6 +42,7 @@ type State struct {
 	Hard      bool
 }
 
+// NoStream is the state of a stream without events or metadata.
 var NoStream = State{Last: -1, beforeRun: -1, filler: -1, Version: eventstore.NoStream}
 
 // Apply changes the state for the next event in the log of a server. The event is in the stream or in its metadata.
@@ -77,6 +80,7 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 	}
 }
 
+// IsTombstone reports whether a hard delete has written the event.
 func IsTombstone(e *eventstore.Event) bool {
 	return e.Type == tombstoneType && e.Number >= math.MaxInt32
 }
