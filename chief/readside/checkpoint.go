@@ -14,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -115,7 +116,7 @@ func (c *checkpoints) acquire(ctx context.Context, name, owner string) (*lease, 
 				return nil, err
 			}
 		}
-		if err := sleep(ctx, min(poll/5, c.processes.ttl/10)); err != nil {
+		if err := pause.For(ctx, min(poll/5, c.processes.ttl/10)); err != nil {
 			return nil, err
 		}
 	}

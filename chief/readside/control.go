@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // control reads and changes what all processes agree on. It is the last event of a stream.
@@ -110,19 +111,8 @@ func (c *control) update(ctx context.Context, change func(*agreement) (bool, err
 		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) && !eventstore.Retryable(err) {
 			return nil, err
 		}
-		if err := sleep(ctx, time.Duration(rand.Int64N(int64(50*time.Millisecond)))); err != nil { // #nosec G404 -- not a secret
+		if err := pause.For(ctx, time.Duration(rand.Int64N(int64(50*time.Millisecond)))); err != nil { // #nosec G404 -- not a secret
 			return nil, err
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // ErrInUse is returned by [ReadSides.Forget] if a process still has the read side configured.
@@ -84,7 +85,7 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 		if len(users) == 0 || isOver {
 			return nil
 		}
-		if err := sleep(ctx, min(poll, r.cfg.LeaseTTL/10)); err != nil {
+		if err := pause.For(ctx, min(poll, r.cfg.LeaseTTL/10)); err != nil {
 			return fmt.Errorf("wait until no process is running the read side %q: %w", id, err)
 		}
 	}

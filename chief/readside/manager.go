@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -196,7 +197,7 @@ func (r *ReadSides) waitUntil(ctx context.Context, shards []shard, isDone func(s
 		if !slices.ContainsFunc(shards, func(s shard) bool { return !isDone(a.of(s)) }) {
 			return nil
 		}
-		if err := sleep(ctx, 100*time.Millisecond); err != nil {
+		if err := pause.For(ctx, 100*time.Millisecond); err != nil {
 			return fmt.Errorf("the change is stored but has not taken effect yet: %w", err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/shares"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // processes knows which processes are alive. Each of them appends an event to the same stream every third of ttl. A process
@@ -62,7 +63,7 @@ func (p *processes) run(ctx context.Context, notify func()) {
 		if err == nil {
 			p.logWaits(ctx)
 		}
-		_ = sleep(ctx, min(poll, p.ttl/10))
+		_ = pause.For(ctx, min(poll, p.ttl/10))
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/app/shares"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
@@ -242,7 +243,7 @@ func (r *ReadSides) follow(ctx context.Context) {
 		run, stop := context.WithCancel(ctx)
 		r.stopFanout = stop
 		if err := r.fanout.Run(run); err != nil {
-			_ = sleep(ctx, poll)
+			_ = pause.For(ctx, poll)
 		}
 		stop()
 	}

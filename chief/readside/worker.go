@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/app/shares"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -97,7 +98,7 @@ func (w *worker) run(ctx context.Context) {
 		}
 		w.log(ctx, slog.LevelWarn, "read side shard cannot continue, retrying", &failure{Error: err.Error()})
 		w.isReported = w.agree(ctx, func(about *shardAgreement) { about.Failure = &failure{Error: errorText(err)} }) == nil
-		if sleep(ctx, waits.NextBackOff()) != nil {
+		if pause.For(ctx, waits.NextBackOff()) != nil {
 			return
 		}
 	}

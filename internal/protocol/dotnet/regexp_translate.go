@@ -92,26 +92,20 @@ func (t *translation) take(e *regexp.Regexp) []string {
 
 // next translates the next part of the pattern.
 func (t *translation) next() string {
-	if t.flags.ignoreSpace && t.take(blank) != nil {
-		return ""
-	}
-	if m := t.take(unsupported); m != nil {
-		t.fail("%s %w", m[0], ErrNoTranslation)
-		return ""
-	}
-	if m := t.take(operator); m != nil {
-		return m[0]
-	}
-	if m := t.take(counts); m != nil {
-		least, _ := strconv.Atoi(m[1])
-		if most, err := strconv.Atoi(m[3]); err == nil && most < least {
-			t.fail("the counts of %s are in reverse order", m[0])
-		}
-		return "{" + m[1] + m[2] + m[3] + "}"
-	}
 	switch {
-	case t.take(comment) != nil:
+	case t.flags.ignoreSpace && blank.MatchString(t.rest):
+		t.take(blank)
 		return ""
+	case comment.MatchString(t.rest):
+		t.take(comment)
+		return ""
+	case unsupported.MatchString(t.rest):
+		t.fail("%s %w", t.take(unsupported)[0], ErrNoTranslation)
+		return ""
+	case operator.MatchString(t.rest):
+		return t.take(operator)[0]
+	case counts.MatchString(t.rest):
+		return t.repetition(t.take(counts))
 	case t.sees("("):
 		return t.openGroup()
 	case len(t.outer) > 0 && t.skip(")"):
@@ -133,10 +127,21 @@ func (t *translation) next() string {
 	return "(?:" + frame + "[" + t.members() + "]" + frame + ")"
 }
 
+// repetition translates a match of counts.
+func (t *translation) repetition(m []string) string {
+	least, _ := strconv.Atoi(m[1])
+	most, err := strconv.Atoi(m[3])
+	if err == nil && most < least {
+		t.fail("the counts of %s are in reverse order", m[0])
+	}
+	return "{" + m[1] + m[2] + m[3] + "}"
+}
+
 // openGroup translates the beginning of a group, or options such as (?i).
 func (t *translation) openGroup() string {
 	outer := t.flags
-	if m := t.take(options); m != nil {
+	m := t.take(options)
+	if m != nil {
 		t.flags.set(m[1])
 		if m[2] == ")" {
 			return ""
@@ -177,9 +182,8 @@ func (t *translation) members() string {
 		return `\x00-\x{FFFF}`
 	case t.skip("."):
 		return `^\n`
-	}
-	if m := t.take(setName); m != nil {
-		return t.namedSet(m)
+	case setName.MatchString(t.rest):
+		return t.namedSet(t.take(setName))
 	}
 	c := t.char()
 	return t.span(c, c)
@@ -203,8 +207,8 @@ func (t *translation) class() string {
 
 // classMember translates a character, a range or a named set in a class.
 func (t *translation) classMember() string {
-	if m := t.take(setName); m != nil {
-		return t.namedSet(m)
+	if setName.MatchString(t.rest) {
+		return t.namedSet(t.take(setName))
 	}
 	mayBeginRange := !t.sees(`\-`)
 	first := t.char()
@@ -232,18 +236,18 @@ func (t *translation) namedSet(m []string) string {
 // char reads a character, which may be an escape.
 func (t *translation) char() rune {
 	isEscape := t.skip(`\`)
-	if isEscape {
-		if m := t.take(charCode); m != nil {
-			code, _ := strconv.ParseUint(m[1]+m[2], 16, 16)
-			if m[3] != "" {
-				code, _ = strconv.ParseUint(m[3], 8, 16)
-			}
-			return rune(code)
+	if isEscape && charCode.MatchString(t.rest) {
+		m := t.take(charCode)
+		code, _ := strconv.ParseUint(m[1]+m[2], 16, 16)
+		if m[3] != "" {
+			code, _ = strconv.ParseUint(m[3], 8, 16)
 		}
+		return rune(code)
 	}
 	c, size := utf8.DecodeRuneInString(t.rest)
 	t.rest = t.rest[size:]
-	switch control := strings.IndexRune("abefnrtv", c); {
+	control := strings.IndexRune("abefnrtv", c)
+	switch {
 	case size == 0:
 		t.fail("unexpected end of the pattern")
 	case !isEscape:

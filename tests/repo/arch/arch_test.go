@@ -342,7 +342,7 @@ var table = []row{
 		pkg: "chief/readside", imports: []string{
 			".", "listener", "subscription", "internal/app/bookkeeping", "internal/app/history", "chief", "chief/chiefpb",
 			"chief/internal/layout", "chief/internal/unary", "internal/app/invoke", "internal/app/sharedpages", "internal/app/ordering",
-			"internal/base/throttle", "internal/app/logtopic", "internal/app/checkpoints", "internal/app/shares",
+			"internal/base/throttle", "internal/base/pause", "internal/app/logtopic", "internal/app/checkpoints", "internal/app/shares",
 		},
 		tests: []string{"chief/chieftyped", "chief/examples/...", "chief/internal/cospb"},
 	},
