@@ -118,7 +118,8 @@ func (m *mover) follow(interrupt context.Context, job *transfer.Job) (ctx contex
 	var following atomic.Bool
 	job.Stop = interrupt.Done()
 	job.OnRound = func(caughtUp bool) {
-		if following.Store(true); caughtUp {
+		following.Store(true)
+		if caughtUp {
 			m.say("The copy has caught up and is following new events. Stop the writers and consumers of the source, then press Ctrl-C.")
 		}
 	}

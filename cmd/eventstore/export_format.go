@@ -154,11 +154,13 @@ func (x *exportReader) records(ctx context.Context, step *streamcopy.Step, yield
 			step.Total.Store(info.Size())
 		}
 		var line []byte
-		if line, err = lines.next(); err != nil {
+		line, err = lines.next()
+		if err != nil {
 			break
 		}
 		var r *transfer.Record
-		if r, err = parseRecord(line, count > 0); r != nil {
+		r, err = parseRecord(line, count > 0)
+		if r != nil {
 			ended, err = r.End != nil, cmp.Or(yield(r), ctx.Err())
 		}
 	}

@@ -150,7 +150,8 @@ func run(ctx context.Context, args []string, std streams) int {
 	if incomplete {
 		parser.Stdout = std.err
 	}
-	if args, line.Serve.ignored, err = inContainer(parser.Model, args, os.Environ()); err != nil {
+	args, line.Serve.ignored, err = inContainer(parser.Model, args, os.Environ())
+	if err != nil {
 		printError(std.err, err)
 		return exitUsage
 	}

@@ -119,7 +119,8 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (streamcopy.Report, e
 		}
 	}
 	job.OnPlan = func(r streamcopy.Report) {
-		if sayNotes(&r); !job.DryRun && (m.std.errTerminal || r.Fillers > 0) && (len(r.Errors) == 0 || job.InUse) {
+		sayNotes(&r)
+		if !job.DryRun && (m.std.errTerminal || r.Fillers > 0) && (len(r.Errors) == 0 || job.InUse) {
 			m.say("Copying %s of %s, with %s in place of deleted events.",
 				counted(r.Events, "event"), counted(int64(r.Streams), "stream"), counted(r.Fillers, "filler"))
 		}

@@ -59,7 +59,8 @@ func (c *verifyCopy) Run(ctx context.Context, std streams) error {
 			}
 			return err
 		}
-		if err = m.sayProblems(&r, err); err == nil {
+		err = m.sayProblems(&r, err)
+		if err == nil {
 			std.done("Verified %s of %s on %s", counted(r.Events, "event"), counted(int64(r.Streams), "stream"), to.Client.State().Addr)
 		}
 		return errors.Join(err, printRows(c.output, std, struct {

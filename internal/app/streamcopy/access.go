@@ -77,7 +77,8 @@ func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 	if policies := p.Others[policySettings]; policies.Data != "" && !p.target.has(policies) {
 		reasons = append(reasons, "the source has authorization policies that are missing or different on the target; set them there first")
 	}
-	if t.protected = cmp.Or(t.protected, protected); t.protected != "" && len(streams) > 0 {
+	t.protected = cmp.Or(t.protected, protected)
+	if t.protected != "" && len(streams) > 0 {
 		found, err := t.openedByServer(ctx, p, t.protected)
 		if err != nil {
 			return err
@@ -148,7 +149,8 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 	var running, added []string
 	for _, definition := range linkingProjections {
 		if name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.RunsProjection(ctx, p, definition) == Running {
-			if running = append(running, name); p.OthersKnown && !p.Others.projection(definition).Enabled {
+			running = append(running, name)
+			if p.OthersKnown && !p.Others.projection(definition).Enabled {
 				added = append(added, name)
 			}
 		}
@@ -176,7 +178,8 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 
 // openedByServer finds the features of the target that bypass the access list of a stream.
 func (t *ServerSink) openedByServer(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
-	if reasons, err = t.openedByLinks(ctx, p, protected); err != nil {
+	reasons, err = t.openedByLinks(ctx, p, protected)
+	if err != nil {
 		return nil, err
 	}
 	if t.checkedLogins {

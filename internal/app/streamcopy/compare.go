@@ -25,7 +25,8 @@ func (p *Plan) compare(ctx context.Context) error {
 			}
 			step.Events.Add(1)
 			if s.compares(e.Number) {
-				if step.Done.Add(1); e.Number <= s.To.Last {
+				step.Done.Add(1)
+				if e.Number <= s.To.Last {
 					s.want, skips = s.want+p.Hash(e), skips || lacks
 					p.follow(&p.inSource, s, e.Number)
 				} else {
@@ -55,7 +56,8 @@ func (s *Stream) compareLast(number int64, id uuid.UUID) {
 	if number != s.To.Last || number == s.To.filler || s.To.LastID == uuid.Nil {
 		return
 	}
-	if s.same = id == s.To.LastID; !s.same {
+	s.same = id == s.To.LastID
+	if !s.same {
 		s.fail(differs)
 	}
 }
@@ -86,7 +88,8 @@ func (p *Plan) Hash(e *eventstore.Event) uint64 {
 	for _, n := range []int64{e.Number, int64(len(e.Type)), int64(len(e.Data))} {
 		head = binary.AppendVarint(head, n)
 	}
-	if head = append(head, 0); e.JSON {
+	head = append(head, 0)
+	if e.JSON {
 		head[len(head)-1] = 1
 	}
 	_, _ = h.Write(head)

@@ -17,7 +17,8 @@ func (p *Plan) copy(ctx context.Context) error {
 	had := make([]int64, len(p.Round))
 	for i, s := range p.Round {
 		had[i] = s.To.Last
-		if s.Stored = max(s.To.Last, s.First-1); s.Err == nil {
+		s.Stored = max(s.To.Last, s.First-1)
+		if s.Err == nil {
 			fillers, events := s.missing()
 			lacks = lacks || events > 0 || s.deletes
 			step.Total.Add(p.written(fillers) + events)

@@ -56,7 +56,8 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 // differ although the hashes do not. had has the last event of each stream of the round before them, or is nil.
 func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
 	suspect = suspect || p.inSource != p.inSink
-	if p.sequences = (sequences{}); !suspect || !p.checksOrder() {
+	p.sequences = (sequences{})
+	if !suspect || !p.checksOrder() {
 		return nil
 	}
 	counts := func(s *Stream, number int64) bool {
@@ -68,7 +69,8 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		seen := make([]int64, len(p.Round)) // the number after the last event
 		failed = t.scan(ctx, t.part, &p.Select, p.Progress.Begin("comparing the order"), func(r *eventstore.ResolvedEvent) error {
 			if s, number := p.ByName[r.Event.Stream], r.Event.Number; counts(s, number) && number >= seen[s.index] {
-				if seen[s.index] = number + 1; !yield(s, number) {
+				seen[s.index] = number + 1
+				if !yield(s, number) {
 					return errEnough
 				}
 			}
@@ -95,7 +97,8 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 	if errors.Is(err, errEnough) {
 		err = nil
 	}
-	if err = errors.Join(err, failed); err != nil {
+	err = errors.Join(err, failed)
+	if err != nil {
 		return fmt.Errorf("compare the order: %w", err)
 	}
 	return nil

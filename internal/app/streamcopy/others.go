@@ -65,7 +65,8 @@ func (o Others) add(e *eventstore.Event) {
 	switch {
 	case isMetadata && (kind.Fate == scope.Projected || name == eventstore.AllStreams):
 		metadata, _ := Harmless(e.Data, e.JSON)
-		if other.Metadata = string(streammeta.WithTruncateBefore(metadata, 0)); kind.Fate == scope.Projected && SameRules(metadata, []byte(projectedMetadata)) {
+		other.Metadata = string(streammeta.WithTruncateBefore(metadata, 0))
+		if kind.Fate == scope.Projected && SameRules(metadata, []byte(projectedMetadata)) {
 			delete(o, name)
 			return
 		}

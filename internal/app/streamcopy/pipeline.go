@@ -103,7 +103,8 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	t.probed = true
-	if t.keepsOrder, err = t.Client.Transport(t.CallOptions()).KeepsOrder(ctx, t.IsAdmin); err == nil && !t.keepsOrder {
+	t.keepsOrder, err = t.Client.Transport(t.CallOptions()).KeepsOrder(ctx, t.IsAdmin)
+	if err == nil && !t.keepsOrder {
 		p.NoteText(noteNoPipeline)
 	}
 	return err
@@ -115,7 +116,8 @@ func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int6
 	for len(events) > 0 && err == nil && s.Err == nil {
 		part := batch(events, t.appendSize)
 		if whole && len(part) >= longRun {
-			if err = t.drain(ctx, p); err == nil && s.Err == nil {
+			err = t.drain(ctx, p)
+			if err == nil && s.Err == nil {
 				err = p.tolerate(s, t.appendAll(ctx, p, s.Name, first, part))
 			}
 		} else {
@@ -143,7 +145,8 @@ func (t *ServerSink) pipe(ctx context.Context, p *Plan, a *piped) error {
 // send adds an append to the chain. One that a server may refuse for its form stays unsent, and pipe waits for it.
 func (t *ServerSink) send(a *piped) {
 	e := &a.event
-	if a.link = nil; t.chain == nil || e.ID == uuid.Nil || e.Type == "" || weight(e) > t.appendSize {
+	a.link = nil
+	if t.chain == nil || e.ID == uuid.Nil || e.Type == "" || weight(e) > t.appendSize {
 		return
 	}
 	event := messages.NewEvent{ID: e.ID, Type: e.Type, Data: e.Data, Metadata: e.Metadata}
@@ -256,7 +259,8 @@ func storedOf(appends []*piped) string {
 
 func (t *ServerSink) storeAlone(ctx context.Context, a *piped) error {
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
-	if a.position = written.Position.Commit; a.isDelete() && engine.IsConflict(err) { // another run has changed the metadata
+	a.position = written.Position.Commit
+	if a.isDelete() && engine.IsConflict(err) { // another run has changed the metadata
 		return t.delete(ctx, a.s)
 	}
 	return err

@@ -100,7 +100,8 @@ func (t *ServerSink) delete(ctx context.Context, s *Stream) (err error) {
 		_, err = t.Client.Delete(ctx, s.Name, eventstore.ExpectedVersion(s.From.Last), t.CallOptions())
 	default:
 		to := NoStream
-		if err = t.readMetadata(ctx, s.Name, &to); err == nil && !to.Soft { // a second write would restore the stream
+		err = t.readMetadata(ctx, s.Name, &to)
+		if err == nil && !to.Soft { // a second write would restore the stream
 			_, err = t.setMetadata(ctx, s.Name, to.Version, t.deletedMetadata(s))
 		}
 	}

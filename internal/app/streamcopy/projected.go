@@ -39,7 +39,8 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	t.protections = make(map[string]*protection)
 	var changed []*protection
 	for _, o := range p.protections() {
-		if t.protections[o.Stream] = before[o.Stream]; before[o.Stream] == nil || before[o.Stream].Other != o {
+		t.protections[o.Stream] = before[o.Stream]
+		if before[o.Stream] == nil || before[o.Stream].Other != o {
 			t.protections[o.Stream] = &protection{Other: o}
 			changed = append(changed, t.protections[o.Stream])
 		}
@@ -158,7 +159,8 @@ func (t *ServerSink) protect(ctx context.Context) error {
 		if err == nil && (to.Metadata == nil || !SameRules(to.Metadata, []byte(o.Metadata))) {
 			_, err = t.setMetadata(ctx, o.Stream, to.Version, streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore))
 		}
-		if o.settled = err == nil && link.Event != nil; err != nil && !engine.IsConflict(err) {
+		o.settled = err == nil && link.Event != nil
+		if err != nil && !engine.IsConflict(err) {
 			return fmt.Errorf("copy the metadata of %q: %w", o.Stream, err)
 		}
 		return nil

@@ -195,7 +195,8 @@ func (p *Plan) run(ctx context.Context, r *Report) error {
 		if err := p.verifyRound(ctx, false); err != nil {
 			return err
 		}
-		if took = time.Since(began); p.OnRound != nil {
+		took = time.Since(began)
+		if p.OnRound != nil {
 			p.OnRound(took < time.Second || !first && took >= before)
 		}
 		for _, s := range p.Round {
@@ -214,7 +215,8 @@ func (p *Plan) run(ctx context.Context, r *Report) error {
 	if err := p.To.Finish(ctx, p); err != nil {
 		return err
 	}
-	if p.summarize(r); len(r.Errors) > 0 {
+	p.summarize(r)
+	if len(r.Errors) > 0 {
 		return nil
 	}
 	return p.verifyRound(ctx, true)
@@ -241,7 +243,8 @@ func (p *Plan) announce(r *Report) error {
 	for _, pattern := range p.unmatched {
 		p.NoteEach(noteUnmatched, pattern)
 	}
-	if p.summarize(r); p.OnPlan != nil {
+	p.summarize(r)
+	if p.OnPlan != nil {
 		p.OnPlan(*r)
 	}
 	if len(r.Errors) > 0 && !p.InUse || r.Refused > 0 {
@@ -300,7 +303,8 @@ func (p *Plan) summarize(r *Report) {
 			r.Failed, r.Errors = r.Failed+1, append(r.Errors, s.Err)
 			continue
 		}
-		if r.Streams++; s.From.Soft || s.From.Hard {
+		r.Streams++
+		if s.From.Soft || s.From.Hard {
 			r.Deleted++
 		}
 	}

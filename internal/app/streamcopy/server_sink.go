@@ -131,14 +131,16 @@ func (t *ServerSink) WriteStream(
 func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) error {
 	for to, attempts := s.To, 1; ; attempts++ {
 		metadata := p.MetadataFor(s, &to)
-		if s.prepared = to.Version; hasMetadata(&to, metadata, p.InUse || s.From.Soft) {
+		s.prepared = to.Version
+		if hasMetadata(&to, metadata, p.InUse || s.From.Soft) {
 			return nil
 		}
 		if len(metadata) == 0 {
 			metadata = []byte("{}")
 		}
 		written, err := t.setMetadata(ctx, s.Name, to.Version, metadata)
-		switch s.prepared = written.Last; {
+		s.prepared = written.Last
+		switch {
 		case err == nil && to.Soft: // the server restores the stream, and writes the metadata again with its own $tb
 			to.Soft, to.Copied, to.Version, to.Metadata = false, true, written.Last+1, streammeta.Restored(metadata, to.Last+1)
 			continue

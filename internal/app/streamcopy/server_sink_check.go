@@ -71,7 +71,8 @@ func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
 			defer cancel()
 			_, err = t.Client.Delete(limited, s.Name, wrongVersion, t.CallOptions())
 		}
-		if err = unlessConflict(err); errors.Is(err, eventstore.ErrAccessDenied) {
+		err = unlessConflict(err)
+		if errors.Is(err, eventstore.ErrAccessDenied) {
 			s.fail("%w; connect to the target as an admin", err)
 			return nil
 		}

@@ -68,7 +68,8 @@ func (t *ServerSink) readOn(ctx context.Context, p *Plan, name string) error {
 // readStream is readOn for one stream, without $all. It cannot see events that the metadata hide.
 func (t *ServerSink) readStream(ctx context.Context, p *Plan, s *Stream) error {
 	page, err := t.Page(ctx, s.Name, eventstore.End, 1, eventstore.Backward())
-	if s.To.Hard = errors.Is(err, eventstore.ErrStreamDeleted); err != nil {
+	s.To.Hard = errors.Is(err, eventstore.ErrStreamDeleted)
+	if err != nil {
 		if s.To.Hard {
 			return nil
 		}
@@ -81,7 +82,8 @@ func (t *ServerSink) readStream(ctx context.Context, p *Plan, s *Stream) error {
 		})
 	}
 	if page.Last > s.To.Last {
-		if s.To.Last, s.To.LastID = page.Last, uuid.Nil; page.Last < s.First {
+		s.To.Last, s.To.LastID = page.Last, uuid.Nil
+		if page.Last < s.First {
 			s.To.filler = page.Last // or another event that both sides have deleted
 		} else if p.InUse && s.Got == 0 {
 			s.start = page.Last + 1

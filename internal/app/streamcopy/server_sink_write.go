@@ -23,7 +23,8 @@ func Batch(events []eventstore.EventData) []eventstore.EventData { return batch(
 func batch(events []eventstore.EventData, appendSize int) []eventstore.EventData {
 	size := 0
 	for i := range events {
-		if size += weight(&events[i]); size > appendSize && i > 0 {
+		size += weight(&events[i])
+		if size > appendSize && i > 0 {
 			return events[:i]
 		}
 	}
@@ -80,7 +81,8 @@ func (t *ServerSink) Write(ctx context.Context, p *Plan, s *Stream, e *eventstor
 	s.waiting = append(s.waiting, eventstore.EventData{
 		ID: e.ID, Type: e.Type, JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
 	})
-	if t.size += sizeOf(e).total() + overhead; t.size < windowSize {
+	t.size += sizeOf(e).total() + overhead
+	if t.size < windowSize {
 		return nil
 	}
 	return t.writeWaiting(ctx, p)
@@ -91,7 +93,8 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	t.waiting, t.size = t.waiting[:0], 0
 	return each(ctx, streams, func(ctx context.Context, s *Stream) error {
 		events, first := s.waiting, s.Stored+1-int64(len(s.waiting))
-		if s.waiting = nil; t.keepsOrder { // then only one stream waits
+		s.waiting = nil
+		if t.keepsOrder { // then only one stream waits
 			return t.pipeAll(ctx, p, s, first, events)
 		}
 		return p.tolerate(s, t.appendAll(ctx, p, s.Name, first, events))
@@ -100,7 +103,8 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 
 // Remove implements [Sink].
 func (t *ServerSink) Remove(ctx context.Context, p *Plan, s *Stream) error {
-	if s.deletes = p.Unordered; s.deletes { // writeAll does it
+	s.deletes = p.Unordered
+	if s.deletes { // writeAll does it
 		return nil
 	}
 	if err := t.writeWaiting(ctx, p); err != nil {

@@ -22,11 +22,13 @@ type ServerSource struct {
 
 // Survey implements [Source].
 func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
-	if f.part, err = f.next(ctx, f.part); err != nil {
+	f.part, err = f.next(ctx, f.part)
+	if err != nil {
 		return err
 	}
 	if !p.OthersKnown {
-		if p.ChecksLinks, err = f.checksLinks(ctx); err != nil {
+		p.ChecksLinks, err = f.checksLinks(ctx)
+		if err != nil {
 			return err
 		}
 	}
@@ -55,12 +57,14 @@ func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
 func (s *Stream) add(p *Plan, r *eventstore.ResolvedEvent, isMetadata bool) {
 	e := r.Event
 	if !isMetadata && !IsTombstone(e) {
-		if p.Saw(s, e); e.Number <= s.From.Last {
+		p.Saw(s, e)
+		if e.Number <= s.From.Last {
 			s.addRepeat(r)
 			return
 		}
 	}
-	if s.From.Apply(e, isMetadata); s.From.Soft || s.From.Hard {
+	s.From.Apply(e, isMetadata)
+	if s.From.Soft || s.From.Hard {
 		s.deletedAt = r.Position
 	}
 }

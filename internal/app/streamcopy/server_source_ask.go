@@ -37,7 +37,8 @@ func (s *Stream) addRepeat(r *eventstore.ResolvedEvent) {
 	if s.Repeats == nil {
 		s.Repeats = make(map[int64]*Repeat)
 	}
-	if s.Repeats[r.Event.Number] = (&Repeat{position: r.Position, id: r.Event.ID}); r.Event.Number == s.From.Last {
+	s.Repeats[r.Event.Number] = (&Repeat{position: r.Position, id: r.Event.ID})
+	if r.Event.Number == s.From.Last {
 		s.From.LastID = r.Event.ID
 	}
 }
@@ -84,7 +85,8 @@ func (f *ServerSource) askAll(ctx context.Context, p *Plan) error {
 		name, isMetadata := StreamOf(r.Event)
 		if s := p.ByName[name]; s != nil && s.InRound {
 			a := &answers[s.index]
-			if a.changed = true; !isMetadata && (a.next < 0 || r.Event.Number < a.next) {
+			a.changed = true
+			if !isMetadata && (a.next < 0 || r.Event.Number < a.next) {
 				a.next = r.Event.Number
 			}
 		}
@@ -98,7 +100,8 @@ func (f *ServerSource) askAll(ctx context.Context, p *Plan) error {
 }
 
 func (f *ServerSource) ask(ctx context.Context, s *Stream, a *answer) error {
-	if *a = (answer{first: s.From.Last + 1, last: -1, next: -1}); s.From.Hard {
+	*a = (answer{first: s.From.Last + 1, last: -1, next: -1})
+	if s.From.Hard {
 		return nil
 	}
 	err := f.readEnds(ctx, s, a)
@@ -126,12 +129,15 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *answer) error
 		})
 	}
 	end, err := read(eventstore.End, eventstore.Backward())
-	if a.last = end.Last; err != nil || len(end.Events) == 0 { // events are hidden from the first one on
+	a.last = end.Last
+	if err != nil || len(end.Events) == 0 { // events are hidden from the first one on
 		return err
 	}
-	if a.lastID, a.first = end.Events[0].Event.ID, 0; s.From.Version != eventstore.NoStream || s.From.RunStart > 0 {
+	a.lastID, a.first = end.Events[0].Event.ID, 0
+	if s.From.Version != eventstore.NoStream || s.From.RunStart > 0 {
 		begin, err := read(eventstore.Start)
-		if a.first = s.From.Last + 1; len(begin.Events) > 0 {
+		a.first = s.From.Last + 1
+		if len(begin.Events) > 0 {
 			a.first = begin.Events[0].Event.Number
 		} else if err == nil && !begin.End {
 			err = f.read(ctx, s.Name, begin.Next, func(r *eventstore.ResolvedEvent) error {
@@ -175,7 +181,8 @@ func (s *Stream) settleEnd(a *answer) {
 func (s *Stream) settleFirst(a *answer) {
 	from := &s.From
 	byRules, expires := from.first(), RulesOf(from.Metadata).MaxAge > 0
-	switch s.First = min(a.first, from.Last+1); {
+	s.First = min(a.first, from.Last+1)
+	switch {
 	case !a.known && !expires, a.changed && from.Soft:
 		s.First = byRules
 	case a.changed && !expires: // then the answer can hide more than the survey

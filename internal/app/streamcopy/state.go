@@ -57,7 +57,8 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 		s.Version = e.Version()
 		s.Metadata, s.Ignored = Harmless(e.Data, e.JSON)
 		m := RulesOf(s.Metadata)
-		if s.Soft = m.SoftDeleted(); restores && !s.Soft && m.TruncateBefore <= s.Last {
+		s.Soft = m.SoftDeleted()
+		if restores && !s.Soft && m.TruncateBefore <= s.Last {
 			s.Metadata = streammeta.WithTruncateBefore(s.Metadata, s.Last+1)
 		}
 	case IsTombstone(e):
@@ -69,7 +70,8 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 		if e.Number != s.Last+1 {
 			s.RunStart, s.beforeRun = e.Number, s.Last
 		}
-		switch s.Last, s.LastID = e.Number, e.ID; e.Type {
+		s.Last, s.LastID = e.Number, e.ID
+		switch e.Type {
 		case scope.FillerType:
 			s.filler = e.Number
 		case keyType:

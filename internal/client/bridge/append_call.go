@@ -182,7 +182,8 @@ func (c *batchCall) end(err error, refused bool) {
 	isRefusalOfNode := asHTTPError(err) == nil && (kind == notLeader || kind == notReady || kind == busy)
 	if !c.isSettled {
 		c.failed = c.failed || len(pending) > 0
-		if c.ledAt = (time.Time{}); refused {
+		c.ledAt = (time.Time{})
+		if refused {
 			c.refusal = nil
 		} else if isRefusalOfNode {
 			c.refusal = err
@@ -273,11 +274,13 @@ func (c *batchCall) receive(replies *call) error {
 func (c *batchCall) take(number uint64, failed bool, unavailable error) (a pendingAppend, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if a, ok = c.pending[number]; !ok {
+	a, ok = c.pending[number]
+	if !ok {
 		return a, false
 	}
 	c.failed = c.failed || failed
-	if delete(c.pending, number); len(c.pending) == 0 {
+	delete(c.pending, number)
+	if len(c.pending) == 0 {
 		c.ledAt = time.Now()
 	}
 	if unavailable != nil {

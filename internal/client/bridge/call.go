@@ -232,7 +232,8 @@ func (c *call) next() ([]byte, error) {
 		b, size := c.buffer[c.start:], rpc.HeadSize
 		if len(b) >= rpc.HeadSize {
 			length := binary.BigEndian.Uint32(b[1:])
-			switch size += int(min(length, maxReply)); {
+			size += int(min(length, maxReply))
+			switch {
 			case b[0] != 0:
 				return nil, c.malformed(rpc.ErrCompressed)
 			case length > maxReply:

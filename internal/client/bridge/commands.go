@@ -167,7 +167,8 @@ func (r *request) serveOnce(serve func(*request, context.Context) error) {
 	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.Timeout)
 	defer cancel()
 	err := serve(r, ctx)
-	if r.returnCursor(); err != nil {
+	r.returnCursor()
+	if err != nil {
 		r.refuse(r.id, err)
 	}
 	if r.slots != nil {

@@ -180,7 +180,8 @@ func (b *Bridge) connect(ctx context.Context) error {
 		return err
 	}
 	n.addr = sameNode(n.addr, s.RemoteAddr())
-	if n.first, err = n.secure(ctx, s); err != nil {
+	n.first, err = n.secure(ctx, s)
+	if err != nil {
 		return n.explain(ctx, s, err)
 	}
 	var features rpcpb.Features

@@ -143,7 +143,8 @@ func (r *request) searchForward(ctx context.Context, p *allPage) error {
 	_, err := r.fill(ctx, &filler{
 		hasMoved: func() bool { return p.next != p.from },
 		options: func() (o *readOptions, count int64, err error) {
-			if c.logEnd, err = r.lastOf(ctx, nil); err != nil {
+			c.logEnd, err = r.lastOf(ctx, nil)
+			if err != nil {
 				return nil, 0, err
 			}
 			if c.logEnd.Before(p.from) {

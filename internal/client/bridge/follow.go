@@ -59,7 +59,8 @@ func (r *request) follow(ctx context.Context, f *feed) error {
 	for s, failures := r.subscription, 0; ; {
 		pushed := s.pushed.Load()
 		age, err := r.followCall(ctx, f)
-		if failures++; age >= minCallAge || s.pushed.Load() != pushed {
+		failures++
+		if age >= minCallAge || s.pushed.Load() != pushed {
 			failures = 0
 		}
 		if ctx.Err() != nil || s.leaving.Load() || !s.confirmed || !r.resumes(ctx, f, err, failures) ||
@@ -90,7 +91,8 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 		late.Stop()
 	}
 	c, err := f.open(ctx)
-	if late.Stop(); err != nil {
+	late.Stop()
+	if err != nil {
 		return 0, err
 	}
 	begun, guarded := time.Now(), make(chan struct{})

@@ -145,7 +145,8 @@ func (r *request) sendReply(ctx context.Context) (err error) {
 		}
 	}
 	r.returnCursor() // the next request may come at once
-	if r.out, err = messages.EndFrame(r.out, 0); err != nil {
+	r.out, err = messages.EndFrame(r.out, 0)
+	if err != nil {
 		return tcpext.TooLarge.Errorf("%w", err)
 	}
 	r.send(r.out)
@@ -292,7 +293,8 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 		page.Last = number
 	default:
 		var found bool
-		if found, err = r.readOne(ctx, m.Stream, -1, false, nil); err != nil || !found {
+		found, err = r.readOne(ctx, m.Stream, -1, false, nil)
+		if err != nil || !found {
 			return messages.StreamPage{Result: messages.ReadStreamNoStream}, err
 		}
 		page.Last, hasLast = r.got.Number, true
@@ -321,7 +323,8 @@ func (r *request) readOne(ctx context.Context, stream string, number int64, reso
 	_, err = r.read(ctx, inStream(stream, number, true, resolve), 1, func() bool {
 		switch r.got.Content {
 		case rpc.HasEvent:
-			if last = r.got.Event.Original().Number; take != nil {
+			last = r.got.Event.Original().Number
+			if take != nil {
 				take()
 			}
 		case rpc.HasLastNumber:

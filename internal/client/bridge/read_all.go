@@ -253,16 +253,19 @@ func (r *request) startOfRead(ctx context.Context, p *allPage) (start Position, 
 	start, count = p.from, int64(p.Count)
 	switch {
 	case p.index != "":
-		if start = indexStart(p.from, p.Backward); start != endOfAll {
+		start = indexStart(p.from, p.Backward)
+		if start != endOfAll {
 			count++
 		}
 		return start, count, nil
 	case !p.Backward:
-		if start = forServer(p.from); start != p.from {
+		start = forServer(p.from)
+		if start != p.from {
 			count++ // the first event is the marked one, unless a scavenge has removed it
 		}
 	case p.from.Prepare > 0 && p.from.Prepare < p.from.Commit:
-		if start, err = r.eventAfter(ctx, p.from); start != p.from {
+		start, err = r.eventAfter(ctx, p.from)
+		if start != p.from {
 			count = math.MaxInt32 // the events between the two are left out
 		}
 	}
@@ -283,7 +286,8 @@ func (r *request) eventAfter(ctx context.Context, p Position) (start Position, e
 			return true
 		}
 		at := r.position()
-		if needed = needed || at == p; at.Commit > event.Commit {
+		needed = needed || at == p
+		if at.Commit > event.Commit {
 			start = Position{Commit: at.Commit, Prepare: at.Commit}
 		}
 		return needed && start == endOfAll

@@ -128,7 +128,8 @@ func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
 		return nil, err
 	}
 	c.buffer = make([]byte, 0, idleBuffer)
-	if err = r.receive(c); err == nil && r.got.Content == rpc.HasConfirmation {
+	err = r.receive(c)
+	if err == nil && r.got.Content == rpc.HasConfirmation {
 		return c, nil
 	}
 	c.close()
@@ -263,7 +264,8 @@ func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve boo
 	case err != nil:
 		return nil, -1, err
 	default:
-		if last, err = r.lastNumber(ctx, stream); err != nil {
+		last, err = r.lastNumber(ctx, stream)
+		if err != nil {
 			c.close()
 			return nil, -1, err
 		}
@@ -288,7 +290,8 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 		}
 		c, err := r.awaitConfirmation(r.openRead(ctx, afterEvent(start, resolve, filter), subscribing))
 		if err == nil && !r.subscription.confirmed {
-			if next = start.Marker(); start == endOfAll {
+			next = start.Marker()
+			if start == endOfAll {
 				next = Position{}
 			}
 			f.end.Store(start.Commit)
@@ -331,7 +334,8 @@ func (r *request) startOfSubscription(ctx context.Context, f *feed, next Positio
 		start, err = r.startFor(ctx, next)
 		return start, endOfAll, err
 	}
-	if start, err = r.lastOf(ctx, f.index); err != nil || f.index == nil {
+	start, err = r.lastOf(ctx, f.index)
+	if err != nil || f.index == nil {
 		return start, start, err
 	}
 	logEnd, err = r.lastOf(ctx, nil)

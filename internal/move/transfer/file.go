@@ -85,7 +85,8 @@ func (records Records) checked(ctx context.Context, step *streamcopy.Step, f fun
 	ended, inGroup := false, false
 	return records(ctx, step, func(r *Record) error {
 		continues := inGroup
-		switch inGroup = r.Group != nil || r.More != nil; {
+		inGroup = r.Group != nil || r.More != nil
+		switch {
 		case ended:
 			return errors.New("unexpected record after the end of the export; import each file separately")
 		case r.State != nil:
@@ -176,13 +177,15 @@ func (f fileSource) Survey(ctx context.Context, p *streamcopy.Plan) error {
 			p.SawName(r.Other.Stream)
 			p.Others[r.Other.Stream], p.OthersKnown = *r.Other, true
 		case r.End != nil:
-			if p.ChecksLinks = r.End.ChecksLinks; !p.OthersKnown {
+			p.ChecksLinks = r.End.ChecksLinks
+			if !p.OthersKnown {
 				p.NoteText("the file does not list users or default ACLs; if the old server had any, create them on the target")
 			}
 		case r.Event != nil && p.Selects(r.Event.Stream):
 			s := p.ByName[r.Event.Stream]
 			s.From.IsKey = s.From.IsKey || r.Event.Type == streamcopy.ErasedKeyType
-			if p.Saw(s, r.Event); r.Event.Number == s.First && r.Event.Created.Before(expiry[s]) {
+			p.Saw(s, r.Event)
+			if r.Event.Number == s.First && r.Event.Created.Before(expiry[s]) {
 				s.First++
 				p.Note(streamcopy.NoteExpired, s.Name)
 			}
@@ -240,7 +243,8 @@ func (t *fileSink) addStates(p *streamcopy.Plan) error {
 		case s.From.Soft:
 			r.Deleted, metadata = "soft", s.From.Metadata
 		}
-		if r.MetadataBase64 = metadata; utf8.Valid(metadata) {
+		r.MetadataBase64 = metadata
+		if utf8.Valid(metadata) {
 			r.Metadata, r.MetadataBase64 = string(metadata), nil
 		}
 		if err := t.add(&Record{State: r}); err != nil {

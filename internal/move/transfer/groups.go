@@ -126,7 +126,8 @@ func (p *plan) summarizeGroups(r *streamcopy.Report) {
 			if g.mayHaveReplayed {
 				r.Notes = append(r.Notes, fmt.Sprintf("%s (%q)", noteGroupReplay, g.key()))
 			}
-			if r.Groups++; g.Where != nil {
+			r.Groups++
+			if g.Where != nil {
 				r.Notes = append(r.Notes, fmt.Sprintf("group %q of %s has a server-side filter (%s) and may have lost events: %s",
 					g.Name, g.Stream, g.Where, groupconfig.FilterRisk))
 			}

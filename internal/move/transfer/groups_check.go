@@ -87,7 +87,8 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 		return err
 	}
 	for _, c := range t.copies {
-		if c.inspected = c.inspected && !again; !c.inspected {
+		c.inspected = c.inspected && !again
+		if !c.inspected {
 			c.group = nil
 		}
 	}

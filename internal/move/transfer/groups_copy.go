@@ -57,7 +57,8 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 		},
 		func(ctx context.Context) error {
 			last, err := t.Last(ctx, c.streamOf(groupconfig.CheckpointSuffix))
-			if c.checkpoint, c.moved = last.Event != nil, false; c.checkpoint && c.group != nil {
+			c.checkpoint, c.moved = last.Event != nil, false
+			if c.checkpoint && c.group != nil {
 				at, invalid := storedCheckpoint(string(last.Event.Data))
 				c.moved = invalid != nil || !at.IsStart() && !ordering.Before(at, c.group.From) || c.group.From.IsEnd()
 			}

@@ -82,7 +82,8 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 		for _, text := range texts {
 			need += 6 * len(text)
 		}
-		if size += need; size > partSize {
+		size += need
+		if size > partSize {
 			parts, size = append(parts, GroupPart{}), need
 		}
 		part := &parts[len(parts)-1]
@@ -128,7 +129,8 @@ func (t *fileSink) addParked(g *group) error {
 	}
 	first := k.Last + 1 - int64(len(k.messages)) // the numbers of a stream in a file have no gaps
 	r := &State{Stream: groupStream(g.key(), groupconfig.ParkedSuffix), First: first, Last: k.Last, LastID: k.LastID}
-	if r.MetadataBase64 = k.metadataBefore(first); utf8.Valid(r.MetadataBase64) {
+	r.MetadataBase64 = k.metadataBefore(first)
+	if utf8.Valid(r.MetadataBase64) {
 		r.Metadata, r.MetadataBase64 = string(r.MetadataBase64), nil
 	}
 	t.counted.Streams++
@@ -156,7 +158,8 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 	case r.State != nil && scope.KindOf(r.State.Stream).Fate == scope.OfGroups:
 		k := newParked()
 		k.State, _ = r.State.state()
-		if k.RunStart = r.State.First; f.parked == nil {
+		k.RunStart = r.State.First
+		if f.parked == nil {
 			f.parked = make(map[string]*parked)
 		}
 		f.parked[r.State.Stream] = k
@@ -167,7 +170,8 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 		}
 	case r.Group != nil:
 		g := &group{Group: *r.Group}
-		if g.Handled, g.Parked = nil, nil; g.Next == math.MinInt64 { // earlier releases wrote this after a hard delete
+		g.Handled, g.Parked = nil, nil
+		if g.Next == math.MinInt64 { // earlier releases wrote this after a hard delete
 			g.Next = 0
 		}
 		if name := groupStream(g.key(), groupconfig.ParkedSuffix); p.wantsParked(name) {

@@ -119,7 +119,8 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 	var keys []string
 	for i := 0; err == nil && i < len(last); i++ {
 		var stored []groupconfig.Group
-		if lists[listStreams[i]] = -1; last[i].Event != nil {
+		lists[listStreams[i]] = -1
+		if last[i].Event != nil {
 			lists[listStreams[i]] = last[i].Event.Number
 			stored, err = groupconfig.Decode(last[i].Event)
 		}
@@ -141,10 +142,12 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 		s := f.streams[name]
 		last, err := f.Last(ctx, name)
 		s.setCheckpoint(&last)
-		if name = groupStream(keys[i], groupconfig.ParkedSuffix); err == nil && p.wantsParked(name) {
+		name = groupStream(keys[i], groupconfig.ParkedSuffix)
+		if err == nil && p.wantsParked(name) {
 			err = f.streams[name].read(ctx, f.Server, name)
 		}
-		if s.err = nil; errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) {
+		s.err = nil
+		if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) {
 			s.err, err = err, nil
 		}
 		return err
@@ -162,7 +165,8 @@ func (f *serverSource) sawOfGroups(p *plan, r *eventstore.ResolvedEvent) error {
 		f.groupStream(name).add(r.Event, isMetadata)
 	default:
 		s := f.groupStream(name)
-		if s.Apply(r.Event, isMetadata); !isMetadata {
+		s.Apply(r.Event, isMetadata)
+		if !isMetadata {
 			s.setCheckpoint(r)
 		}
 	}
@@ -206,7 +210,8 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 		for _, l := range f.lists[list] {
 			g, count := f.newGroup(p, list, l), len(p.groups)
 			owned[groupStream(g.key(), groupconfig.CheckpointSuffix)], owned[groupStream(g.key(), groupconfig.ParkedSuffix)] = true, true
-			if p.addGroup(g); len(p.groups) > count {
+			p.addGroup(g)
+			if len(p.groups) > count {
 				stored = append(stored, l)
 			}
 		}
@@ -319,7 +324,8 @@ func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed)
 			g.at = eventstore.AfterPosition(l.position)
 		}
 	case !scope.Renumbered(g.Stream):
-		if g.Next = number; g.at.IsEnd() {
+		g.Next = number
+		if g.at.IsEnd() {
 			g.Next = l.next
 		} else if s := p.ByName[g.Stream]; s != nil && s.From.Hard && number >= math.MaxInt32 { // it has handled the delete
 			g.Next = s.From.Last + 1
@@ -335,7 +341,8 @@ func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed)
 			}
 			l.next = next
 		}
-		if g.at = eventstore.Start; l.next > 0 {
+		g.at = eventstore.Start
+		if l.next > 0 {
 			g.at = eventstore.After(l.next - 1)
 		}
 	default:

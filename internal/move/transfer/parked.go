@@ -51,7 +51,8 @@ func newParked() *parked { return &parked{State: streamcopy.NoStream} }
 
 // add records the next event of the stream or of its metadata.
 func (k *parked) add(e *eventstore.Event, isMetadata bool) {
-	if k.changes++; !isMetadata && !streamcopy.IsTombstone(e) {
+	k.changes++
+	if !isMetadata && !streamcopy.IsTombstone(e) {
 		k.messages = k.messages[:k.find(e.Number)] // $all can have the rest of a cut append
 		if e.Type != scope.FillerType {
 			k.messages = append(k.messages, newMessage(e))

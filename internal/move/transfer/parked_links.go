@@ -39,7 +39,8 @@ func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 		if err != nil {
 			return fmt.Errorf("read parked event %d@%s: %w", l.number, l.stream, err)
 		}
-		if l.to = new(ParkedLink); len(page.Events) > 0 {
+		l.to = new(ParkedLink)
+		if len(page.Events) > 0 {
 			if e := page.Events[0].Event; e.Number == l.number && e.Type == streamcopy.LinkType {
 				l.to.Data, l.to.Metadata = string(e.Data), string(e.Metadata)
 			}

@@ -66,7 +66,8 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 		if err := t.writeParked(ctx, p, name, to, first, metadata, lacking); err != nil {
 			return err
 		}
-		if source.expire(); len(to.messages) != len(source.messages) || common(to.messages, source.messages) != len(source.messages) {
+		source.expire()
+		if len(to.messages) != len(source.messages) || common(to.messages, source.messages) != len(source.messages) {
 			if streamcopy.RulesOf(metadata).MaxAge == 0 {
 				return errors.New("its parked messages changed on the target during the copy; rerun the command")
 			}

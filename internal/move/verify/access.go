@@ -121,9 +121,11 @@ func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
 		want, got := v.from.projected[name], v.to.projected[name]
 		if v.to.blind {
 			var err error
-			if got, err = v.to.readMetadata(ctx, name); err != nil {
+			got, err = v.to.readMetadata(ctx, name)
+			if err != nil {
 				p, err := refused(err)
-				if v.add(r, "stream "+quote(name), p); err != nil {
+				v.add(r, "stream "+quote(name), p)
+				if err != nil {
 					return err
 				}
 				continue

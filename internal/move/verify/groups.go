@@ -169,7 +169,8 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 		}
 	}
 	err = parallel.Each(ctx, manyGroups, groups, func(ctx context.Context, g *group) (err error) {
-		if g.problem, err = v.compareGroup(ctx, g); err != nil {
+		g.problem, err = v.compareGroup(ctx, g)
+		if err != nil {
 			g.problem, err = refused(err)
 		}
 		return err

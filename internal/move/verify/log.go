@@ -63,7 +63,8 @@ func (d *side) findEnd(ctx context.Context) (lost bool, err error) {
 	}
 	before := d.end
 	d.end, _, err = d.final(ctx, eventstore.AllStreams)
-	if d.blind = d.index == target && errors.Is(err, eventstore.ErrAccessDenied); d.blind {
+	d.blind = d.index == target && errors.Is(err, eventstore.ErrAccessDenied)
+	if d.blind {
 		return false, nil
 	}
 	if err != nil || before == nil {
@@ -101,7 +102,8 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 	for _, s := range v.later {
 		s.later = false
 	}
-	if v.later = nil; v.to.blind {
+	v.later = nil
+	if v.to.blind {
 		v.notes.Add(noteBlind, "")
 		if v.newest != nil { // a target that loses events loses the newest
 			v.markChanged(v.newest)
@@ -141,7 +143,8 @@ func (v *Verifier) readLog(ctx context.Context, d *side, upTo eventstore.Positio
 		switch s := v.selected(name); {
 		case s != nil:
 			v.markChanged(s)
-			if s.record(d.index, r, isMetadata); d.index == source {
+			s.record(d.index, r, isMetadata)
+			if d.index == source {
 				s.inSource, v.newest = true, s
 				v.progress.Events.Add(1)
 			}
@@ -176,7 +179,8 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 	e, t := r.Event, &s.in[index]
 	switch {
 	case isMetadata:
-		if t.metadata, t.deleted = metadataOf(e), 0; t.metadata.softDeleted() {
+		t.metadata, t.deleted = metadataOf(e), 0
+		if t.metadata.softDeleted() {
 			t.deleted = r.Position.Commit
 		}
 		if other := s.in[source].metadata; other != nil && bytes.Equal(other.data, e.Data) {

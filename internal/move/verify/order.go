@@ -81,7 +81,8 @@ func (w *walk) advance(ctx context.Context, v *Verifier) error {
 			return err
 		}
 		w.take()
-		if w.event, w.position = v.shared(r.Event), r.Position; w.event.stream != nil {
+		w.event, w.position = v.shared(r.Event), r.Position
+		if w.event.stream != nil {
 			return nil
 		}
 		if s := v.byName[strings.TrimPrefix(r.Event.Stream, streammeta.Prefix)]; s != nil && s.in[w.side.index].deleted == r.Position.Commit {

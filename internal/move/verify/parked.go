@@ -84,7 +84,8 @@ func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error
 				continue
 			}
 			count++
-			if surplus[message] += [...]int{source: 1, target: -1}[d.index]; surplus[message] == 0 {
+			surplus[message] += [...]int{source: 1, target: -1}[d.index]
+			if surplus[message] == 0 {
 				delete(surplus, message)
 			}
 		}

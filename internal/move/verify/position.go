@@ -47,7 +47,8 @@ func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoin
 	if err != nil {
 		return p, "", err
 	}
-	if p.stored = e != nil && !strings.Contains(string(e.Event.Data), "-"); p.stored && useCheckpoint {
+	p.stored = e != nil && !strings.Contains(string(e.Event.Data), "-")
+	if p.stored && useCheckpoint {
 		if p.at.UnmarshalText([]byte("after "+strings.Trim(strings.TrimSpace(string(e.Event.Data)), `"`))) != nil {
 			return p, "their checkpoints have an unknown format", nil //nolint:nilerr // the caller adds a note
 		}
@@ -61,7 +62,8 @@ func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoin
 		if !known {
 			return p, "they start at the end of the stream and their creation time is unknown", nil
 		}
-		if p.at, p.exact = eventstore.At(created.last+1), created.exact; scope.Renumbered(g.Stream) {
+		p.at, p.exact = eventstore.At(created.last+1), created.exact
+		if scope.Renumbered(g.Stream) {
 			p.at = eventstore.AfterPosition(created.position)
 		}
 	}
@@ -73,7 +75,8 @@ func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 	for _, d := range []*side{v.from, v.to} {
 		// The server moves the checkpoint of a filtered group without a consumer, even past events that the group has to deliver.
 		p, unknown, err := d.readPlace(ctx, g.in[d.index], d == v.from || g.in[target].Filter == nil)
-		if g.places[d.index] = p; err != nil {
+		g.places[d.index] = p
+		if err != nil {
 			return nil, err
 		}
 		if unknown != "" {
@@ -135,7 +138,8 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 				v.notes.Add(noteGroupPosition+"their links do not record the positions of the events", g.String())
 				return nil, nil //nolint:nilerr // the note says it
 			default:
-				if p.position = (eventstore.Position{Commit: *about.Commit, Prepare: about.Prepare}); link.Number < next {
+				p.position = (eventstore.Position{Commit: *about.Commit, Prepare: about.Prepare})
+				if link.Number < next {
 					p.position = justAfter(p.position)
 				}
 			}
@@ -191,7 +195,8 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 		end := sort.Search(len(cuts), func(i int) bool {
 			return cuts[i].after[source].Compare(from) >= 0 && cuts[i].after[target].Compare(to) >= 0
 		})
-		if start = max(start, 0); start < end {
+		start = max(start, 0)
+		if start < end {
 			all = append(all, &stretch{start, end, []*group{g}})
 		}
 	}
@@ -310,7 +315,8 @@ func (d *side) readCategoryRule(ctx context.Context) (func(stream string) string
 	}
 	index, separator := strings.Index, "-"
 	if words := strings.Fields(definition.Query); len(words) > 0 {
-		if separator = words[len(words)-1]; !strings.EqualFold(words[0], "first") {
+		separator = words[len(words)-1]
+		if !strings.EqualFold(words[0], "first") {
 			index = strings.LastIndex
 		}
 	}

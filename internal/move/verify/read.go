@@ -60,7 +60,8 @@ func (d *side) open(stream string, from eventstore.Checkpoint, opts ...eventstor
 // openLog returns a cursor for the events of $all after one position, up to another.
 func (d *side) openLog(after, upTo eventstore.Position, filter eventstore.ReadOption) *cursor {
 	c := d.open(eventstore.AllStreams, eventstore.Start, filter)
-	if c.upTo, c.ended = upTo, upTo.Compare(after) <= 0; after != beforeLog {
+	c.upTo, c.ended = upTo, upTo.Compare(after) <= 0
+	if after != beforeLog {
 		c.from = eventstore.AfterPosition(after)
 	}
 	return c

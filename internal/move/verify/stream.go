@@ -77,7 +77,8 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 		}
 	}
 	compare := func(ctx context.Context, s *stream) (err error) {
-		if s.problem, err = v.compareStream(ctx, s); err != nil {
+		s.problem, err = v.compareStream(ctx, s)
+		if err != nil {
 			s.problem, err = refused(err)
 		}
 		v.show(startOfStreams, startOfOrder, done.Add(1), int64(len(short)+len(long)))
@@ -91,11 +92,13 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 	}
 	v.failed = slices.DeleteFunc(v.failed, func(s *stream) bool { return s.changed })
 	for _, s := range v.changed {
-		if s.changed, s.unread = false, 0; s.problem != nil {
+		s.changed, s.unread = false, 0
+		if s.problem != nil {
 			v.failed = append(v.failed, s)
 		}
 	}
-	if v.changed = nil; v.alone { // a copy may be running
+	v.changed = nil
+	if v.alone { // a copy may be running
 		if err := v.findLater(ctx, v.to); err != nil {
 			return err
 		}
@@ -121,7 +124,8 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 	defer to.close()
 	if v.to.blind {
 		var err error
-		if to.metadata, err = v.to.readMetadata(ctx, s.name); err != nil {
+		to.metadata, err = v.to.readMetadata(ctx, s.name)
+		if err != nil {
 			p, err := refused(err)
 			if err != nil {
 				return nil, err
@@ -170,7 +174,8 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 			return nil, err
 		}
 		want, err := from.next(ctx)
-		if s.inSource = s.inSource || want != nil; err != nil || !s.inSource {
+		s.inSource = s.inSource || want != nil
+		if err != nil || !s.inSource {
 			return nil, err
 		}
 		switch {
@@ -199,7 +204,8 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 			if previous != got.Number-1 && (previous >= 0 || got.Number < s.first) {
 				s.first = got.Number
 			}
-			if previous = got.Number; known.has(previous) {
+			previous = got.Number
+			if known.has(previous) {
 				previous = known.last
 			} else {
 				v.events.Add(1)
@@ -217,7 +223,8 @@ func (w *view) next(ctx context.Context) (*eventstore.Event, error) {
 	if r == nil {
 		return nil, err
 	}
-	if w.last = max(w.last, r.Event.Number); w.first < 0 {
+	w.last = max(w.last, r.Event.Number)
+	if w.first < 0 {
 		w.first = r.Event.Number
 	}
 	return r.Event, nil
@@ -272,7 +279,8 @@ func (w *view) findLast(ctx context.Context, s *stream) error {
 		return nil
 	}
 	e, last, err := w.side.final(ctx, s.name)
-	if w.last = max(w.last, last); e != nil {
+	w.last = max(w.last, last)
+	if e != nil {
 		w.last = max(w.last, e.Event.Number)
 	} else if w.last < 0 {
 		w.last = s.in[w.side.index].last

@@ -217,7 +217,8 @@ const (
 )
 
 func (v *Verifier) setProgress(p Progress) {
-	if v.progress = p; p.Total == nil {
+	v.progress = p
+	if p.Total == nil {
 		v.progress = Progress{new(atomic.Int64), new(atomic.Int64), new(atomic.Int64)}
 	}
 	v.progress.Total.Store(endOfRound)
