@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/alecthomas/kong v1.17.0
 	github.com/cenkalti/backoff/v4 v4.3.0
-	github.com/goeventstore/eventstore v0.0.0-20261230002831-32a8caa2ac87
+	github.com/goeventstore/eventstore v0.0.0-20261230023941-69f43972a4dc
 	github.com/goeventstore/eventstore/plugin/otel v0.0.0-20261228231620-33454cf656cd
 	github.com/google/uuid v1.6.0
 	github.com/jackc/pgx/v5 v5.8.0

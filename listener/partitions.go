@@ -67,7 +67,7 @@ func (s *sharing) step(ctx context.Context) (time.Duration, <-chan struct{}, err
 		s.tracker.setError(nil)
 	}
 	s.hasFailed = err != nil
-	return wait, changed, nil
+	return wait, changed, nil //nolint:nilerr // the next step tries again
 }
 
 // coordinate reads the store, starts and ends workers, and writes the own seat. It returns how long the next step can wait.
