@@ -445,6 +445,7 @@ func liveHeap() int64 {
 
 // The server is in the same process and keeps its events, so the test measures what the end of Run frees.
 func TestMemoryStaysBoundedBehindAStuckPartition(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	const eventSize, rounds, limit = 64 << 10, 32, 64 << 20 // 120 MiB of stored events, and as many live ones
 	withTeam(t, "plain", func(t *testing.T, m *team) {
 		write := func() {

@@ -103,7 +103,8 @@ func TestPageOverAFrame(t *testing.T) {
 
 // The dialects that omit zeros encode each frame a second time.
 func TestPageOverAFrameIsSentInEveryDialect(t *testing.T) {
-	for _, name := range testenv.ByLane([]string{"23.10"}, DialectNames()) {
+	testenv.FullLaneOnly(t)
+	for _, name := range DialectNames() {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d, err := ParseDialect(name)

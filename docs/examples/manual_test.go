@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 var codeBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
@@ -174,6 +176,7 @@ func TestTheHeadingsThatCommentsCiteExist(t *testing.T) {
 
 // The pages about the commands serve and dev have a row for each flag.
 func TestThePagesHaveTheFlagsOfTheServers(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	cli := filepath.Join(t.TempDir(), "eventstore.exe")
 	out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", cli, "../../cmd/eventstore").CombinedOutput()
 	require.NoError(t, err, string(out))

@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -93,6 +94,7 @@ func eachWay(t *testing.T, test func(t *testing.T, move mover)) {
 }
 
 func TestALargeGroupContinuesOnFurtherLines(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	withTwo(t, func(t *testing.T, to, from side) {
 		from = from.overGRPC()
 		for i := range 190 {
