@@ -55,14 +55,19 @@ func startReports(ctx context.Context, l *Listener) (end func(error)) {
 	})
 	return func(err error) {
 		defer cancel()
-		seen := l.observe() // before the time for writing begins, because with partitions it reads the store
 		stop()
 		loop.Wait()
+		seen := l.observe()
+		last, cancelLast := context.WithTimeout(context.WithoutCancel(running), lastReport)
+		defer cancelLast()
+		if l.parts == nil { // otherwise observe may have used up the time
+			last = writing
+		}
 		seen.State = checkpoints.Exited
 		if err != nil {
 			seen.State, seen.Error = checkpoints.Failed, shortError(err)
 		}
-		r.write(writing, &seen, true)
+		r.write(last, &seen, true)
 	}
 }
 
