@@ -161,6 +161,12 @@ func (r *run) move() error {
 			return err
 		}
 	}
+	if r.struck == 0 && len(r.plan.strikes) > 0 { // the traffic of a dry run depends on how its large requests are split
+		r.planning = 0
+		if err := w.during(func() error { return r.strike(r.plan.strikes[0], true) }); err != nil {
+			return err
+		}
+	}
 	require.True(r.t, r.struck > 0 || len(r.plan.strikes) == 0, "each run has ended before its strike")
 	if r.plan.restores {
 		if err := r.restoreWhileFollowing(backup); err != nil {
@@ -269,8 +275,9 @@ func (r *run) advisedDryRun() error {
 	if err == nil || !strings.Contains(err.Error(), "which the target does not report") {
 		return err
 	}
-	advised := *r
-	advised.to = r.target.relay(overGRPC, 0)
+	advised, plan := *r, *r.plan
+	plan.to = overGRPC
+	advised.plan, advised.to = &plan, r.target.relay(overGRPC, 0)
 	return advised.dryRun()
 }
 
