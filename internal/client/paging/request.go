@@ -108,6 +108,9 @@ func (q *request) Shrink(cause error, connection int64) bool {
 		smaller = min(smaller, n/4, probeCount)
 	}
 	*q.size, q.hasShrunk = int32(max(smaller, 1)), true
+	if isLost && !q.isChosen {
+		q.shared.noteShrunk(int64(*q.size))
+	}
 	return true
 }
 

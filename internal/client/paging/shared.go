@@ -18,6 +18,21 @@ type Shared struct {
 	mu       sync.Mutex
 	kinds    map[kind]*experience
 	lastLoss loss
+	shrunk   shrunk
+}
+
+// shrunk is the smallest size to which losses have made a page shrink, in the last shrunkTime. Until then no page is larger,
+// because other readers of the same large events would each lose the connection again.
+type shrunk struct {
+	count int64
+	at    time.Time
+}
+
+func (s *shrunk) limit() int64 {
+	if s.count == 0 || time.Since(s.at) > shrunkTime {
+		return MaxCount
+	}
+	return s.count
 }
 
 // kind has what reads with similar pages have in common.
@@ -45,6 +60,7 @@ const (
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
+	shrunkTime   = 5 * time.Second
 )
 
 // NewShared returns the state for the readers of a transport.
@@ -67,7 +83,7 @@ func (s *Shared) eventCost(eventBytes int64) int64 {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return max(eventBytes, s.lastLoss.currentCost())
+	return max(eventBytes, s.lastLoss.currentCost(), transport.PageWindow/s.shrunk.limit())
 }
 
 func (l *loss) currentCost() int64 {
@@ -83,6 +99,15 @@ func (s *Shared) noteLoss(connection int64) {
 	defer s.mu.Unlock()
 	if connection != s.lastLoss.connection {
 		s.lastLoss = loss{connection, time.Now(), min(4*s.lastLoss.currentCost(), maxEventCost)}
+	}
+}
+
+// noteShrunk is called with the new size of a page after a loss. It matters only for events that exceed maxEventCost.
+func (s *Shared) noteShrunk(count int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if count < transport.PageWindow/maxEventCost {
+		s.shrunk = shrunk{min(count, s.shrunk.limit()), time.Now()}
 	}
 }
 
