@@ -48,6 +48,10 @@ func endless(history, live int64) func(p *scripted.Peer) {
 	position := func(number int64) int64 { return 100 * (number + 1) }
 	return scripted.Identified(func(p *scripted.Peer) {
 		var id messages.ID
+		sendPage := func(id messages.ID, c messages.Command, body []byte) {
+			frame, _ := messages.AppendFrame(nil, id, nil, messages.Raw(c, body))
+			_, _ = p.Conn.Write(frame) // the client may have ended while it was reading ahead
+		}
 		for {
 			f, err := p.Reader.Next()
 			if err != nil {
@@ -71,7 +75,7 @@ func endless(history, live int64) func(p *scripted.Peer) {
 					page = messages.AppendIndexed(page, 1, event(next), nil)
 				}
 				end := messages.StreamPage{Next: next, Last: written - 1, EndOfStream: next == written}
-				p.SendRequest(f.ID, messages.Raw(messages.ReadStreamEventsForwardCompleted, end.AppendTo(page)))
+				sendPage(f.ID, messages.ReadStreamEventsForwardCompleted, end.AppendTo(page))
 			case messages.ReadAllEventsForward:
 				var m messages.AllRead
 				if m.Decode(f.Body) != nil {
@@ -84,7 +88,7 @@ func endless(history, live int64) func(p *scripted.Peer) {
 					page = messages.AppendResolved(page, 3, event(next), nil, position(next), position(next))
 				}
 				end.NextCommit = position(next)
-				p.SendRequest(f.ID, messages.Raw(messages.ReadAllEventsForwardCompleted, end.AppendTo(page)))
+				sendPage(f.ID, messages.ReadAllEventsForwardCompleted, end.AppendTo(page))
 				if first < written {
 					continue // the end is an empty page
 				}
