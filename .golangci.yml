@@ -2,9 +2,6 @@
 # A test in tests/repo/arch checks which package may import which.
 version: "2"
 
-run:
-  timeout: 10m
-
 linters:
   default: none
   enable:

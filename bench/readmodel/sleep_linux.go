@@ -19,7 +19,7 @@ func sleepUntil(due time.Time) {
 	if err != nil {
 		return
 	}
-	timer := os.NewFile(uintptr(fd), "timer") //nolint:gosec // it is not negative
+	timer := os.NewFile(uintptr(fd), "timer")
 	defer func() { _ = timer.Close() }()
 	if unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(left))}, nil) == nil {
 		_, _ = timer.Read(make([]byte, 8))
