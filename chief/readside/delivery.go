@@ -173,8 +173,8 @@ func (w *worker) note(ctx context.Context, e eventstore.ResolvedEvent, err error
 	if isRefusal(err) {
 		w.attempts++
 	}
-	if panicked := new(eventstore.PanicError); w.attempts == 1 && errors.As(err, &panicked) {
-		w.log(ctx, slog.LevelError, "read handler panicked", f, slog.String("stack", string(panicked.Stack)))
+	if w.attempts == 1 && errors.As(err, new(*eventstore.PanicError)) {
+		w.log(ctx, slog.LevelError, "read handler panicked", f, invoke.Stack(err))
 	}
 	policy := w.settings.OnFailure
 	switch {

@@ -38,7 +38,8 @@ func (t *twoServers) withServers(ctx context.Context, std streams, f func(to, fr
 	return t.withClient(ctx, std, func(from *eventstore.Client) error {
 		return t.to.withClient(ctx, std, func(to *eventstore.Client) error {
 			target, source := streamcopy.Server{Client: to}, streamcopy.Server{Client: from}
-			if t.target.Addr != "" && t.target.Addr == t.to.target.Addr || streamcopy.Same(ctx, target, source) {
+			isSameAddress := t.target.Addr != "" && t.target.Addr == t.to.target.Addr
+			if isSameAddress || streamcopy.Same(ctx, target, source) {
 				return errors.New("--connect and --to refer to the same server or the same database: check both addresses")
 			}
 			return f(target, source)

@@ -179,6 +179,6 @@ func (c *groupCopy) hasParkedOf(g *group) bool {
 		return true
 	}
 	id := g.parked.messages[len(g.parked.messages)-1].ID
-	return id == c.record.LastParkedID && c.parked.Last >= c.record.LastParked ||
-		slices.ContainsFunc(c.parked.messages, func(m *message) bool { return m.ID == id })
+	wasCopiedLast := id == c.record.LastParkedID && c.parked.Last >= c.record.LastParked
+	return wasCopiedLast || slices.ContainsFunc(c.parked.messages, func(m *message) bool { return m.ID == id })
 }

@@ -124,7 +124,8 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 // addParked writes the parked messages of a group as a stream.
 func (t *fileSink) addParked(g *group) error {
 	k := g.parked
-	if k == nil || k.Soft || k.Hard || k.Last < 0 && len(k.Metadata) == 0 {
+	isUnused := k != nil && k.Last < 0 && len(k.Metadata) == 0
+	if k == nil || k.Soft || k.Hard || isUnused {
 		return nil
 	}
 	first := k.Last + 1 - int64(len(k.messages)) // the numbers of a stream in a file have no gaps
