@@ -56,7 +56,7 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 // differ although the hashes do not. had has the last event of each stream of the round before them, or is nil.
 func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
 	suspect = suspect || p.inSource != p.inSink
-	p.sequences = (sequences{})
+	p.sequences = sequences{}
 	if !suspect || !p.checksOrder() {
 		return nil
 	}

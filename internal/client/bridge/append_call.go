@@ -182,7 +182,7 @@ func (c *batchCall) end(err error, refused bool) {
 	isRefusalOfNode := asHTTPError(err) == nil && (kind == notLeader || kind == notReady || kind == busy)
 	if !c.isSettled {
 		c.failed = c.failed || len(pending) > 0
-		c.ledAt = (time.Time{})
+		c.ledAt = time.Time{}
 		if refused {
 			c.refusal = nil
 		} else if isRefusalOfNode {
