@@ -93,7 +93,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	case hasKnown && g.LiveBuffer == 0 && g.Settings.LiveBuffer > 0:
 		unread := m.span(ctx, known, eventstore.End, backlog.DefaultLimit)
 		g.lag = lagRange{g.inMemory() + unread.count, g.inMemory() + unread.count, unread.complete}
-		if m.findOldest(ctx, known); g.inMemory() == 0 {
+		m.findOldest(ctx, known)
+		if g.inMemory() == 0 {
 			g.OldestWaiting = unread.created(0)
 		}
 	case hasKnown && g.LiveBuffer > 0:
@@ -128,7 +129,8 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 		return
 	}
 	e, err := m.reader.event(ctx, groupconfig.CheckpointStream(m.Stream, m.Name), lastEvent)
-	if m.dated = err == nil || errors.Is(err, ErrNotFound); e != nil {
+	m.dated = err == nil || errors.Is(err, ErrNotFound)
+	if e != nil {
 		m.writtenAt = e.Created
 	}
 	switch {
@@ -243,7 +245,9 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 		m.dateReplay(ctx)
 		return
 	}
-	if m.origin.IsEnd() || m.Filter != "" { // the checkpoint of a filtered group can be past waiting events
+	// The checkpoint can be past waiting events if the group has a filter, or if it was written while an update loaded the group.
+	order, _ := m.origin.Compare(end)
+	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
 	}

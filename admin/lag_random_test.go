@@ -41,7 +41,8 @@ func TestLagEqualsACountOfTheWaitingMessages(t *testing.T) {
 							for range 3 + r.rand.IntN(12) {
 								r.step()
 							}
-							if samples++; r.sample() {
+							samples++
+							if r.sample() {
 								exact++
 							}
 						}

@@ -272,3 +272,23 @@ func TestLagInACluster(t *testing.T) {
 		require.Equal(t, "3000", lagOf(s.group("jobs", "g")))
 	})
 }
+
+// An update can load a group from its old checkpoint while the server is still writing the next one.
+func TestTheOldestEventOfAGroupThatIsBehindItsStoredCheckpoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStage(t, server.Config{Dialect: server.Dialect226()}, false)
+		written := time.Now()
+		s.append("jobs", 100)
+		time.Sleep(time.Minute)
+		s.create("jobs", "g", func(settings *persistent.Settings) { settings.Buffer, settings.ReadBatch = 20, 10 })
+		time.Sleep(time.Second)
+		checkpoint := eventstore.JSONEvent("$SubscriptionCheckpoint", 90)
+		_, err := s.client.AppendOne(t.Context(), "$persistentsubscription-jobs::g-checkpoint", eventstore.Any, checkpoint)
+		require.NoError(t, err)
+
+		g := s.group("jobs", "g")
+		require.Equal(t, eventstore.After(90), g.Checkpoint)
+		require.Equal(t, "100", lagOf(g))
+		require.WithinDuration(t, written, g.OldestWaiting, time.Second)
+	})
+}
