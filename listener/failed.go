@@ -208,7 +208,12 @@ func (l *failureLog) add(ctx context.Context, e eventstore.ResolvedEvent, attemp
 	if err != nil {
 		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
-	return func(ctx context.Context, _ eventstore.Checkpoint) error { return l.checkVoidEnd(ctx, voidEnd) }, nil
+	return func(ctx context.Context, at eventstore.Checkpoint) error {
+		if isPassed(&e, at) { // whoever has passed it has handled it, or has a valid record
+			return nil
+		}
+		return l.checkVoidEnd(ctx, voidEnd)
+	}, nil
 }
 
 // check returns ErrGivenUp if there is a record of the event from the time written on, or of an earlier one of its stream,

@@ -26,7 +26,8 @@ const replayBatch = 100
 //
 // The listener is paused during the replay, and does not have to be running. ReplayFailed does not take the lease, so
 // call it in only one instance. It keeps its own checkpoint in the listener's store, under the listener's name followed
-// by "/failed", so that events are replayed at least once, and with NewTx exactly once.
+// by "/failed", so that events are replayed at least once, and with NewTx exactly once. The exception is an event that one
+// instance handles while another, which has no lease or has just lost it, is recording it. [RetryThenHold] has no such case.
 //
 // A replay comes out of order, after any later events of the same key. ReplayFailed logs a warning if the event's stream has
 // later events, and always if Config.Key is set. [RetryThenHold] keeps the order and needs no replay.
@@ -90,6 +91,10 @@ func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
 	if err != nil {
 		return err
 	}
+	newest, err := r.newestRecords(ctx, last)
+	if err != nil {
+		return err
+	}
 	for record, err := range readRecords(ctx, r.client, stream, r.readOptions()) {
 		isNew := err == nil && record.event.Link.Number > last
 		isAhead := record.Listener == r.cfg.Name && !record.isVoid && record.isAfter(passed(record.Partition))
@@ -97,13 +102,29 @@ func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
 			break
 		}
 		if err == nil {
-			err = r.replayNext(ctx, record.failure(), record.isVoid)
+			isReplaced := record.event.Link.Number < newest[eventName{record.Stream, record.Number}]
+			err = r.replayNext(ctx, record.failure(), record.isVoid || isReplaced)
 		}
 		if err != nil {
 			return errors.Join(err, r.saveAndTruncate(ctx))
 		}
 	}
 	return r.saveAndTruncate(ctx)
+}
+
+// newestRecords returns the number of the newest valid record of each event, up to last. Only that one is replayed. An event has
+// two if a replay has recorded it anew, and has ended before its checkpoint passed the old record.
+func (r *failureReplay) newestRecords(ctx context.Context, last int64) (map[eventName]int64, error) {
+	newest := make(map[eventName]int64)
+	for record, err := range readRecords(ctx, r.client, r.failures.stream, r.readOptions()) {
+		if err != nil || record.event.Link.Number > last {
+			return newest, err
+		}
+		if record.Listener == r.cfg.Name && !record.isVoid {
+			newest[eventName{record.Stream, record.Number}] = record.event.Link.Number
+		}
+	}
+	return newest, nil
 }
 
 // passedByListener returns the checkpoint after which no event may be replayed, because a listener with transactions is still

@@ -43,6 +43,7 @@ type step struct {
 	attempts  int      // calls of the handler that have failed
 	lastError error    // of the handler
 	isGivenUp bool     // the last attempt has failed; next, the event is recorded
+	recorded  guard    // of its record, once that is stored
 	waits     backoff.BackOff
 }
 
@@ -123,10 +124,16 @@ func (s *step) giveUp(ctx context.Context) (err error) {
 	return err
 }
 
-func (s *step) skip(ctx context.Context) error {
-	isStillValid, err := s.failures.add(ctx, s.events[0], s.attempts, s.lastError)
+// skip keeps the record when it tries again. A commit without a reply may have worked, and a replay may have handled the event since.
+func (s *step) skip(ctx context.Context) (err error) {
+	if s.recorded == nil {
+		s.recorded, err = s.failures.add(ctx, s.events[0], s.attempts, s.lastError)
+	}
 	if err == nil {
-		s.result, err = s.sink.skipTo(ctx, s.after, history.After(&s.events[0]), isStillValid)
+		s.result, err = s.sink.skipTo(ctx, s.after, history.After(&s.events[0]), s.recorded)
+	}
+	if errors.Is(err, errVoid) {
+		s.recorded = nil
 	}
 	if err != nil {
 		return err

@@ -76,10 +76,12 @@ func (r *failureRecord) isAfter(at eventstore.Checkpoint) bool {
 	return ordering.After(cmp.Or(r.At, eventstore.After(r.Number)), at)
 }
 
+var errVoid = errors.New("another instance has started and made the record void")
+
 func (l *failureLog) checkVoidEnd(ctx context.Context, expected int64) error {
 	m, err := l.client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && voidsOf(&m).end(l.cfg.Name, l.partitionName()) != expected {
-		err = errors.New("another instance has started and made the record void")
+		err = errVoid
 	}
 	if err != nil {
 		return fmt.Errorf("record the failed event: %w", err)

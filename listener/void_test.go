@@ -144,6 +144,86 @@ func TestAProcessThatStartsDuringASkipLosesNoRecord(t *testing.T) {
 	})
 }
 
+// As above, but the second process handles the event. The first one must not record it again.
+func TestAnEventThatAnotherProcessHandlesDuringASkipIsNotReplayed(t *testing.T) {
+	eachSkippingSource(t, func(t *testing.T, r *releases) {
+		var hasStarted atomic.Bool
+		store := interruptedStore{r.store, func() {
+			if len(failures(t, r.client, "skipped-l")) > 0 && !hasStarted.Swap(true) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				require.NoError(t, r.failingFor().Run(ctx))
+			}
+		}}
+		first, err := listener.NewTx(r.client, r.cfg, store, func(context.Context, *txData, eventstore.ResolvedEvent) error { return errors.New("poison") })
+		require.NoError(t, err)
+		r.run(first)
+		require.True(t, hasStarted.Load())
+		require.Zero(t, r.replay(r.failingFor()))
+		require.Equal(t, []int64{0, 1, 2, 3}, r.applied())
+	})
+}
+
+// The replay ends between the new record of an event that fails again, and the checkpoint that passes the old one.
+func TestAnEventWithTwoRecordsIsReplayedOnce(t *testing.T) {
+	eachSkippingSource(t, func(t *testing.T, r *releases) {
+		r.run(r.failingFor(1, 2))
+		r.store.before = func() error {
+			if len(failures(t, r.client, "skipped-l")) == 3 {
+				return errors.New("the process is killed")
+			}
+			return nil
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := r.failingFor(1).ReplayFailed(ctx)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		r.store.before = nil
+
+		require.Equal(t, 2, r.replay(r.failingFor()))
+		require.ElementsMatch(t, []int64{0, 1, 2, 3}, r.applied())
+		require.Empty(t, failures(t, r.client, "skipped-l"))
+	})
+}
+
+// unsureStore calls a function after each commit, and returns its error in place of the reply.
+type unsureStore struct {
+	*memoryTxStore
+	after func() error
+}
+
+func (s unsureStore) InTx(ctx context.Context, name string, do func(*txData, eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
+	if err := s.memoryTxStore.InTx(ctx, name, do); err != nil {
+		return err
+	}
+	return s.after()
+}
+
+// The reply to the commit of a skip is lost, and another instance replays the event before this one tries again.
+func TestARepeatedSkipAddsNoRecord(t *testing.T) {
+	eachSkippingSource(t, func(t *testing.T, r *releases) {
+		var hasReplayed atomic.Bool
+		store := unsureStore{r.store, func() error {
+			if len(failures(t, r.client, "skipped-l")) == 0 || hasReplayed.Swap(true) {
+				return nil
+			}
+			require.Equal(t, 1, r.replay(r.failingFor()))
+			return errors.New("the connection is lost")
+		}}
+		l, err := listener.NewTx(r.client, r.cfg, store, func(ctx context.Context, tx *txData, e eventstore.ResolvedEvent) error {
+			if e.Event.Number == 1 {
+				return errors.New("poison")
+			}
+			return record(ctx, tx, e)
+		})
+		require.NoError(t, err)
+		r.run(l)
+		require.True(t, hasReplayed.Load())
+		require.Zero(t, r.replay(r.failingFor()))
+		require.Equal(t, []int64{0, 1, 2, 3}, r.applied())
+	})
+}
+
 func TestARebuildLeavesTheRecordsOfOtherListeners(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 0, 1)
