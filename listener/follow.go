@@ -119,7 +119,7 @@ func (f *follower) followsAgain(err error) bool {
 // handler; when it ends, deliveryCtx ends too. followOnce returns the error that ended it, and the error of saving
 // the checkpoint at the end.
 func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to sink) (runErr, saveErr error) {
-	own, err := f.sinks.ids.loadOwn(deliveryCtx, store)
+	own, err := f.loadToRun(deliveryCtx, store, to)
 	_, isLeased := store.(Lease)
 	from, fresh, isSplit := own.Point, own.missing != nil, own.layout.partitions != 0
 	switch {

@@ -14,9 +14,9 @@ import (
 )
 
 // A listener gets partitions by a split, under the lease of its name. That copies its checkpoint to each partition with a new epoch,
-// as in "after 5 with epoch 3", and then makes it "after 5 with partitions 8 epochs 3-3", which no listener without partitions accepts.
-// A partition commits only while its epoch is in that range. Reset raises the epochs out of it, and then removes the tag together with
-// the data. If that fails, it extends the range instead.
+// as in "after 5 with epoch 2", and then makes it "after 5 with partitions 8 epochs 2-3", which no listener without partitions accepts.
+// A partition commits only while its epoch is in that range, and past the first one: see loadToRun. Reset raises the epochs out of
+// the range, and then removes the tag together with the data. If that fails, it extends the range instead.
 
 // layout is what the tag of a listener's checkpoint says. It is zero without partitions.
 type layout struct{ partitions, first, last int }
@@ -89,6 +89,7 @@ var (
 type ownCheckpoint struct {
 	history.Point
 	layout  layout
+	epoch   int   // of a partition
 	missing error // if it is not nil, Point is where to begin without a checkpoint
 }
 
@@ -136,10 +137,30 @@ func (c *checkpointIDs) loadPartition(ctx context.Context, store Store, own ownC
 	case own.layout.check(p.Checkpoint) != nil: // without transactions, a late save can undo the split
 		own.missing = fmt.Errorf("%q has another epoch", p.Checkpoint)
 	default:
-		own.Point = p
+		own.Point, own.epoch = p, epochOf(p.Checkpoint)
 		own.Checkpoint, _ = checkpoints.SplitTag(p.Checkpoint)
 	}
 	return own, nil
+}
+
+// loadToRun is loadOwn for a run, with the layout in which that may commit. A new partition first raises its epoch, and then loads
+// the layout again. So a failover that loses the end of the split also loses that epoch, and the partition commits no event that
+// the next split would deliver again.
+func (f *follower) loadToRun(ctx context.Context, store Store, to sink) (ownCheckpoint, error) {
+	own, err := f.sinks.ids.loadOwn(ctx, store)
+	if err == nil && own.epoch == own.layout.first && own.epoch < own.layout.last {
+		err = to.replace(ctx, func(at eventstore.Checkpoint) (history.Point, error) {
+			if at != withEpoch(own.Checkpoint, own.epoch) {
+				return own.Point, fmt.Errorf("%w: it is %q now", errCheckpointMoved, at)
+			}
+			return history.Point{Checkpoint: withEpoch(own.Checkpoint, own.layout.last), Mark: own.Mark}, nil
+		})
+		if err == nil {
+			own, err = f.sinks.ids.loadOwn(ctx, store)
+		}
+	}
+	own.layout.first = min(own.layout.first+1, own.layout.last)
+	return own, err
 }
 
 // split gives the listener its partitions, in place of handling events.
@@ -147,13 +168,13 @@ func (r *run) split(ctx context.Context) error {
 	if err := r.holder.probe(ctx); err != nil {
 		return err
 	}
-	epoch := 1
+	var epoch int
 	for _, part := range r.parts {
 		at, err := r.cfg.Store.Load(ctx, part.checkpointName())
 		if err != nil && !errors.Is(err, ErrNoCheckpoint) {
 			return err
 		}
-		epoch = max(epoch, epochOf(at)+1)
+		epoch = max(epoch, epochOf(at)+2) // a partition of a lost split may still accept the next one
 	}
 	// If the listener is still whole now, any other split has this epoch or a later one. So no write below can undo its work.
 	_, isTx := r.sink.(heldCommitter)
@@ -180,7 +201,7 @@ func (r *run) split(ctx context.Context) error {
 			return cmp.Or(err, errCheckpointMoved)
 		}
 	}
-	if err := expect(history.Point{Checkpoint: withLayout(r.point.Checkpoint, layout{len(r.parts), epoch, epoch}), Mark: r.point.Mark}); err != nil {
+	if err := expect(history.Point{Checkpoint: withLayout(r.point.Checkpoint, layout{len(r.parts), epoch, epoch + 1}), Mark: r.point.Mark}); err != nil {
 		return err
 	}
 	r.cfg.Logger.InfoContext(ctx, "a listener now has partitions", slog.String("listener", r.cfg.Name), slog.Int("partitions", len(r.parts)),

@@ -72,6 +72,44 @@ func TestResetStopsAllPartitionsAlthoughTheStoreLosesCommits(t *testing.T) {
 	})
 }
 
+// loadWatcher calls before ahead of each Load.
+type loadWatcher struct {
+	*leasedTxStore
+	before func()
+}
+
+func (s loadWatcher) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
+	s.before()
+	return s.leasedTxStore.Load(ctx, name)
+}
+
+// The partitions keep their leases, and get events before they notice that the listener is whole again.
+func TestPartitionsRepeatNothingIfTheStoreLosesTheEndOfTheSplit(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		db := newLeasedTxStore()
+		var lastWhole txData
+		store := loadWatcher{db, func() {
+			db.locked(t, func() {
+				if db.data.checkpoints["l"] == eventstore.Start {
+					lastWhole = db.data
+				}
+			})
+		}}
+		l, err := listener.NewTx(m.client, listener.Config{Name: "l", Stream: "s", Partitions: 3}, store, record)
+		require.NoError(t, err)
+		keepRunning(t, l)
+		time.Sleep(10200 * time.Millisecond)
+
+		db.locked(t, func() {
+			require.Contains(t, lastWhole.checkpoints, "l/partition-2")
+			db.data = lastWhole
+		})
+		write(t, m.client, 0, 3)
+		time.Sleep(time.Minute)
+		db.locked(t, func() { require.Equal(t, []int64{0, 1, 2}, db.data.applied) })
+	})
+}
+
 func TestConcurrentResetsOfPartitionsEnd(t *testing.T) {
 	withTeam(t, "tx", func(t *testing.T, m *team) {
 		store := watchedTxStore{newLeasedTxStore(), func() { time.Sleep(time.Second) }}
