@@ -110,6 +110,30 @@ func TestPartitionsRepeatNothingIfTheStoreLosesTheEndOfTheSplit(t *testing.T) {
 	})
 }
 
+// The checkpoint is past the event at one read, and at the next the store neither has that checkpoint nor holds the event.
+func TestWaitForDoesNotTakeARestoreForTheReleaseOfAnEvent(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		write(t, m.client, 0, 2)
+		cfg := listener.Config{Name: "l", Stream: "s", OnFailure: listener.RetryThenHold(1)}
+		for loadsBefore := range 4 {
+			db := newLeasedTxStore()
+			backup := db.data
+			r := releases{t, m.client, db.memoryTxStore, cfg}
+			r.run(r.failingFor(1))
+			loads := 0
+			store := loadWatcher{db, func() {
+				if loads == loadsBefore {
+					db.locked(t, func() { db.data = backup })
+				}
+				loads++
+			}}
+			standby, err := listener.NewTx(m.client, cfg, store, record)
+			require.NoError(t, err)
+			require.ErrorIs(t, waitBriefly(t, standby, "s", 1), context.DeadlineExceeded, "restored after %d loads", loadsBefore)
+		}
+	})
+}
+
 func TestConcurrentResetsOfPartitionsEnd(t *testing.T) {
 	withTeam(t, "tx", func(t *testing.T, m *team) {
 		store := watchedTxStore{newLeasedTxStore(), func() { time.Sleep(time.Second) }}

@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -151,12 +152,12 @@ func (g *waiting) waitForEvent(ctx context.Context, name eventName) (isLink bool
 			return false, err
 		}
 		err = g.await(ctx, w)
-		wasHeld := false
+		hasChanged := false
 		if err == nil && w.mayBeHeld {
-			wasHeld, err = g.awaitRelease(ctx, w.event)
+			hasChanged, err = g.awaitRelease(ctx, w)
 		}
 		switch {
-		case err == nil && wasHeld: // a reset ends the hold too, so it looks at the checkpoint again
+		case err == nil && hasChanged: // a reset or a restore ends the hold too, so it looks at the checkpoint again
 		case err == nil:
 			return w.isLink, g.confirm(ctx, w)
 		case errors.Is(err, errDoubtful):
@@ -171,14 +172,15 @@ func (g *waiting) waitForEvent(ctx context.Context, name eventName) (isLink bool
 	}
 }
 
-// awaitRelease waits while the event, or an earlier one of its stream, is held.
-func (g *waiting) awaitRelease(ctx context.Context, name eventName) (wasHeld bool, err error) {
+// awaitRelease waits while the event, or an earlier one of its stream, is held. It reports whether it has waited, or the
+// checkpoint has moved back before the event.
+func (g *waiting) awaitRelease(ctx context.Context, w *waiter) (hasChanged bool, err error) {
 	var reason error
 	for polls := pause.Doubling(firstPoll, lastPoll); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
 		now := g.progress.snapshot()
-		set := now.held
+		at, set := history.Point{Checkpoint: now.status.Checkpoint}, now.held
 		if !now.isSubscribed {
-			_, set, err = g.heldLog.stored(bookkeeping.Mark(ctx))
+			at, set, err = g.heldLog.stored(bookkeeping.Mark(ctx))
 		}
 		switch {
 		case isFinal(err):
@@ -186,12 +188,12 @@ func (g *waiting) awaitRelease(ctx context.Context, name eventName) (wasHeld boo
 		case err != nil && ctx.Err() == nil:
 			reason, err = err, nil
 		case err == nil:
-			reason = set.holdsUpTo(name)
+			reason = set.holdsUpTo(w.event)
 			if reason == nil {
-				return wasHeld, nil
+				return hasChanged || at.Checkpoint.IsEnd() || !w.isOver(at.Checkpoint), nil
 			}
 		}
-		wasHeld = true
+		hasChanged = true
 	}
 	if reason == nil {
 		return false, ctx.Err()
