@@ -35,6 +35,11 @@ type seat struct {
 	Handled    int64  `json:"handled,omitzero"`    // Status.Handled
 }
 
+// hasExpired reports whether a seat that has not changed since a time counts as vacant.
+func (s *seat) hasExpired(since time.Time) bool {
+	return time.Since(since).Milliseconds() > s.TTL-s.TTL/5
+}
+
 // seats reads and writes the seats for one call of Run. With a store that has no leases, there is only the own seat, in memory.
 type seats struct {
 	*settings
@@ -101,7 +106,7 @@ func (s *seats) see(index int, stored eventstore.Checkpoint) seenSeat {
 
 // vacateIfDead stores that a seat is vacant, so that an instance that starts later does not have to find out again.
 func (s *seats) vacateIfDead(ctx context.Context, index int, seen *seenSeat) error {
-	isDead := seen.ID != "" && seen.ID != s.own.ID && time.Since(seen.since).Milliseconds() > seen.TTL-seen.TTL/5
+	isDead := seen.ID != "" && seen.ID != s.own.ID && seen.hasExpired(seen.since)
 	if !isDead {
 		return nil
 	}
@@ -143,7 +148,7 @@ func (s *seats) write(ctx context.Context, next *seat) (hasChanged bool, _ error
 func (s *seats) leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSave)
 	defer cancel()
-	if !s.written.IsZero() {
+	if !s.own.hasExpired(s.written) { // otherwise another instance may have it by now
 		_ = s.save(ctx, s.index, s.all[s.index].stored, new(seat))
 	}
 }
