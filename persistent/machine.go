@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/eventcopy"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
@@ -53,8 +54,10 @@ func (s *Subscription) tryJoin(ctx context.Context) error {
 	case err == nil:
 		s.joined(x, m, time.Since(begun))
 		return nil
-	case ctx.Err() != nil:
+	case errors.Is(err, ctx.Err()):
 		return err
+	case ctx.Err() != nil: // just after the attempt has failed for another reason
+		return pause.ContextError(ctx, err)
 	case attempt.Err() != nil:
 		s.reportNotJoined(err)
 		return nil
@@ -206,10 +209,8 @@ func (s *Subscription) receiveFrames(ctx, wait context.Context, x *transport.Exc
 	switch {
 	case err != nil && x.Err() != nil:
 		return s.lost(err)
-	case err != nil && ctx.Err() == nil:
-		return nil // only wait has ended
 	case err != nil:
-		return err
+		return nil //nolint:nilerr // wait has ended. Its error can differ from that of ctx, which Recv checks
 	}
 	s.pending = s.frames[:n]
 	return s.handlePending(ctx, x)

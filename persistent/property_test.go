@@ -126,3 +126,38 @@ func lossless(t *testing.T, r *rand.Rand) {
 		require.Contains(t, handled[n], f.done[int(n)], "event %d", n)
 	}
 }
+
+// canceledLate is a context that is canceled just after a timer that was derived from it has expired.
+type canceledLate struct {
+	context.Context //nolint:containedctx // it is a context
+
+	at time.Time
+}
+
+func (c canceledLate) Err() error {
+	if time.Now().Before(c.at) {
+		return nil
+	}
+	return context.Canceled
+}
+
+// While the window is full, Recv waits with a timer of its own.
+func TestACancellationRightAfterATimerDoesNotEndTheSubscription(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeGroup(t, 2, time.Hour)
+		c, err := eventstore.Connect(t.Context(), "tcp://server:1113", eventstore.WithDialer(f.network.Dial))
+		require.NoError(t, err)
+		defer func() { require.NoError(t, c.Close()) }()
+		g, err := persistent.Join(t.Context(), c, persistent.Config{Stream: stream, Group: group, Window: 1, MessageTimeout: time.Hour})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, g.Close()) }()
+		first, err := g.Recv(t.Context())
+		require.NoError(t, err)
+
+		_, err = g.Recv(canceledLate{t.Context(), time.Now().Add(time.Millisecond)})
+		require.ErrorIs(t, err, context.Canceled)
+		require.NoError(t, first.Ack(t.Context()))
+		_, err = g.Recv(t.Context())
+		require.NoError(t, err)
+	})
+}
