@@ -224,7 +224,9 @@ func (v *view) subject(ctx context.Context, e *eventstore.Event) string {
 	key := eventKey(e.Stream, e.Number)
 	if !ofPrograms(e.Stream) && e.Type == "$>" {
 		key = string(e.Data)
-		if text, stream, _ := strings.Cut(key, "@"); !ofPrograms(stream) {
+		text, stream, _ := strings.Cut(key, "@")
+		isParked := strings.HasSuffix(stream, "-parked") // by another group, whose replay in readGroup may have removed it by now
+		if !ofPrograms(stream) && !isParked {
 			number, _ := strconv.ParseInt(text, 10, 64)
 			if r, err := v.tcp.ReadEvent(ctx, stream, eventstore.At(number), eventstore.RawLinks()); err == nil {
 				return v.subject(ctx, r.Event)
