@@ -27,7 +27,12 @@ type releases struct {
 }
 
 func (r *releases) failingFor(numbers ...int64) *listener.Listener {
-	l, err := listener.NewTx(r.client, r.cfg, r.store, func(ctx context.Context, tx *txData, e eventstore.ResolvedEvent) error {
+	return r.failingOn(r.store, numbers...)
+}
+
+// failingOn is failingFor with a store that wraps r.store.
+func (r *releases) failingOn(store listener.TxStore[*txData], numbers ...int64) *listener.Listener {
+	l, err := listener.NewTx(r.client, r.cfg, store, func(ctx context.Context, tx *txData, e eventstore.ResolvedEvent) error {
 		if slices.Contains(numbers, e.Event.Number) {
 			return errors.New("poison")
 		}
@@ -136,9 +141,7 @@ func TestAProcessThatStartsDuringASkipLosesNoRecord(t *testing.T) {
 				require.NoError(t, second.Run(ctx))
 			}
 		}}
-		first, err := listener.NewTx(r.client, r.cfg, store, func(context.Context, *txData, eventstore.ResolvedEvent) error { return errors.New("poison") })
-		require.NoError(t, err)
-		r.run(first)
+		r.run(r.failingOn(store, 0, 1, 2, 3))
 		require.True(t, hasStarted.Load())
 		require.Equal(t, 4, r.replay(r.failingFor()))
 	})
@@ -155,9 +158,7 @@ func TestAnEventThatAnotherProcessHandlesDuringASkipIsNotReplayed(t *testing.T) 
 				require.NoError(t, r.failingFor().Run(ctx))
 			}
 		}}
-		first, err := listener.NewTx(r.client, r.cfg, store, func(context.Context, *txData, eventstore.ResolvedEvent) error { return errors.New("poison") })
-		require.NoError(t, err)
-		r.run(first)
+		r.run(r.failingOn(store, 0, 1, 2, 3))
 		require.True(t, hasStarted.Load())
 		require.Zero(t, r.replay(r.failingFor()))
 		require.Equal(t, []int64{0, 1, 2, 3}, r.applied())
@@ -210,14 +211,7 @@ func TestARepeatedSkipAddsNoRecord(t *testing.T) {
 			require.Equal(t, 1, r.replay(r.failingFor()))
 			return errors.New("the connection is lost")
 		}}
-		l, err := listener.NewTx(r.client, r.cfg, store, func(ctx context.Context, tx *txData, e eventstore.ResolvedEvent) error {
-			if e.Event.Number == 1 {
-				return errors.New("poison")
-			}
-			return record(ctx, tx, e)
-		})
-		require.NoError(t, err)
-		r.run(l)
+		r.run(r.failingOn(store, 1))
 		require.True(t, hasReplayed.Load())
 		require.Zero(t, r.replay(r.failingFor()))
 		require.Equal(t, []int64{0, 1, 2, 3}, r.applied())
