@@ -208,7 +208,7 @@ func (s *Subscription) receiveFrames(ctx, wait context.Context, x *transport.Exc
 	s.mu.Unlock()
 	switch {
 	case err != nil && x.Err() != nil:
-		return s.lost(err)
+		return s.lost(x.Err()) // err is the error of wait, if that has ended first
 	case err != nil:
 		return nil //nolint:nilerr // wait has ended. Its error can differ from that of ctx, which Recv checks
 	}

@@ -161,3 +161,26 @@ func TestACancellationRightAfterATimerDoesNotEndTheSubscription(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+// The timer and the end of the connection wake Recv at the same instant, in an order that differs between the rounds.
+func TestALossRightAfterATimerDoesNotEndTheSubscription(t *testing.T) {
+	for range 300 {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeGroup(t, 2, time.Hour)
+			c, err := eventstore.Connect(t.Context(), "tcp://server:1113", eventstore.WithDialer(f.network.Dial))
+			require.NoError(t, err)
+			defer func() { require.NoError(t, c.Close()) }()
+			cfg := persistent.Config{Stream: stream, Group: group, Window: 1, MessageTimeout: time.Hour, StallAfter: time.Second}
+			g, err := persistent.Join(t.Context(), c, cfg)
+			require.NoError(t, err)
+			defer func() { require.NoError(t, g.Close()) }()
+			_, err = g.Recv(t.Context())
+			require.NoError(t, err)
+
+			time.AfterFunc(cfg.StallAfter, func() { f.fault(func(int) int { return 1 }) }) // closes every connection
+			_, err = g.Recv(t.Context())
+			require.NoError(t, err)
+			require.EqualValues(t, 1, g.Stats().Rejoins)
+		})
+	}
+}
