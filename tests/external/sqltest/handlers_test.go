@@ -144,17 +144,18 @@ func TestRoundTripsOfALiveEvent(t *testing.T) {
 			cfg.LeaseTTL = time.Hour
 			l := f.follow(f.open(""), cfg, apply)
 			var counts []int
-			for range 9 {
+			for range 30 {
 				before, _ := f.proxy.traffic()
 				f.write(1)
 				f.await("the event", func() bool { return l.Status().Handled == f.written })
 				after, _ := f.proxy.traffic()
 				counts = append(counts, after-before)
 			}
-			// The first event prepares statements, and a pool checks a connection that was idle for a second.
-			median := slices.Sorted(slices.Values(counts))[len(counts)/2]
-			require.LessOrEqual(t, median, limit, "round trips: %v", counts)
-			require.Positive(t, median)
+			// Other work only adds to a count: the first event prepares statements, and each second the listener reads its
+			// checkpoint. On a busy machine that can affect most events.
+			fewest := slices.Min(counts)
+			require.LessOrEqual(t, fewest, limit, "round trips: %v", counts)
+			require.Positive(t, fewest)
 			f.requireExact()
 		})
 	}
