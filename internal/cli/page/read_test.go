@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -142,6 +143,7 @@ func TestCorrelatedEvents(t *testing.T) {
 
 // The full lane has 1,000,000 streams, and logs the times.
 func TestTheWorkDoesNotGrowWithTheLog(t *testing.T) {
+	t.Cleanup(runtime.GC) // a collection of this heap takes seconds on a busy machine, and must not stall the next test
 	v := newVisitor(t, server.Config{}, false)
 	v.signIn("admin", "changeit")
 	v.write("old", plain(1)...)
