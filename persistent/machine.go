@@ -206,11 +206,8 @@ func (s *Subscription) receiveFrames(ctx, wait context.Context, x *transport.Exc
 	s.mu.Lock()
 	s.waiting = false
 	s.mu.Unlock()
-	switch {
-	case err != nil && x.Err() != nil:
-		return s.lost(x.Err()) // err is the error of wait, if that has ended first
-	case err != nil:
-		return nil //nolint:nilerr // wait has ended. Its error can differ from that of ctx, which Recv checks
+	if err != nil {
+		return nil //nolint:nilerr // wait or the exchange has ended, maybe both. Recv checks ctx, and receive the exchange
 	}
 	s.pending = s.frames[:n]
 	return s.handlePending(ctx, x)

@@ -141,20 +141,26 @@ func (c canceledLate) Err() error {
 	return context.Canceled
 }
 
-// While the window is full, Recv waits with a timer of its own.
+// fullWindow returns a consumer and the message that fills its window. The next Recv waits with a timer of its own, which
+// expires after stallAfter.
+func fullWindow(t *testing.T, stallAfter time.Duration) (*fakeGroup, *persistent.Subscription, *persistent.Message) {
+	t.Helper()
+	f := newFakeGroup(t, 2, time.Hour)
+	c, err := eventstore.Connect(t.Context(), "tcp://server:1113", eventstore.WithDialer(f.network.Dial))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, c.Close()) })
+	g, err := persistent.Join(t.Context(), c, persistent.Config{Stream: stream, Group: group, Window: 1, MessageTimeout: time.Hour, StallAfter: stallAfter})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, g.Close()) })
+	m, err := g.Recv(t.Context())
+	require.NoError(t, err)
+	return f, g, m
+}
+
 func TestACancellationRightAfterATimerDoesNotEndTheSubscription(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFakeGroup(t, 2, time.Hour)
-		c, err := eventstore.Connect(t.Context(), "tcp://server:1113", eventstore.WithDialer(f.network.Dial))
-		require.NoError(t, err)
-		defer func() { require.NoError(t, c.Close()) }()
-		g, err := persistent.Join(t.Context(), c, persistent.Config{Stream: stream, Group: group, Window: 1, MessageTimeout: time.Hour})
-		require.NoError(t, err)
-		defer func() { require.NoError(t, g.Close()) }()
-		first, err := g.Recv(t.Context())
-		require.NoError(t, err)
-
-		_, err = g.Recv(canceledLate{t.Context(), time.Now().Add(time.Millisecond)})
+		_, g, first := fullWindow(t, 30*time.Second)
+		_, err := g.Recv(canceledLate{t.Context(), time.Now().Add(time.Millisecond)})
 		require.ErrorIs(t, err, context.Canceled)
 		require.NoError(t, first.Ack(t.Context()))
 		_, err = g.Recv(t.Context())
@@ -166,19 +172,9 @@ func TestACancellationRightAfterATimerDoesNotEndTheSubscription(t *testing.T) {
 func TestALossRightAfterATimerDoesNotEndTheSubscription(t *testing.T) {
 	for range 300 {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFakeGroup(t, 2, time.Hour)
-			c, err := eventstore.Connect(t.Context(), "tcp://server:1113", eventstore.WithDialer(f.network.Dial))
-			require.NoError(t, err)
-			defer func() { require.NoError(t, c.Close()) }()
-			cfg := persistent.Config{Stream: stream, Group: group, Window: 1, MessageTimeout: time.Hour, StallAfter: time.Second}
-			g, err := persistent.Join(t.Context(), c, cfg)
-			require.NoError(t, err)
-			defer func() { require.NoError(t, g.Close()) }()
-			_, err = g.Recv(t.Context())
-			require.NoError(t, err)
-
-			time.AfterFunc(cfg.StallAfter, func() { f.fault(func(int) int { return 1 }) }) // closes every connection
-			_, err = g.Recv(t.Context())
+			f, g, _ := fullWindow(t, time.Second)
+			time.AfterFunc(time.Second, func() { f.fault(func(int) int { return 1 }) }) // closes every connection
+			_, err := g.Recv(t.Context())
 			require.NoError(t, err)
 			require.EqualValues(t, 1, g.Stats().Rejoins)
 		})
