@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/redact"
 )
 
 // describedKey is the key under which the context of Run has the tracker of its listener, so that a StreamStore can describe it,
@@ -98,12 +99,12 @@ func addProgress(d *checkpoints.Listener, s *Status, handled eventstore.Checkpoi
 	}
 }
 
-// shortError returns the start of the text of an error, which may be nil. It is short because each record repeats it.
+// shortError returns the text that a record stores for an error, which may be nil. It is short because each record repeats it.
 func shortError(err error) string {
 	if err == nil {
 		return ""
 	}
-	return fmt.Sprintf("%.500s", err.Error())
+	return fmt.Sprintf("%.500s", redact.Error(err))
 }
 
 // withListener adds the description of a listener to the record that follows last. If ctx is not that of the listener, it keeps

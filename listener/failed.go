@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/redact"
 )
 
 // SkippedStream returns the name of the stream in which the named listener records the events that [RetryThenSkip] has
@@ -54,7 +55,7 @@ type failureRecord struct {
 
 // errorText returns as much of a handler's error as is stored.
 func errorText(err error) string {
-	text := err.Error()
+	text := redact.Error(err)
 	return strings.ToValidUTF8(text[:min(len(text), maxErrorText)], "")
 }
 

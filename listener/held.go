@@ -23,7 +23,7 @@ type HeldKey struct {
 	Event  string    // the first event, such as "3@order-7"
 	Events int       // including the first
 	Since  time.Time // when the first event was written
-	Error  string    // of the first event, from its first failure since the listener started
+	Error  string    // of the first event as it is stored, from its first failure since the listener started
 }
 
 // String lists the keys with their errors.

@@ -133,7 +133,15 @@ func (r *run) noteFailedRetry(ctx context.Context, e heldEvent, failure error) e
 	}
 	r.tracker.update(func(s *Status) { s.Failures++ })
 	isOutage := isStoreError(failure) && e.Error != ""
-	if isOutage || h.hasFailed[e.Key] || e.Error == errorText(failure) {
+	if isOutage || h.hasFailed[e.Key] {
+		return nil
+	}
+	if errorText(failure) != failure.Error() { // the record lacks the values that the error quotes
+		r.cfg.Logger.WarnContext(ctx, "a held event has failed again", slog.String("listener", r.cfg.Name),
+			slog.String("event", e.Target), slog.Any("err", failure))
+	}
+	if e.Error == errorText(failure) {
+		h.hasFailed[e.Key] = true
 		return nil
 	}
 	e.Attempts, e.Error = e.Attempts+1, errorText(failure)

@@ -194,7 +194,10 @@ func ageOf(t time.Time) time.Duration { return max(0, time.Since(t).Round(time.M
 // failed adds to an error what this instance knows about the cause. The result does not match Status.LastError.
 func (p *prober) failed(operation string, err error) error {
 	s := p.report()
-	facts := []string{"this instance is " + s.State.String(), s.Problem, s.Stuck, shortError(s.LastError)}
+	facts := []string{"this instance is " + s.State.String(), s.Problem, s.Stuck}
+	if s.LastError != nil {
+		facts = append(facts, fmt.Sprintf("%.500s", s.LastError.Error()))
+	}
 	facts = slices.DeleteFunc(facts, func(fact string) bool { return fact == "" })
 	return fmt.Errorf("listener %q: %s: %w (%s)", p.cfg.Name, operation, err, strings.Join(facts, ": "))
 }

@@ -28,6 +28,9 @@ const resetCheck = time.Second
 // Reset stops all partitions first and then removes them, so the next run may have another [Config.Partitions]. If its process
 // crashes in between, they wait until Reset is called again.
 //
+// In PostgreSQL the transaction is aborted if it sends nothing for [Config.LeaseTTL], so that a failed machine cannot keep the
+// tables locked. A statement may take longer.
+//
 // Reset can be repeated after any error. A handler must not call it, and no patch or replay may be running in another process.
 func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.Context, tx T) error) error {
 	store, ok := l.cfg.Store.(TxStore[T])
@@ -46,7 +49,7 @@ func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.
 				return err
 			}
 		}
-		return resetTo(ctx, store, l.cfg.Name, from, deleteData)
+		return resetTo(l.cfg.txContext(ctx), store, l.cfg.Name, from, func(tx T) error { return deleteData(ctx, tx) })
 	})
 	if err != nil {
 		return fmt.Errorf("listener %q: reset: %w", l.cfg.Name, err)
@@ -58,7 +61,7 @@ func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.
 // resetTo makes the changes of Reset; see layout.go. A failover of the store can lose the last commits, and so let a partition
 // continue. So it counts its rounds in the listener's checkpoint, and deletes the data only if the store still has a round in which
 // all partitions were stopped from the beginning.
-func resetTo[T any](ctx context.Context, store TxStore[T], name string, from eventstore.Checkpoint, deleteData func(context.Context, T) error) error {
+func resetTo[T any](ctx context.Context, store TxStore[T], name string, from eventstore.Checkpoint, deleteData func(T) error) error {
 	var found, stopped layout
 	var round, stoppedRound int
 	for {
@@ -68,7 +71,7 @@ func resetTo[T any](ctx context.Context, store TxStore[T], name string, from eve
 			areStopped := found == stopped && round >= stoppedRound // another Reset may have added rounds
 			isDone = areStopped || found.partitions == 0
 			if isDone {
-				return from, deleteData(ctx, tx)
+				return from, deleteData(tx)
 			}
 			round++
 			return withRound(at, round), nil

@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/txcontext"
 )
 
 // txWork passes events to the handler of NewTx or NewTxBatch, and returns how many it has handled. With an error these
@@ -63,11 +64,16 @@ func (s *txSink[T]) begin(ctx context.Context, from eventstore.Checkpoint, start
 	return nil
 }
 
+// txContext returns the context for a transaction that the listener begins. A handler must not get it.
+func (cfg *Config) txContext(ctx context.Context) context.Context {
+	return txcontext.With(ctx, txcontext.Listener{IdleLimit: cfg.LeaseTTL, HoldsEvents: cfg.OnFailure.action == hold})
+}
+
 // change is TxStore.InTx for a checkpoint with an id.
 func (s *txSink[T]) change(ctx context.Context, do func(tx T, at eventstore.Checkpoint) (history.Point, error)) error {
 	var call storeCall
 	isMoved := false
-	err := s.tx.InTx(call.in(ctx), s.name, func(tx T, at eventstore.Checkpoint) (_ eventstore.Checkpoint, err error) {
+	err := s.tx.InTx(s.cfg.txContext(call.in(ctx)), s.name, func(tx T, at eventstore.Checkpoint) (_ eventstore.Checkpoint, err error) {
 		call.saving, err = do(tx, at)
 		isMoved = err == nil && call.saving.Checkpoint != at
 		return call.saving.Checkpoint, err

@@ -19,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
+	"github.com/goeventstore/eventstore/internal/base/redact"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -165,6 +166,7 @@ func (w *worker) note(ctx context.Context, e eventstore.ResolvedEvent, err error
 		return
 	}
 	f := &failure{Entity: layout.EntityOf(e.Event.Stream), Revision: uint32(e.Event.Number + 1), Error: errorText(err)}
+	logged := &failure{Entity: f.Entity, Revision: f.Revision, Error: shorten(messageOf(err).Error())}
 	if w.failing == nil || w.failing.Entity != f.Entity || w.failing.Revision != f.Revision {
 		w.attempts = 0
 	}
@@ -174,17 +176,17 @@ func (w *worker) note(ctx context.Context, e eventstore.ResolvedEvent, err error
 		w.attempts++
 	}
 	if w.attempts == 1 && errors.As(err, new(*eventstore.PanicError)) {
-		w.log(ctx, slog.LevelError, "read handler panicked", f, invoke.Stack(err))
+		w.log(ctx, slog.LevelError, "read handler panicked", logged, invoke.Stack(err))
 	}
 	policy := w.settings.OnFailure
 	switch {
 	case policy == Skip && w.attempts > 0, policy == ReplaySkip && w.attempts > replays:
-		w.log(ctx, slog.LevelWarn, "read side skipped an event", f)
+		w.log(ctx, slog.LevelWarn, "read side skipped an event", logged)
 		w.noteSuccess(ctx)
 	case policy == Retry && w.attempts == 1, w.isReported && !isNew:
 	default:
 		if !w.isReported {
-			w.log(ctx, slog.LevelWarn, "read handler failed, retrying the event", f)
+			w.log(ctx, slog.LevelWarn, "read handler failed, retrying the event", logged)
 		}
 		w.isReported = w.agree(ctx, func(about *shardAgreement) { about.Failure = f }) == nil
 	}
@@ -207,12 +209,19 @@ func (w *worker) log(ctx context.Context, level slog.Level, message string, f *f
 	w.client.Logger().LogAttrs(ctx, level, message, append(attributes, more...)...) //nolint:sloglint // the callers have constants
 }
 
-// errorText returns the text of an error without the prefix of gRPC. It is short enough to be stored.
-func errorText(err error) string {
-	const longest = 1000
-	text := err.Error()
-	if s, ok := status.FromError(err); ok && s.Message() != "" {
-		text = s.Message()
+// errorText returns the text that is stored for an error.
+func errorText(err error) string { return shorten(redact.Error(messageOf(err))) }
+
+// messageOf returns an error without the prefix of gRPC.
+func messageOf(err error) error {
+	s, isStatus := status.FromError(err)
+	if isStatus && s.Message() != "" {
+		return errors.New(s.Message())
 	}
+	return err
+}
+
+func shorten(text string) string {
+	const longest = 1000
 	return strings.ToValidUTF8(text[:min(len(text), longest)], "")
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
@@ -19,7 +21,12 @@ type database struct {
 
 func (*database) IsSQLite() bool { return false }
 
-func (d *database) MaxConnections() int { return int(d.pool.Stat().MaxConns()) }
+func (d *database) Pool() any { return d.pool }
+
+func (d *database) Connections() (inUse, limit int) {
+	stat := d.pool.Stat()
+	return int(stat.AcquiredConns()), int(stat.MaxConns())
+}
 
 func (*database) Exec(_ context.Context, tx *Tx, statement string, args ...any) error {
 	tx.Queue(statement, args...)
@@ -30,28 +37,103 @@ func (*database) QueryRow(_ context.Context, tx *Tx, query string, args []any, i
 	return tx.queue.queryRow(query, args, into)
 }
 
+// Do runs a transaction. The application may share the pool, so Do changes no connection for others, and closes only
+// those that have proved useless.
 func (d *database) Do(ctx context.Context, f func(*Tx) error) error {
-	err := d.once(ctx, f)
-	if sqltx.IsMisplaced(err) || sqltx.MayBeOutdated(err) {
+	err := d.run(ctx, d.pool, f)
+	switch {
+	case sqlerr.IsMisplaced(err), sqlerr.MayBeOutdated(err):
 		d.types.forget()
-		err = d.once(ctx, func(tx *Tx) error {
-			if err := tx.Conn().DeallocateAll(ctx); err != nil {
-				return err
-			}
-			return f(tx)
+		err = d.runOnNewConnection(ctx, withoutPoolersStatements(ctx, f))
+	case sqlerr.IsReadOnly(err):
+		// After a switchover, the pool's connections lead to a standby and new ones to the primary. If a new one cannot
+		// write either, the pool stays as it is, because the application can still read through it.
+		err = d.runOnNewConnection(ctx, f)
+		if err == nil {
+			d.pool.Reset()
+		}
+	}
+	if errors.Is(context.Cause(ctx), sqltx.ErrSilent) {
+		d.closeSilent(ctx)
+	}
+	return err
+}
+
+// runOnNewConnection runs a transaction on a connection that is set up like those of the pool, and closed afterwards.
+func (d *database) runOnNewConnection(ctx context.Context, f func(*Tx) error) error {
+	config := d.pool.Config()
+	config.MinConns, config.MinIdleConns, config.MaxConns = 0, 0, 1
+	private, err := pgxpool.NewWithConfig(ctx, config)
+	if err != nil {
+		return fmt.Errorf("%w: %w", sqltx.ErrNoConnection, err)
+	}
+	defer private.Close()
+	return d.run(ctx, private, f)
+}
+
+// withoutPoolersStatements returns f for a new connection. If that leads to a pooler, which has a process ID of its own,
+// the session in PostgreSQL is not new, and first has to forget its prepared statements.
+func withoutPoolersStatements(ctx context.Context, f func(*Tx) error) func(*Tx) error {
+	return func(tx *Tx) error {
+		var session uint32
+		err := tx.queue.queryRow(`SELECT pg_backend_pid()`, nil, []any{&session})
+		if err == nil && session != tx.Conn().PgConn().PID() {
+			clear(tx.queue.prepared)
+			err = tx.Conn().DeallocateAll(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		return f(tx)
+	}
+}
+
+// pingTime is how long closeSilent waits for an answer.
+const pingTime = time.Second
+
+// closeSilent closes the idle connections that do not answer. When a server disappears without a word, its connections
+// all go silent together, and trying them one after the other could take minutes.
+func (d *database) closeSilent(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pingTime)
+	defer cancel()
+	var pings sync.WaitGroup
+	for _, conn := range d.pool.AcquireAllIdle(ctx) {
+		pings.Go(func() {
+			_ = conn.Ping(ctx) // pgx closes the connection if the time runs out
+			release(conn)
 		})
 	}
-	if sqltx.IsReadOnly(err) || errors.Is(context.Cause(ctx), sqltx.ErrSilent) {
-		d.pool.Reset() // the other connections lead to the same server
+	pings.Wait()
+}
+
+// release returns a connection to its pool, or removes it from there if it is closed.
+func release(conn *pgxpool.Conn) {
+	if conn.Conn().IsClosed() {
+		conn.Hijack() // otherwise it keeps its place in the pool while pgx waits for the server to close it
+		return
+	}
+	conn.Release()
+}
+
+// maxRuns is how often a transaction runs at most because it has read arguments too late.
+const maxRuns = 10
+
+// run runs a transaction, again if it has read arguments too late; see queue.delay.
+func (d *database) run(ctx context.Context, pool *pgxpool.Pool, f func(*Tx) error) (err error) {
+	for range maxRuns {
+		err = d.once(ctx, pool, f)
+		if !errors.Is(err, errReadLate) {
+			break
+		}
 	}
 	return err
 }
 
 // once runs a transaction. BEGIN travels with the first statement, and COMMIT with the last.
-func (d *database) once(ctx context.Context, f func(*Tx) error) (err error) {
-	conn, err := d.pool.Acquire(ctx)
+func (d *database) once(ctx context.Context, pool *pgxpool.Pool, f func(*Tx) error) (err error) {
+	conn, err := pool.Acquire(ctx)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", sqltx.ErrNoConnection, err)
 	}
 	q := &queue{ctx: ctx, conn: conn.Conn(), types: &d.types, prepared: make(map[string]*statement)}
 	// The pipeline of pgx can watch a context too, but leaks a goroutine if its connection is lost.
@@ -59,24 +141,16 @@ func (d *database) once(ctx context.Context, f func(*Tx) error) (err error) {
 	stopWatching := context.AfterFunc(ctx, func() { _ = socket.SetDeadline(time.Now()) })
 	defer func() { // also after a panic
 		q.close()
-		if !stopWatching() {
+		hasDeadline := !stopWatching()
+		isLost := hasDeadline || q.conn.IsClosed()
+		if isLost || sqlerr.MayBeOutdated(err) { // its prepared statements would fail the next transaction too
 			_ = q.conn.Close(ctx)
 		}
-		if !q.conn.IsClosed() {
-			conn.Release()
-			return
-		}
-		conn.Hijack() // otherwise it keeps its place in the pool while pgx waits for the server to close it
-		if err != nil {
+		release(conn)
+		if isLost && err != nil {
 			err = fmt.Errorf("%w: %w", sqltx.ErrConnectionLost, err)
 		}
 	}()
 	q.add(`BEGIN ISOLATION LEVEL READ COMMITTED`, nil)
-	err = f(&Tx{queue: q})
-	if err != nil {
-		return q.firstFailure(err)
-	}
-	q.fail(ctx.Err())
-	q.add(`COMMIT`, nil)
-	return q.flush()
+	return q.end(f(&Tx{queue: q}))
 }

@@ -1,11 +1,13 @@
 package pgxstore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -43,13 +45,18 @@ type queue struct {
 	pipeline          *pgconn.Pipeline // nil while the handler may use the connection
 	statements, bytes int              // in the chunk
 	unanswered        int              // chunks that were sent
-	delayed           []func()         // calls of add while the handler was reading rows
+	delayed           []func() error   // each appends a statement that was queued while the handler was reading rows
+	hasReadLate       bool             // one of them has read its arguments only then
 	err               error            // the first failure, after which nothing is sent
 }
 
 type statement = pgconn.StatementDescription
 
-var errRowsOpen = errors.New("the connection is busy: close the rows or batch results of the last call first")
+var (
+	errRowsOpen = errors.New("the connection is busy: close the rows or batch results of the last call first")
+	errReadLate = errors.New("each time that the transaction runs, it queues a new statement while rows are open: " +
+		"pass what changes as arguments, or close the rows first")
+)
 
 func (q *queue) isBusy() bool { return q.pipeline == nil && q.conn.PgConn().IsBusy() }
 
@@ -58,26 +65,71 @@ func (q *queue) add(text string, args []any) {
 	if q.err != nil {
 		return
 	}
-	if q.isBusy() {
-		q.delayed = append(q.delayed, func() { q.add(text, args) })
-		return
-	}
-	q.addDelayed()
-	if q.err == nil {
-		q.fail(q.encode(text, args))
-	}
-	isFull := q.statements >= chunkStatements || q.bytes >= chunkBytes
-	if isFull && q.err == nil {
-		q.fail(q.send(chunksAhead, nil))
+	text, args, err := q.rewrite(text, args)
+	switch {
+	case err != nil:
+		q.fail(err)
+	case q.isBusy():
+		q.fail(q.delay(text, args))
+	default:
+		q.addDelayed()
+		if q.err == nil {
+			q.fail(q.encode(text, args))
+		}
 	}
 }
 
-func (q *queue) addDelayed() {
-	delayed := q.delayed
-	q.delayed = nil
-	for _, add := range delayed {
-		add()
+// rewrite replaces named arguments.
+//
+//nolint:contextcheck,nolintlint // the context is that of the transaction; contextcheck reads this line itself
+func (q *queue) rewrite(text string, args []any) (string, []any, error) {
+	if len(args) == 0 {
+		return text, nil, nil
 	}
+	rewriter, ok := args[0].(pgx.QueryRewriter)
+	if !ok {
+		return text, args, nil
+	}
+	return rewriter.RewriteQuery(q.ctx, q.conn, text, args[1:])
+}
+
+// delay keeps a statement until the handler has closed its rows. It encodes the arguments now, because the handler may
+// change them afterwards.
+//
+// That needs the types of the parameters, and the busy connection cannot ask for them. So at its first use a statement is
+// encoded too late, and may get wrong values. That transaction only serves to learn the types: it is rolled back and
+// repeated.
+func (q *queue) delay(text string, args []any) error {
+	types := q.typesOf(text)
+	if len(args) > 0 && len(types) == 0 {
+		q.delayed = append(q.delayed, func() error {
+			err := q.encode(text, args)
+			if len(q.typesOf(text)) > 0 { // otherwise the statement is wrong, and a repetition would fail too
+				q.hasReadLate = true
+			}
+			return err
+		})
+		return nil
+	}
+	err := q.encoder.Build(q.conn.TypeMap(), &statement{ParamOIDs: types}, args)
+	if err != nil {
+		return encodingError(text, err)
+	}
+	formats, values := slices.Clone(q.encoder.ParamFormats), make([][]byte, len(args))
+	for i, value := range q.encoder.ParamValues {
+		values[i] = bytes.Clone(value)
+	}
+	q.delayed = append(q.delayed, func() error { return q.execute(q.withTypes(text, types), values, formats) })
+	return nil
+}
+
+func (q *queue) addDelayed() {
+	for _, add := range q.delayed {
+		if q.err == nil {
+			q.fail(add())
+		}
+	}
+	q.delayed = nil
 }
 
 func (q *queue) fail(err error) {
@@ -86,41 +138,38 @@ func (q *queue) fail(err error) {
 	}
 }
 
-// encode appends a statement to the pipeline.
-//
-//nolint:contextcheck,nolintlint // the context is that of the transaction; contextcheck reads this line itself
-func (q *queue) encode(text string, args []any) (err error) {
-	if len(args) > 0 {
-		rewriter, ok := args[0].(pgx.QueryRewriter)
-		if ok {
-			text, args, err = rewriter.RewriteQuery(q.ctx, q.conn, text, args[1:])
-		}
-	}
-	if err != nil {
-		return err
-	}
-	if q.pipeline == nil {
-		q.pipeline = q.conn.PgConn().StartPipeline(context.WithoutCancel(q.ctx)) // database.once watches it
-	}
-	s := q.prepared[text]
-	if s == nil {
-		s = q.prepare(text)
-		q.expectTypes(s, text)
-	}
+// encode appends a statement to the chunk while the connection is free.
+func (q *queue) encode(text string, args []any) error {
+	s := q.withTypes(text, q.typesOf(text))
 	// It fails if the types of the parameters are not known yet, or if a migration has changed them.
-	if q.encoder.Build(q.conn.TypeMap(), s, args) != nil {
+	err := q.encoder.Build(q.conn.TypeMap(), s, args)
+	if err != nil {
 		s, err = q.describe(text)
 		if err != nil {
 			return err
 		}
-		if err := q.encoder.Build(q.conn.TypeMap(), s, args); err != nil {
-			return fmt.Errorf("queue %q: %w", text, err)
-		}
+		err = q.encoder.Build(q.conn.TypeMap(), s, args)
 	}
-	q.pipeline.SendQueryPrepared(s.Name, q.encoder.ParamValues, q.encoder.ParamFormats, nil)
+	if err != nil {
+		return encodingError(text, err)
+	}
+	return q.execute(s, q.encoder.ParamValues, q.encoder.ParamFormats)
+}
+
+// encodingError names the statement last. It may contain values, and a stored error is cut after the words of pgx.
+func encodingError(text string, err error) error {
+	return fmt.Errorf("%w, in the queued statement %q", err, text)
+}
+
+// execute appends the execution of a prepared statement to the chunk, and sends the chunk if it is full.
+func (q *queue) execute(s *statement, values [][]byte, formats []int16) error {
+	q.pipeline.SendQueryPrepared(s.Name, values, formats, nil)
 	q.statements++
-	for _, value := range q.encoder.ParamValues {
+	for _, value := range values {
 		q.bytes += len(value)
+	}
+	if q.statements >= chunkStatements || q.bytes >= chunkBytes {
+		return q.send(chunksAhead, nil)
 	}
 	return nil
 }
@@ -141,19 +190,39 @@ func (q *queue) prepare(text string) *statement {
 	return s
 }
 
-// checkTypes fails with an error for sqltx.MayBeOutdated if a prepared statement has other types than expected. It looks
+// checkTypes fails with an error for sqlerr.MayBeOutdated if a prepared statement has other types than expected. It looks
 // for the text, because a pooler may change the name.
 const checkTypes = `SELECT quote_ident('outdated types of ' || name)::regproc FROM pg_prepared_statements
 	WHERE statement = $1 AND parameter_types::oid[] <> string_to_array($2, ' ')::oid[]`
 
-// expectTypes gives a statement the types that an earlier transaction has learned. A migration may have changed them, and
-// would then get wrong values. The server has to check that, because the commit may be in the same chunk.
-func (q *queue) expectTypes(s *statement, text string) {
-	s.ParamOIDs = q.types.of(text)
-	if len(s.ParamOIDs) > 0 {
-		types := strings.Trim(fmt.Sprint(s.ParamOIDs), "[]")
-		q.pipeline.SendQueryParams(checkTypes, [][]byte{[]byte(text), []byte(types)}, nil, nil, nil)
+// typesOf returns the types of a statement's parameters as this or an earlier transaction has learned them, or nil.
+func (q *queue) typesOf(text string) []uint32 {
+	s := q.prepared[text]
+	if s != nil {
+		return s.ParamOIDs
 	}
+	return q.types.of(text)
+}
+
+// withTypes returns a statement that is prepared for arguments of these types. A migration may have changed them, and
+// the statement would then get wrong values. The server has to check that, because the commit may be in the same chunk.
+//
+//nolint:contextcheck,nolintlint // the context is that of the transaction; contextcheck reads this line itself
+func (q *queue) withTypes(text string, types []uint32) *statement {
+	if q.pipeline == nil {
+		q.pipeline = q.conn.PgConn().StartPipeline(context.WithoutCancel(q.ctx)) // database.once watches it
+	}
+	s := q.prepared[text]
+	if s != nil && slices.Equal(s.ParamOIDs, types) {
+		return s
+	}
+	s = q.prepare(text)
+	s.ParamOIDs = types
+	if len(types) > 0 {
+		list := strings.Trim(fmt.Sprint(types), "[]")
+		q.pipeline.SendQueryParams(checkTypes, [][]byte{[]byte(text), []byte(list)}, nil, nil, nil)
+	}
+	return s
 }
 
 // describe prepares a statement, and waits for the server to tell the types of its parameters.
@@ -228,6 +297,22 @@ func (q *queue) queryRow(text string, args, into []any) error {
 		return pgx.ScanRow(q.conn.TypeMap(), rows.FieldDescriptions(), rows.Values(), into...)
 	})
 	return cmp.Or(err, found)
+}
+
+// end commits the transaction, unless its function has failed with err.
+func (q *queue) end(err error) error {
+	if err == nil && !q.isBusy() {
+		q.addDelayed()
+	}
+	switch {
+	case q.hasReadLate: // wrong values may also be the cause of err
+		return errReadLate
+	case err != nil:
+		return q.firstFailure(err)
+	}
+	q.fail(q.ctx.Err())
+	q.add(`COMMIT`, nil)
+	return q.flush()
 }
 
 // firstFailure returns the error of a queued statement together with err, which may be only its consequence.

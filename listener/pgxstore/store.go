@@ -13,14 +13,22 @@
 //
 // The table, the leases and the guarantees are those of package [github.com/goeventstore/eventstore/listener/sqlstore],
 // which describes them. A service can switch between the two stores without a rebuild, even in a rolling deployment.
-// When the server is read-only or does not answer, the store resets the pool, so that new connections can reach the primary.
-// Set connect_timeout, because otherwise attempts to reach a silent server can fill the pool for two minutes.
+//
+// # The pool
+//
+// Use one store for all listeners, on a pool of its own. Set connect_timeout, because otherwise attempts to reach a silent
+// server can fill the pool for two minutes.
+//
+// The store closes connections that do not answer or whose prepared statements are outdated, and leaves the others as
+// they are. It repeats a transaction with outdated statements, or one that has reached a read-only server, on a new
+// connection outside the pool. If that one can write, as after a switchover, the store resets the pool.
 //
 // # Migrations
 //
 // Queue notices when a column gets another type. The prepared statements of pgx and of PgBouncer do not, and can round a
-// value to the old type. So after such a migration, reset the pool if your handler uses Exec or Query, and give PgBouncer
-// the command RECONNECT if it has max_prepared_statements.
+// value to the old type, so prefer a new column. Otherwise reset the pool after the migration if your handler uses Exec or
+// Query. If PgBouncer has max_prepared_statements, which is the default from 1.24 on, Queue is affected too: give PgBouncer
+// the command RECONNECT.
 //
 // # PgBouncer
 //

@@ -1,12 +1,14 @@
 package pgxstore
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/listener/internal/table"
 )
 
@@ -21,10 +23,11 @@ var _ pgx.Tx = (*Tx)(nil)
 // travel in chunks while the handler goes on; the last chunk also has the checkpoint and the commit. If one fails, the
 // transaction is rolled back, and the listener finds the event that has queued it and applies its OnFailure policy.
 //
-// The arguments are values or [pgx.NamedArgs], which Queue encodes as pgx does by default. It does so before it returns,
-// unless rows of a query are open: then you must not change them before the handler returns. A store's first use of a
-// statement with arguments takes one round trip, to learn their types, and so does the first after a migration has changed
-// them. A pgx tracer does not see queued statements. For COPY, use [Tx.CopyFrom].
+// The arguments are values or [pgx.NamedArgs], which Queue encodes as pgx does by default. It stores the values that they
+// have during the call, so you may reuse a buffer. A store's first use of a statement with arguments takes one round trip,
+// to learn their types, and so does the first after a migration has changed them. If rows of a query are open at that
+// time, the transaction is then rolled back and the handler is called again. A pgx tracer does not see queued statements.
+// For COPY, use [Tx.CopyFrom].
 func (tx *Tx) Queue(sql string, args ...any) { tx.queue.add(sql, args) }
 
 // Exec executes a statement and waits for its result. Prefer [Tx.Queue] if you do not need it.
@@ -60,12 +63,16 @@ func (tx *Tx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	return tx.queue.conn.SendBatch(ctx, b)
 }
 
-// CopyFrom is [pgx.Conn.CopyFrom] in the transaction.
+// CopyFrom is [pgx.Conn.CopyFrom] in the transaction. If rows fails, CopyFrom returns that error.
 func (tx *Tx) CopyFrom(ctx context.Context, into pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
 	if err := tx.queue.flush(); err != nil {
 		return 0, err
 	}
-	return tx.queue.conn.CopyFrom(ctx, into, columns, rows)
+	copied, err := tx.queue.conn.CopyFrom(ctx, into, columns, rows)
+	if sqlerr.IsAbortedCopy(err) {
+		err = cmp.Or(rows.Err(), err) // the server's error has only its text, and would hide listener.ErrStoreUnavailable
+	}
+	return copied, err
 }
 
 // Prepare is [pgx.Conn.Prepare] in the transaction. Queue does not accept the name.

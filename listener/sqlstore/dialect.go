@@ -46,7 +46,12 @@ func newDatabase(db *sql.DB, d Dialect) (database, error) {
 
 func (d database) IsSQLite() bool { return d.db.SQLite }
 
-func (d database) MaxConnections() int { return d.db.Stats().MaxOpenConnections }
+func (d database) Pool() any { return d.db.DB }
+
+func (d database) Connections() (inUse, limit int) {
+	stats := d.db.Stats()
+	return stats.InUse, stats.MaxOpenConnections
+}
 
 func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 	return d.db.Do(ctx, 0, func(tx *sql.Tx) error {

@@ -1,7 +1,8 @@
 // Package sqlstore stores listener checkpoints in a PostgreSQL or SQLite table. If the handler writes to the same
 // database, [listener.NewTx] commits its changes and the checkpoint in one transaction, so that each event takes effect
 // exactly once. The store also grants leases, so that you can run standby instances. It uses [database/sql] with a
-// driver of your choice. For PostgreSQL, package pgxstore is several times as fast and uses the same table.
+// driver of your choice. For PostgreSQL choose that of pgx, because lib/pq hangs on a connection that has gone silent.
+// Package pgxstore is several times as fast and uses the same table.
 //
 //	err := sqlstore.CreateTable(ctx, db, sqlstore.Postgres, "checkpoints") // or create the table yourself
 //	store, err := sqlstore.New(ctx, db, sqlstore.Postgres, "checkpoints")
@@ -31,13 +32,25 @@
 // Transactions use the READ COMMITTED isolation level, regardless of the database's default. New looks up the schema of
 // the table, so a handler may change its search_path. If it changes its role, that role needs access to the table.
 //
-// A transaction that sends nothing for longer than the lease is aborted, so that a failed machine cannot keep the lock.
-// If your handler has to wait that long for something else, increase [listener.Config.LeaseTTL]. A statement may take
-// longer, as long as the pool has a spare connection, on which the store asks whether the transaction is still alive.
-// A connection that has gone silent is given up after about LeaseTTL, and one to a read-only server at once.
+// The role needs SELECT, INSERT and UPDATE on the table. Without DELETE, Remove leaves rows that have no checkpoint.
 //
-// A failover can lose the rows that a handler of [listener.New] has written since the last save. So the first save after
-// a restart or a failover of the database gives up the lease, and the listener continues at the stored checkpoint.
+// Use one store for all listeners, on a pool of its own. Their transactions leave one connection of the pool free for
+// renewing leases, however many stores share it. If other queries fill the pool, the error says so.
+//
+// A listener's transaction that sends nothing for longer than the lease is aborted, so that a failed machine cannot keep
+// its locks. That includes those of [listener.Reset] and of a replay, but not your own calls of InTx. If your handler has to
+// wait that long for something else, increase [listener.Config.LeaseTTL]. A statement may take longer. PostgreSQL does not
+// abort a transaction that has stopped in the middle of a pipeline, so an instance that needs the same lease ends its session.
+// It stays until the server's TCP keepalive ends it if the role may not read pg_stat_activity or call pg_terminate_backend,
+// or if no instance needs that lease, as in a replay or the Reset of a listener with partitions.
+//
+// A connection to a read-only server is given up at once, and one that has gone silent after about LeaseTTL. During a
+// transaction the store needs a spare connection to notice that. Without one it keeps waiting, while a standby can take over.
+//
+// A crash or a failover can lose the rows that a handler of [listener.New] has written since the last save. So the first
+// save after either, or after a restart, gives up the lease, and the listener continues at the stored checkpoint. So does
+// the first after pg_stat_reset_shared, because the store recognizes a crash by the reset of the server's statistics. Rows
+// in an UNLOGGED table are lost for good.
 //
 // # Errors that never count against an event
 //
@@ -46,6 +59,9 @@
 // disk, and a server that stops or is read-only. The handler must return the driver's error, preferably wrapped with %w.
 // If a deadline of the handler itself has passed, the store first repeats the transaction without waiting for locks, to
 // see whether a migration was the cause. It also repeats one whose prepared statements may be outdated.
+//
+// A row that a security policy refuses has the code of a denied permission. It counts against its event only under
+// [listener.RetryThenHold], because a wrong policy refuses every row.
 //
 // # PgBouncer
 //

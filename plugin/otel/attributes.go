@@ -39,7 +39,6 @@ const (
 	listenerKey    = attribute.Key("eventstoredb.listener.name")
 	stateKey       = attribute.Key("eventstoredb.listener.state")
 	heldKey        = attribute.Key("eventstoredb.listener.key")
-	heldErrorKey   = attribute.Key("eventstoredb.listener.error")
 )
 
 // serverOf returns the attributes of a server's address, none for "".

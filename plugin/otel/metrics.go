@@ -71,7 +71,7 @@ func newInstruments(m metric.Meter) *instruments {
 		listenerGivenUp:    total(m, "eventstoredb.listener.given_up", "{event}", "Events that were skipped or parked."),
 		listenerHeldKeys:   level(m, "eventstoredb.listener.held.keys", "{key}", "Keys whose events are held."),
 		listenerHeldEvents: level(m, "eventstoredb.listener.held.events", "{event}", "Events that are held."),
-		listenerHeld:       level(m, "eventstoredb.listener.held.by_key", "{event}", "Events that are held for one key, with its error."),
+		listenerHeld:       level(m, "eventstoredb.listener.held.by_key", "{event}", "Events that are held for one key."),
 		listenerProgress: report(m.Float64ObservableGauge("eventstoredb.listener.progress", metric.WithUnit("1"),
 			metric.WithDescription("Part of the stream that is handled, from 0 to 1."))),
 		listenerProblem: report(m.Float64ObservableGauge("eventstoredb.listener.problem.duration", metric.WithUnit("s"),
@@ -232,7 +232,7 @@ func (t *Telemetry) ObserveListener(l *listener.Listener, attrs ...attribute.Key
 		o.ObserveInt64(s.listenerHeldEvents, int64(held.Events), all)
 		for _, k := range held.Keys {
 			key := strings.ToValidUTF8(k.Key, "?") // OTLP rejects other text
-			o.ObserveInt64(s.listenerHeld, int64(k.Events), all, metric.WithAttributes(heldKey.String(key), heldErrorKey.String(fmt.Sprintf("%.200s", k.Error))))
+			o.ObserveInt64(s.listenerHeld, int64(k.Events), all, metric.WithAttributes(heldKey.String(key)))
 		}
 		return nil
 	}, s.listenerState, s.listenerLag, s.listenerBehind, s.listenerHandled, s.listenerFailures, s.listenerGivenUp, s.listenerProblem,

@@ -194,7 +194,7 @@ func TestObserveListenerShowsHeldKeys(t *testing.T) {
 		cfg := listener.Config{Name: "sums", Stream: "orders", OnFailure: listener.RetryThenHold(1)}
 		l, err := listener.New(c, cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
 			if e.Event.Number == 3 && !isFixed.Load() {
-				return errors.New(strings.Repeat("ö", 1000))
+				return errors.New("a text that may quote the event")
 			}
 			return nil
 		})
@@ -205,7 +205,7 @@ func TestObserveListenerShowsHeldKeys(t *testing.T) {
 		go func() { done <- l.Run(t.Context()) }()
 		const name = "eventstoredb.listener.name=sums}"
 		const keys, events = "eventstoredb.listener.held.keys{" + name, "eventstoredb.listener.held.events{" + name
-		byKey := "eventstoredb.listener.held.by_key{eventstoredb.listener.error=" + strings.Repeat("ö", 200) + ",eventstoredb.listener.key=orders," + name
+		byKey := "eventstoredb.listener.held.by_key{eventstoredb.listener.key=orders," + name
 		time.Sleep(10 * time.Second)
 		require.Subset(t, r.metrics(t), map[string]int64{keys: 1, events: 2, byKey: 2})
 

@@ -33,6 +33,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 	"github.com/goeventstore/eventstore/typed"
@@ -136,6 +137,6 @@ func (k *keys) inTx(ctx context.Context, person string, f func(tx *sql.Tx) error
 // second code is also that of an outage, so it counts only for a text that is long enough.
 func refuses(err error, person string) bool {
 	const dataException, limitExceeded, long = "22", "54000", 2000
-	state := sqltx.State(err)
+	state := sqlerr.State(err)
 	return strings.HasPrefix(state, dataException) || state == limitExceeded && len(person) > long
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 )
 
 // DB is a database in which Do runs transactions.
@@ -30,6 +31,8 @@ const (
 	commitTimeout = 5 * time.Second
 	// maxLost is how many lost connections of the pool a transaction replaces at most.
 	maxLost = 100
+	// maxMisplaced is how often a transaction is repeated at most because a prepared statement was misplaced.
+	maxMisplaced = 10
 )
 
 // ErrCommitLost means that the outcome of a COMMIT is unknown: the connection was lost, the context was done, or the
@@ -38,6 +41,9 @@ var ErrCommitLost = errors.New("no reply to COMMIT")
 
 // ErrConnectionLost means that a transaction has lost its connection before the commit.
 var ErrConnectionLost = errors.New("the connection to the database is lost")
+
+// ErrNoConnection means that a transaction could not begin, which may also happen when it is repeated.
+var ErrNoConnection = errors.New("no connection to the database")
 
 // ErrSilent is the cause of a context that has ended because the database took too long.
 var ErrSilent = errors.New("the database has not answered")
@@ -69,7 +75,7 @@ func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) err
 		case db.isBusy(err):
 		case db.SQLite:
 			return err
-		case IsMisplaced(err) && resets < maxMisplaced, MayBeOutdated(err) && resets == 0:
+		case sqlerr.IsMisplaced(err) && resets < maxMisplaced, sqlerr.MayBeOutdated(err) && resets == 0:
 			resets++
 		default:
 			return err
@@ -84,7 +90,7 @@ func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) err
 // for this.
 func (db DB) isBusy(err error) bool {
 	var other NotBusy
-	return db.SQLite && !errors.As(err, &other) && Mentions(err, "database is locked", "table is locked", "SQLITE_BUSY")
+	return db.SQLite && !errors.As(err, &other) && sqlerr.Mentions(err, "database is locked", "table is locked", "SQLITE_BUSY")
 }
 
 func (db DB) once(ctx context.Context, limit time.Duration, reset bool, f func(tx *sql.Tx) error) (err error) {
@@ -111,7 +117,8 @@ type transaction struct {
 	*sql.Tx
 	db      DB
 	conn    *sql.Conn
-	timeout int // the busy_timeout of the connection before the transaction, in milliseconds; only SQLite has one
+	timeout int  // the busy_timeout of the connection before the transaction, in milliseconds; only SQLite has one
+	isReset bool // PostgreSQL was told to forget the prepared statements of the connection
 }
 
 // begin begins a transaction. If reset is set, PostgreSQL first forgets the prepared statements of its connection. close
@@ -133,7 +140,7 @@ func (db DB) beginOnce(ctx context.Context, limit time.Duration, reset bool) (*t
 	if err != nil {
 		return nil, err
 	}
-	t := &transaction{db: db, conn: conn}
+	t := &transaction{db: db, conn: conn, isReset: reset}
 	isolation := sql.LevelReadCommitted
 	if db.SQLite {
 		isolation = sql.LevelDefault
@@ -145,7 +152,7 @@ func (db DB) beginOnce(ctx context.Context, limit time.Duration, reset bool) (*t
 	}
 	t.Tx, err = conn.BeginTx(ctx, &sql.TxOptions{Isolation: isolation})
 	if err == nil && reset {
-		_, err = t.ExecContext(ctx, deallocate)
+		_, err = t.ExecContext(ctx, `DEALLOCATE ALL`)
 	}
 	if err == nil && !db.SQLite && limit > 0 {
 		_, err = t.ExecContext(ctx, `SELECT set_config('idle_in_transaction_session_timeout', $1, true)`, fmt.Sprint(limit.Milliseconds()))
@@ -165,13 +172,13 @@ func (t *transaction) setBusyTimeout(ctx context.Context, milliseconds int) {
 }
 
 // close rolls the transaction back if it was not committed, and returns the connection to the pool. err is the error of
-// the transaction. The connection is closed instead if the driver is wrong about its prepared statements, or if the
-// server cannot write.
+// the transaction. The connection is closed instead if the driver is wrong about its prepared statements, so that the
+// application's next query would fail there, or if the server cannot write.
 func (t *transaction) close(ctx context.Context, err error) {
 	if t.Tx != nil {
 		_ = t.Rollback()
 	}
-	if IsMisplaced(err) || MayBeOutdated(err) || IsReadOnly(err) {
+	if t.isReset || sqlerr.IsMisplaced(err) || sqlerr.MayBeOutdated(err) || sqlerr.IsReadOnly(err) {
 		_ = t.conn.Raw(func(any) error { return driver.ErrBadConn })
 	}
 	t.setBusyTimeout(ctx, t.timeout)
@@ -199,7 +206,7 @@ func (t *transaction) commit(ctx context.Context) error {
 // unless it is about the connection or the end of the server, or says that the outcome is unknown.
 func isRefused(err error) bool {
 	const completionUnknown = "40003"
-	state := State(err)
+	state := sqlerr.State(err)
 	return errors.Is(err, sql.ErrTxDone) ||
 		state != "" && state != completionUnknown && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57")
 }

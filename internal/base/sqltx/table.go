@@ -6,6 +6,8 @@ import (
 	"errors"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 )
 
 // ErrNoTable means that a name leads to no table.
@@ -24,7 +26,7 @@ func FindTable(quoted string, isSQLite bool, queryRow QueryRow) (string, error) 
 		switch {
 		case errors.Is(err, sql.ErrNoRows):
 			return quoted, nil
-		case Mentions(err, "no such table"):
+		case sqlerr.Mentions(err, "no such table"):
 			return "", ErrNoTable
 		}
 		return "", err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -59,15 +60,29 @@ func (s *Store[T]) look(ctx context.Context, name string) (row, error) {
 	return r, err
 }
 
-// isLocked reports whether a transaction may have locked a row. It ends one whose client has stopped in the middle of its
-// statements for longer than ttl.
-func (s *Store[T]) isLocked(ctx context.Context, name string, ttl time.Duration) (bool, error) {
+// isLocked reports whether a transaction may have locked a row.
+func (s *Store[T]) isLocked(ctx context.Context, name string, ttl time.Duration) (isLocked bool, err error) {
 	if s.db.IsSQLite() {
 		return true, nil // it does not tell
 	}
-	var holders int64
-	err := s.read(ctx, s.sql.holders, []any{ttl.Milliseconds(), name}, &holders)
-	return holders > 0, err
+	// The query locks a free row until its own transaction ends, so that must not outlast the lease either.
+	limit := milliseconds(min(ttl, sqltx.IdleLimit))
+	err = s.read(ctx, s.sql.isLocked, []any{name, name, limit}, &isLocked, new(string))
+	return isLocked, err
+}
+
+// endStalled ends the transaction that has locked a row, if its client has stopped in the middle of a pipeline for longer
+// than ttl. PostgreSQL does not count that as idle, so the idle limit does not end it. If the role may not list or end
+// sessions, such a transaction stays until the server notices that its connection is dead.
+func (s *Store[T]) endStalled(ctx context.Context, name string, ttl time.Duration) (hasEnded bool, err error) {
+	if s.db.IsSQLite() {
+		return false, nil
+	}
+	err = s.read(ctx, s.sql.endStalled, []any{ttl.Milliseconds(), name}, &hasEnded)
+	if sqlerr.IsDenied(err) {
+		return false, nil
+	}
+	return hasEnded, err
 }
 
 // tryAcquire acquires the lease if it is available, or still the same as seen. It returns nil if another instance was
@@ -76,7 +91,10 @@ func (s *Store[T]) tryAcquire(ctx context.Context, owner string, ttl time.Durati
 	ctx, cancel := withPatience(ctx, patience(ttl))
 	defer cancel()
 	_, holdersTTL := seen.holder()
-	isLocked, err := s.isLocked(ctx, seen.name, cmp.Or(holdersTTL, ttl))
+	isLocked, err := s.isLocked(ctx, seen.name, patience(ttl))
+	if isLocked && err == nil {
+		_, err = s.endStalled(ctx, seen.name, cmp.Or(holdersTTL, ttl))
+	}
 	if err != nil {
 		return nil, s.wrap(ctx, seen.name, err)
 	}
@@ -86,16 +104,21 @@ func (s *Store[T]) tryAcquire(ctx context.Context, owner string, ttl time.Durati
 		if !r.isAvailable(ctx, owner) && !r.hasLeaseOf(seen) {
 			return nil
 		}
+		server, err := s.server(ctx, tx)
+		if err != nil {
+			return err
+		}
 		// If the row was deleted, the token must still differ from earlier ones. So it begins with the time and a
 		// random part.
 		token := max(r.token+1, r.now<<16|rand.Int64N(1<<16)) // #nosec G404 -- the token is not a secret
-		acquired = &lease[T]{terms: terms{token, ttl}, store: s, name: r.name, server: r.server}
+		acquired = &lease[T]{terms: terms{token, ttl}, store: s, name: r.name, server: server}
 		return s.db.Exec(ctx, tx, s.sql.acquire, fmt.Sprintf("%s (lease of %v)", owner, ttl), token, ttl.Milliseconds(), r.name)
 	})
 	if err == nil {
 		return acquired, nil
 	}
-	if isLocked && errors.Is(context.Cause(ctx), sqltx.ErrSilent) {
+	isOutOfPatience := errors.Is(context.Cause(ctx), sqltx.ErrSilent)
+	if isLocked && isOutOfPatience && !errors.Is(err, errPoolFull) {
 		return nil, nil //nolint:nilnil // the caller tries again
 	}
 	return nil, s.wrap(ctx, seen.name, err)

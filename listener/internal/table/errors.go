@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/txcontext"
 )
 
 // ErrEnded means that a transaction had ended before its checkpoint was saved.
@@ -23,7 +25,7 @@ func explain(ctx context.Context, err error, isCommitting bool) error {
 	switch {
 	case err == nil, ctx.Err() != nil:
 		return err
-	case sqltx.Mentions(err, endedByHandler):
+	case sqlerr.Mentions(err, endedByHandler):
 		return fmt.Errorf("%w: %w, which only the listener may do", eventstore.ErrArgument, ErrEnded)
 	case isBeforeHandler, isExcused(ctx, err):
 		return fmt.Errorf("%w: %w", listener.ErrStoreUnavailable, err)
@@ -39,10 +41,21 @@ func isExcused(ctx context.Context, err error) bool {
 	if errors.Is(err, sqltx.ErrConnectionLost) || errors.Is(err, sqltx.ErrCommitLost) {
 		return !isOwnTimeout(ctx, err)
 	}
-	if isState(err, "08P01") { // on a live connection, a zero byte in a statement
+	switch {
+	case errors.Is(err, sqltx.ErrNoConnection):
+		return true
+	case isState(err, "08P01"): // on a live connection, a zero byte in a statement
 		return false
+	case sqlerr.IsEncoding(err), sqlerr.IsAbortedCopy(err):
+		return false
+	case sqlerr.IsRefusedByPolicy(err):
+		// The event may have a wrong value, or a wrong policy refuses every row. Holding the event loses nothing in either
+		// case, but skipping it would.
+		return !txcontext.From(ctx).HoldsEvents
+	case sqlerr.State(err) == "": // a message of PostgreSQL could quote these words from an event
+		return sqlerr.Mentions(err, "database is locked", "SQLITE_BUSY", "disk I/O error", "disk is full")
 	}
-	return sqltx.IsMisplaced(err) || sqltx.IsReadOnly(err) || isState(err,
+	return sqlerr.IsMisplaced(err) || sqlerr.IsReadOnly(err) || isState(err,
 		"08",             // the connection to a foreign server
 		"40",             // deadlocks and other conflicts of transactions
 		"42501",          // permissions
@@ -50,7 +63,7 @@ func isExcused(ctx context.Context, err error) bool {
 		"55P03", // a lock timeout
 		"57",    // a statement timeout, or the server stops or starts
 		"58",    // the operating system
-	) || sqltx.Mentions(err, "database is locked", "SQLITE_BUSY", "disk I/O error", "disk is full")
+	)
 }
 
 // isOwnTimeout reports whether a deadline that the handler has set has passed. Drivers then close the connection.
@@ -60,7 +73,7 @@ func isOwnTimeout(ctx context.Context, err error) bool {
 
 // isState reports whether the SQLSTATE of an error begins with one of the prefixes.
 func isState(err error, prefixes ...string) bool {
-	state := sqltx.State(err)
+	state := sqlerr.State(err)
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
 }
 
@@ -69,9 +82,12 @@ func (s *Store[T]) wrap(ctx context.Context, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(context.Cause(ctx), sqltx.ErrSilent) {
+	isOutOfPatience := errors.Is(context.Cause(ctx), sqltx.ErrSilent)
+	switch {
+	case isOutOfPatience && errors.Is(err, errPoolFull): // the database was never asked
+	case isOutOfPatience:
 		err = context.Cause(ctx) // the driver's error would look like the end of the caller's context
-	} else if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		err = fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	return fmt.Errorf("checkpoint %q in table %s: %w", name, s.table, err)

@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,17 +76,21 @@ func (l *lease[T]) Load(ctx context.Context, name string) (eventstore.Checkpoint
 	return l.store.Load(ctx, name)
 }
 
-var errOtherServer = fmt.Errorf("%w: the database was restarted or replaced, and may have lost what the handler has written since the last save",
-	listener.ErrFenced)
+var errOtherServer = fmt.Errorf("%w: the database has crashed, or was restarted or replaced, "+
+	"and may have lost what the handler has written since the last save", listener.ErrFenced)
 
-// Save ends the lease if another server answers, so that the listener continues at the stored checkpoint. A failover
-// loses the newest rows first, and they are after that checkpoint.
+// Save ends the lease if the database may have lost commits, so that the listener continues at the stored checkpoint.
+// A crash or a failover loses the newest rows first, and they are after that checkpoint.
 func (l *lease[T]) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	if err := l.check(name); err != nil {
 		return err
 	}
 	err := l.change(ctx, func(ctx context.Context, tx T, r *row) error {
-		if r.server != l.server {
+		server, err := l.store.server(ctx, tx)
+		if err != nil {
+			return err
+		}
+		if server != l.server {
 			return errOtherServer
 		}
 		return l.store.saveWithID(ctx, tx, r, at, l.terms)
@@ -106,11 +111,14 @@ func (l *lease[T]) Renew(ctx context.Context) error {
 }
 
 // checkTransaction is Renew while a transaction is open. Its lock keeps other instances out and its commit renews the
-// lease, but its connection may be dead. So another connection asks whether it still has the lock.
+// lease, but its connection may be dead. So another connection asks whether it still has the lock. If the pool has no
+// other connection, the transaction is trusted: a dead one cannot commit, but a live one that is canceled for being long
+// would never succeed.
 func (l *lease[T]) checkTransaction(ctx context.Context) error {
-	if l.store.db.IsSQLite() {
+	if l.store.db.IsSQLite() || l.store.isPoolFull() {
 		return nil
 	}
+	// The lock is read before the row. Otherwise a commit between the two would look like an expired lease without a lock.
 	isLocked, err := l.store.isLocked(ctx, l.name, l.ttl)
 	if err != nil {
 		return err
@@ -119,11 +127,17 @@ func (l *lease[T]) checkTransaction(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.isFree() && !isLocked {
-		return fmt.Errorf("%w: its transaction has sent nothing to the database for %v; if the handler needs that long, increase Config.LeaseTTL",
-			listener.ErrFenced, l.ttl)
+	if !r.isFree() {
+		return l.checkToken(&r)
 	}
-	return l.checkToken(&r)
+	if isLocked {
+		hasEnded, err := l.store.endStalled(ctx, l.name, l.ttl)
+		if !hasEnded {
+			return cmp.Or(err, l.checkToken(&r))
+		}
+	}
+	return fmt.Errorf("%w: its transaction has sent nothing to the database for %v; if the handler needs that long, increase Config.LeaseTTL",
+		listener.ErrFenced, l.ttl)
 }
 
 func (l *lease[T]) Release(ctx context.Context) error {
@@ -132,17 +146,18 @@ func (l *lease[T]) Release(ctx context.Context) error {
 	})
 }
 
-// InTx limits the wait for the lock. After that, Renew watches the transaction.
 func (l *lease[T]) InTx(ctx context.Context, name string, do Work[T]) error {
-	if err := l.check(name); err != nil {
+	err := l.check(name)
+	if err != nil {
 		return err
 	}
-	select {
-	case l.store.slots <- struct{}{}:
-		defer func() { <-l.store.slots }()
-	case <-ctx.Done():
-		return l.store.wrap(ctx, name, ctx.Err())
+	leave, err := l.store.takeSlot(ctx)
+	if err != nil {
+		return l.store.wrap(ctx, name, err)
 	}
+	defer leave()
+
+	// The wait for the lock is limited. After that, Renew watches the transaction.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	limit := time.AfterFunc(patience(l.ttl), func() { cancel(silentFor(patience(l.ttl))) })

@@ -1,12 +1,10 @@
 package table
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
-	"math"
 
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
@@ -31,10 +29,11 @@ func Create[T any](ctx context.Context, db Database[T], name string) error {
 	}
 	err = db.Do(ctx, func(tx T) error {
 		queryRow := func(query string, args []any, into ...any) error { return db.QueryRow(ctx, tx, query, args, into...) }
-		if err := queryRow(s.sql.limitIdle, []any{milliseconds(sqltx.IdleLimit)}, new(string)); err != nil {
+		err := s.limitIdle(ctx, tx)
+		if err != nil {
 			return err
 		}
-		_, err := sqltx.FindTable(quoted, db.IsSQLite(), queryRow)
+		_, err = sqltx.FindTable(quoted, db.IsSQLite(), queryRow)
 		if errors.Is(err, sqltx.ErrNoTable) {
 			return db.Exec(ctx, tx, s.sql.create)
 		}
@@ -53,11 +52,10 @@ func connect[T any](ctx context.Context, db Database[T], name string) (s *Store[
 		return nil, "", err
 	}
 	s = &Store[T]{db: db, table: name, sql: newStatements(quoted, db.IsSQLite())}
-	dialect, slots := "PostgreSQL", max(cmp.Or(db.MaxConnections(), math.MaxInt32)-1, 1)
+	dialect := "PostgreSQL"
 	if db.IsSQLite() {
-		dialect, slots, s.turns = "SQLite", 1, newTurns()
+		dialect, s.turns = "SQLite", newTurns()
 	}
-	s.slots = make(chan struct{}, slots)
 	if err := s.read(ctx, s.sql.clock, nil, new(int64)); err != nil {
 		return nil, "", fmt.Errorf("read the database clock; check that the database matches the dialect %s: %w", dialect, err)
 	}
@@ -71,7 +69,7 @@ func (s *Store[T]) find(ctx context.Context, quoted string) error {
 	if err != nil {
 		return err
 	}
-	s.sql = newStatements(qualified, s.db.IsSQLite())
+	s.qualified, s.sql = qualified, newStatements(qualified, s.db.IsSQLite())
 	err = read(s.sql.probe, nil)
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil

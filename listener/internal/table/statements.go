@@ -13,12 +13,16 @@ import (
 type statements struct {
 	create, probe string
 	clock         string // reads the time of the database
-	limitIdle     string // limits how long the transaction may be idle
 	load          string // reads a checkpoint and its ID
 	look          string // reads a row without a lock
 	insert        string // adds a row if it does not exist, with that limit
 	lock          string // reads and locks a row, with the same limit
-	holders       string // counts the live transactions that have locked a row; only for PostgreSQL
+
+	// Only for PostgreSQL:
+	server     string // reads a text that changes whenever the database may have lost commits
+	mayDelete  string // reads whether the role may delete rows
+	isLocked   string // reads whether another transaction has locked a row, with the limit of lock
+	endStalled string // ends that transaction if it is stalled, and reads whether it was
 
 	// These follow lock:
 	save, saveWithID string // they also renew the lease with a given token
@@ -35,14 +39,12 @@ var (
 	postgresWords = []string{
 		"{now}", `(extract(epoch FROM clock_timestamp()) * 1000)::bigint`,
 		"{transaction}", `txid_current()`,
-		"{server}", `extract(epoch FROM pg_postmaster_start_time())::text`,
 		"{idle limit}", `set_config('idle_in_transaction_session_timeout', ?, true)`,
 		"{lock}", ` FOR UPDATE`,
 	}
 	sqliteWords = []string{
 		"{now}", `CAST((julianday('now') - 2440587.5) * 86400000.0 AS INTEGER)`,
 		"{transaction}", `0`,
-		"{server}", `''`,
 		"{idle limit}", `?`,
 		"{lock}", ``,
 	}
@@ -77,21 +79,25 @@ func newStatements(quoted string, isSQLite bool) statements {
 	token      BIGINT NOT NULL DEFAULT 0,
 	expires    BIGINT NOT NULL DEFAULT 0
 )`),
-		probe:     in(`SELECT name, checkpoint, owner, token, expires FROM {table} WHERE 1 = 0`),
-		clock:     in(`SELECT {now}`),
-		limitIdle: in(`SELECT {idle limit}`),
-		load:      in(`SELECT checkpoint, (SELECT checkpoint` + named + `)` + named),
-		look:      in(columns + named),
-		insert:    in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
-		lock:      in(columns + `, {transaction}, {server}, {idle limit}` + named + `{lock}`),
-		// A server process that has received half of a pipeline is not idle, so the idle limit does not end it.
-		holders: in(`SELECT count(*) FILTER (WHERE CASE
+		probe:  in(`SELECT name, checkpoint, owner, token, expires FROM {table} WHERE 1 = 0`),
+		clock:  in(`SELECT {now}`),
+		load:   in(`SELECT checkpoint, (SELECT checkpoint` + named + `)` + named),
+		look:   in(columns + named),
+		insert: in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
+		lock:   in(columns + `, {transaction}, {idle limit}` + named + `{lock}`),
+		// A failover or a restart changes the start time. When only one of its processes is killed, the server recovers
+		// from its log and keeps its start time, but it discards its statistics and notes when it did so.
+		server: in(`SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ',
+			extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()))`),
+		mayDelete: in(`SELECT has_table_privilege(?::text, 'DELETE')`),
+		isLocked:  in(`SELECT NOT EXISTS (SELECT 1` + named + ` FOR UPDATE SKIP LOCKED) AND EXISTS (SELECT 1` + named + `), {idle limit}`),
+		endStalled: in(`SELECT count(*) FILTER (WHERE CASE
 			WHEN state = 'active' AND wait_event_type = 'Client' AND state_change < clock_timestamp() - ?::bigint * interval '1 ms'
-			THEN NOT pg_terminate_backend(pid) ELSE true END)
+			THEN pg_terminate_backend(pid) ELSE false END) > 0
 			FROM pg_stat_activity WHERE backend_xid = (SELECT xmax` + named + `)`),
 		save:       in(insert + orUpdate),
 		saveWithID: in(insert + `, (?, ?, 0)` + orUpdate),
-		forget:     in(`UPDATE {table} SET checkpoint = NULL WHERE name = ?`),
+		forget:     in(`UPDATE {table} SET checkpoint = NULL WHERE name = ? AND checkpoint IS NOT NULL`),
 		clean:      in(`DELETE` + named + ` AND token = 0`),
 		acquire:    in(`UPDATE {table} SET owner = ?, token = ?, expires = {now} + ? WHERE name = ?`),
 		renew:      in(`UPDATE {table} SET expires = {now} + ? WHERE name = ?`),

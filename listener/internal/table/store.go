@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/txcontext"
 )
 
 // Database is a driver whose transactions have the type T.
@@ -26,18 +28,19 @@ type Database[T any] interface {
 	QueryRow(ctx context.Context, tx T, query string, args []any, into ...any) error
 	// IsSQLite reports whether the database is SQLite instead of PostgreSQL.
 	IsSQLite() bool
-	// MaxConnections returns the size of the pool, or 0 if it has no limit.
-	MaxConnections() int
+	// Pool returns the pointer to the pool, by which the stores that share it find each other.
+	Pool() any
+	// Connections returns how many connections of the pool are in use, and its size, which is 0 if it has no limit.
+	Connections() (inUse, limit int)
 }
 
 // Store is a listener.TxStore, Leaser and Remover.
 type Store[T any] struct {
-	db    Database[T]
-	table string // as the user has named it
-	sql   statements
-	turns *turns // nil for PostgreSQL
-	// slots has a value for each transaction of a lease. They leave one connection free, so that renewals do not queue behind them.
-	slots chan struct{}
+	db        Database[T]
+	table     string // as the user has named it
+	qualified string // the same table, quoted and with its schema
+	sql       statements
+	turns     *turns // nil for PostgreSQL
 }
 
 // Work is the function that InTx calls.
@@ -49,10 +52,7 @@ type row struct {
 	checkpoint          sql.NullString
 	owner               string
 	token, expires, now int64 // now is the time of the database
-
-	// Only for a locked row:
-	transaction int64  // that has locked it
-	server      string // changes when the database is restarted or replaced
+	transaction         int64 // that has locked it, if this one has
 }
 
 func (r *row) columns() []any { return []any{&r.checkpoint, &r.owner, &r.token, &r.expires, &r.now} }
@@ -88,22 +88,39 @@ func (s *Store[T]) Save(ctx context.Context, name string, at eventstore.Checkpoi
 	}))
 }
 
-// Remove implements listener.Remover.
+// Remove implements listener.Remover. A role without the right to delete leaves the rows behind, with no checkpoint.
 func (s *Store[T]) Remove(ctx context.Context, name string) error {
 	return s.wrap(ctx, name, s.change(ctx, name, sqltx.IdleLimit, func(tx T, _ *row) error {
-		if err := s.db.Exec(ctx, tx, s.sql.forget, name); err != nil {
+		mayDelete, err := s.mayDelete(ctx, tx)
+		if err != nil {
 			return err
 		}
-		if err := s.db.Exec(ctx, tx, s.sql.clean, idName(name)); err != nil {
-			return err
+		for _, rowName := range []string{name, idName(name)} {
+			err = s.db.Exec(ctx, tx, s.sql.forget, rowName)
+			if err == nil && mayDelete {
+				err = s.db.Exec(ctx, tx, s.sql.clean, rowName)
+			}
+			if err != nil {
+				return err
+			}
 		}
-		return s.db.Exec(ctx, tx, s.sql.clean, name)
+		return nil
 	}))
+}
+
+func (s *Store[T]) mayDelete(ctx context.Context, tx T) (may bool, err error) {
+	if s.db.IsSQLite() {
+		return true, nil
+	}
+	err = s.db.QueryRow(ctx, tx, s.sql.mayDelete, []any{s.qualified}, &may)
+	return may, err
 }
 
 // InTx implements listener.TxStore.
 func (s *Store[T]) InTx(ctx context.Context, name string, do Work[T]) error {
-	return s.inTx(ctx, name, noLease, func(*row) error { return nil }, do)
+	t := noLease
+	t.ttl = txcontext.From(ctx).IdleLimit
+	return s.inTx(ctx, name, t, func(*row) error { return nil }, do)
 }
 
 // inTx calls do and saves its result, in a transaction that has locked the row, if onLocked returns nil for that row.
@@ -160,7 +177,7 @@ func (s *Store[T]) guard(ctx context.Context, tx T, at eventstore.Checkpoint, do
 		return at, err
 	}
 	err = s.db.Exec(ctx, tx, `RELEASE eventstore`)
-	if sqltx.Mentions(err, "no such savepoint") {
+	if sqlerr.Mentions(err, "no such savepoint") {
 		err = ErrEnded
 	}
 	return next, err
@@ -180,12 +197,35 @@ func (s *Store[T]) saveWithID(ctx context.Context, tx T, r *row, at eventstore.C
 	if err := s.save(ctx, tx, r, at, t); err != nil {
 		return err
 	}
-	return s.db.Exec(ctx, tx, s.sql.clean, idName(r.name))
+	return s.db.Exec(ctx, tx, s.sql.forget, idName(r.name))
 }
 
 // read runs a query. Like every statement, it is in a transaction, so that a pooler keeps it on one connection.
 func (s *Store[T]) read(ctx context.Context, query string, args []any, into ...any) error {
-	return s.db.Do(ctx, func(tx T) error { return s.db.QueryRow(ctx, tx, query, args, into...) })
+	return s.do(ctx, func(tx T) error {
+		err := s.limitIdle(ctx, tx)
+		if err != nil {
+			return err
+		}
+		return s.db.QueryRow(ctx, tx, query, args, into...)
+	})
+}
+
+// limitIdle makes PostgreSQL end a transaction that locks no row if its machine fails. It would still block migrations.
+func (s *Store[T]) limitIdle(ctx context.Context, tx T) error {
+	if s.db.IsSQLite() {
+		return nil
+	}
+	return s.db.Exec(ctx, tx, `SET LOCAL idle_in_transaction_session_timeout = `+milliseconds(sqltx.IdleLimit))
+}
+
+// server returns a text that changes whenever the database may have lost commits.
+func (s *Store[T]) server(ctx context.Context, tx T) (server string, err error) {
+	if s.db.IsSQLite() {
+		return "", nil
+	}
+	err = s.db.QueryRow(ctx, tx, s.sql.server, nil, &server)
+	return server, err
 }
 
 // change calls f in a transaction that has locked the row of a checkpoint. PostgreSQL ends the transaction when it is idle
@@ -200,7 +240,7 @@ func (s *Store[T]) change(ctx context.Context, name string, idleLimit time.Durat
 		}
 		defer s.turns.end()
 	}
-	return s.db.Do(ctx, func(tx T) error {
+	return s.do(ctx, func(tx T) error {
 		r, err := s.lock(ctx, tx, name, idleLimit)
 		if err != nil {
 			return err
@@ -215,7 +255,7 @@ func (s *Store[T]) lock(ctx context.Context, tx T, name string, idleLimit time.D
 	r := row{name: name}
 	limit := milliseconds(idleLimit)
 	args := []any{limit, name}
-	into := append(r.columns(), &r.transaction, &r.server, new(string))
+	into := append(r.columns(), &r.transaction, new(string))
 	if !s.db.IsSQLite() {
 		err := s.db.QueryRow(ctx, tx, s.sql.lock, args, into...)
 		if !errors.Is(err, sql.ErrNoRows) {

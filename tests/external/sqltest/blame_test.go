@@ -2,11 +2,14 @@ package sqltest
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
@@ -300,4 +303,90 @@ func TestAFailureNamesItsEvent(t *testing.T) {
 		require.Equal(t, f.good()[:137], f.effects())
 		require.Equal(t, eventstore.After(136), f.stored())
 	})
+}
+
+// refuseEventOne makes a security policy refuse the row of event 1.
+const refuseEventOne = `ALTER TABLE effects ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+	CREATE POLICY own ON effects USING (true) WITH CHECK (n <> 1)`
+
+func holdEach() listener.Config {
+	cfg := strict()
+	cfg.OnFailure = listener.RetryThenHold(1)
+	cfg.Key = func(e eventstore.ResolvedEvent) string { return fmt.Sprint(e.Event.Number) }
+	return cfg
+}
+
+func TestARowThatAPolicyRefusesHoldsOnlyItsKey(t *testing.T) {
+	t.Parallel()
+	each(t, "RetryThenHold", onPostgres, func(t *testing.T, f *fixture) {
+		f.exec(refuseEventOne)
+		f.write(3)
+		l := f.follow(f.open(""), holdEach(), apply)
+		f.await("the other keys", func() bool { return slices.Equal(f.effects(), []int64{0, 2}) })
+		require.Contains(t, l.Status().Held.String(), "row-level security")
+	})
+}
+
+// A wrong policy refuses every row, so skipping would lose them all. A missing grant has the same code, and no event
+// causes it.
+func TestADenialThatMayHitEveryEventIsAnOutage(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		cfg        listener.Config
+		begin, end string
+	}{
+		"a policy under RetryThenSkip": {strict(), refuseEventOne, `ALTER TABLE effects DISABLE ROW LEVEL SECURITY`},
+		"a grant under RetryThenHold":  {holdEach(), `REVOKE INSERT ON effects FROM CURRENT_USER`, `GRANT INSERT ON effects TO CURRENT_USER`},
+	} {
+		each(t, name, onPostgres, func(t *testing.T, f *fixture) {
+			f.exec(c.begin)
+			f.write(3)
+			l := f.follow(f.open(""), c.cfg, apply)
+			f.await("failed attempts", func() bool { return f.proxy.count("42501") >= 4 && l.Status().Problem != "" })
+			require.Nil(t, l.Status().Held)
+			f.exec(c.end)
+			f.requireExact()
+		})
+	}
+}
+
+// failingRows returns a handler that passes err to CopyFrom as the error of its rows.
+func failingRows(err error) handler {
+	return func(ctx context.Context, tx txn, _ eventstore.ResolvedEvent) error {
+		rows := pgx.CopyFromFunc(func() ([]any, error) { return nil, err })
+		return errorOf(tx.(pgxTxn).tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"n"}, rows))
+	}
+}
+
+// These errors have the code or the words of an outage.
+func TestBadEventsThatLookLikeAnOutageAreGivenUp(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]handler{
+		"a value that COPY cannot encode": func(ctx context.Context, tx txn, _ eventstore.ResolvedEvent) error {
+			return tx.insert(ctx, "effects", []string{"n"}, [][]any{{true}})
+		},
+		"rows of COPY that fail": failingRows(errors.New("no such customer")),
+		"a value that the server quotes": func(ctx context.Context, tx txn, _ eventstore.ResolvedEvent) error {
+			return tx.write(ctx, `SELECT $1::text::int`, "disk is full")
+		},
+		"a value that pgx quotes": func(ctx context.Context, tx txn, _ eventstore.ResolvedEvent) error {
+			return tx.write(ctx, addEffect, []string{"database is locked"})
+		},
+	} {
+		each(t, name, []storeKind{viaQueue}, func(_ *testing.T, f *fixture) { f.requireOnlyBadGivenUp("", "bad", fail) })
+	}
+}
+
+func TestAnOutageInTheRowsOfACopyStaysOne(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, viaQueue)
+	f.write(1)
+	var calls atomic.Int32
+	f.follow(f.open(""), strict(), func(ctx context.Context, tx txn, e eventstore.ResolvedEvent) error {
+		if calls.Add(1) <= 3 {
+			return failingRows(listener.ErrStoreUnavailable)(ctx, tx, e)
+		}
+		return apply(ctx, tx, e)
+	})
+	f.requireExact()
 }

@@ -3,6 +3,8 @@ package sqltest
 import (
 	"context"
 	"crypto/rand"
+	"errors"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc/sqlstorage"
 	pg "github.com/goeventstore/eventstore/internal/testkit/postgres"
+	"github.com/goeventstore/eventstore/listener/sqlstore"
 	"github.com/goeventstore/eventstore/typed/sqlkeys"
 )
 
@@ -133,5 +136,53 @@ func TestStoragesLeaveAServerThatCannotWrite(t *testing.T) {
 			})
 			require.NoError(t, write(t.Context()))
 		})
+	}
+}
+
+// One process of the server is killed, as by the kernel when memory runs out. The server recovers without a restart, and
+// lacks the commits that were not on disk yet. The lease is on disk, and so survives.
+func TestRowsThatACrashLosesAreWrittenAgain(t *testing.T) {
+	t.Parallel()
+	server, err := pg.Start("synchronous_commit=off", "wal_writer_delay=10s", "bgwriter_lru_maxpages=0", "autovacuum=off")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, server.Stop()) })
+	var all []*fixture
+	for _, kind := range bothStores {
+		f := fixtureOn(t, kind, server)
+		cfg := strict()
+		cfg.LeaseTTL, cfg.SaveEvery, cfg.SaveAfter = time.Hour, 10, time.Hour
+		f.write(10)
+		f.followPlainly(f.open(""), cfg)
+		f.awaitCheckpoint()
+		all = append(all, f)
+	}
+	admin := database{sqlstore.Postgres, "pgx", server.Source("postgres")}.open(t)
+	require.NoError(t, errorOf(admin.ExecContext(t.Context(), `CHECKPOINT`)))
+	for _, f := range all {
+		f.write(5)
+		f.await("the rows", f.hasAllRows)
+	}
+
+	var pid int
+	require.NoError(t, admin.QueryRowContext(t.Context(), `SELECT pg_backend_pid()`).Scan(&pid))
+	process, err := os.FindProcess(pid)
+	require.NoError(t, err)
+	require.NoError(t, errors.Join(process.Kill(), process.Release()))
+
+	for _, f := range all {
+		f.await("the crash", func() bool {
+			_, open := f.connections()
+			return open == 0
+		})
+	}
+	for _, f := range all {
+		f.await("the recovery", func() bool { return admin.PingContext(t.Context()) == nil })
+		f.connect(f.on(server))
+		f.exec(`DELETE FROM effects WHERE n >= 10`) // in case the server has written its log meanwhile
+		f.write(5)
+	}
+	for _, f := range all {
+		f.await("the lost rows", f.hasAllRows)
+		f.stopLast() // before the server stops, or its last save would wait
 	}
 }

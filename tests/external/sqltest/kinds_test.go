@@ -57,6 +57,7 @@ type anyStore interface {
 	plain() listener.Store
 	newTx(*eventstore.Client, listener.Config, handler) (*listener.Listener, error)
 	newTxBatch(*eventstore.Client, listener.Config, batchHandler) (*listener.Listener, error)
+	reset(ctx context.Context, l *listener.Listener, deleteData func(context.Context, txn) error) error
 	// exec runs a statement on the pool.
 	exec(ctx context.Context, statement string, args ...any) error
 	// plant adds a bug to the store.
@@ -102,6 +103,10 @@ func (s *storeOf[T]) newTxBatch(c *eventstore.Client, cfg listener.Config, h bat
 	return listener.NewTxBatch(c, cfg, s.store, func(ctx context.Context, tx T, batch []eventstore.ResolvedEvent) error {
 		return h(ctx, s.wrap(tx), batch)
 	})
+}
+
+func (s *storeOf[T]) reset(ctx context.Context, l *listener.Listener, deleteData func(context.Context, txn) error) error {
+	return listener.Reset(ctx, l, func(ctx context.Context, tx T) error { return deleteData(ctx, s.wrap(tx)) })
 }
 
 type sqlStore struct {

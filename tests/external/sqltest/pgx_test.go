@@ -2,6 +2,8 @@ package sqltest
 
 import (
 	"context"
+	"crypto/rand"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"slices"
@@ -340,5 +342,71 @@ func TestSwitchingBetweenTheStores(t *testing.T) {
 		f.write(10)
 		f.requireExact()
 		f.await("events in the new instance", func() bool { return l.Status().Handled > 0 })
+	}
+}
+
+// counter is an argument whose value no copy of the argument could keep.
+type counter struct{ n *int64 }
+
+func (c counter) Value() (driver.Value, error) { return *c.n, nil }
+
+// The handler changes the arguments after each call, while the connection is busy. The first transaction does not know the
+// types of the parameters, the second one does, and before the third a migration changes them.
+func TestQueueStoresTheValuesOfItsCallWhileRowsAreOpen(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, viaQueue)
+	f.exec(`ALTER TABLE effects ALTER n TYPE INT`)
+	store := f.open("").plain().(*pgxstore.Store)
+	var n int64
+	var note []byte
+	named := pgx.NamedArgs{}
+	calls := 0
+	handle := func(tx *pgxstore.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		calls++
+		tx.Queue(`DELETE FROM effects`)
+		rows, _ := tx.Query(t.Context(), `SELECT generate_series(1, 3)`)
+		_, err := pgx.ForEachRow(rows, []any{&n}, func() error {
+			note = fmt.Append(note[:0], n)
+			tx.Queue(`INSERT INTO effects (n, note) VALUES ($1, $2)`, &n, note)
+			named["n"] = counter{&n}
+			tx.Queue(`INSERT INTO effects (n) VALUES (@n)`, named)
+			return nil
+		})
+		return at, err
+	}
+	for _, step := range []struct {
+		before string
+		calls  int
+	}{{`SELECT`, 2}, {`SELECT`, 1}, {`ALTER TABLE effects ALTER n TYPE BIGINT`, 3}} {
+		f.exec(step.before)
+		calls = 0
+		require.NoError(t, store.InTx(t.Context(), checkpoint, handle))
+		require.Equal(t, []int64{1, 1, 2, 2, 3, 3}, f.numbers(f.db, `SELECT n::bigint FROM effects ORDER BY seq`))
+		require.Equal(t, []int64{1, 2, 3}, f.numbers(f.db, `SELECT note::int FROM effects WHERE note IS NOT NULL ORDER BY seq`))
+		require.Equal(t, step.calls, calls)
+	}
+}
+
+func TestWrongStatementsFailWhileRowsAreOpen(t *testing.T) {
+	t.Parallel()
+	for says, queue := range map[string]func(*pgxstore.Tx){
+		"syntax error":          func(tx *pgxstore.Tx) { tx.Queue(`INSER $1`, 1) },
+		"failed to encode args": func(tx *pgxstore.Tx) { tx.Queue(addEffect, true) },
+		"queues a new statement": func(tx *pgxstore.Tx) {
+			tx.Queue(addEffect+" -- "+rand.Text(), 1)
+		},
+	} {
+		t.Run(says, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t, viaQueue)
+			err := f.inPgxTx(func(tx *pgxstore.Tx) {
+				rows, _ := tx.Query(t.Context(), `SELECT 1`)
+				defer rows.Close()
+				queue(tx)
+			})
+			require.ErrorContains(t, err, says)
+			require.Empty(t, f.effects())
+			require.Zero(t, f.stored())
+		})
 	}
 }

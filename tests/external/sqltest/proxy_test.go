@@ -54,6 +54,7 @@ type message struct {
 	statement   string // that this message of the client starts, if any
 	transaction string // the statements of its transaction so far
 	isPipelined bool   // it follows a statement or COPY data that the server has not been asked to answer yet
+	isFirst     bool   // of a request, so that the server is idle without it
 	isCommitted bool   // the server confirms a commit
 }
 
@@ -68,6 +69,11 @@ func beforeStatement(text string) place {
 // Like the next two, it is in a transaction that has a statement with this text.
 func insidePipeline(text string) place {
 	return func(m message) bool { return m.isPipelined && strings.Contains(m.transaction, text) }
+}
+
+// afterRequest is a place between two requests.
+func afterRequest(text string) place {
+	return func(m message) bool { return m.isFirst && strings.Contains(m.transaction, text) }
 }
 
 var commitStatement = regexp.MustCompile(`\bcommit\b`)
@@ -205,8 +211,8 @@ func (p *proxy) inspect(l *link, isRequest bool, kind byte, body []byte) (passes
 }
 
 func (l *link) request(kind byte, body string) message {
-	const parse, bind, query, execute, copyData = 'P', 'B', 'Q', 'E', 'd'
-	m := message{isPipelined: l.previous == execute || l.previous == copyData}
+	const parse, bind, query, execute, copyData, sync = 'P', 'B', 'Q', 'E', 'd', 'S'
+	m := message{isPipelined: l.previous == execute || l.previous == copyData, isFirst: l.previous == sync || l.previous == query}
 	l.previous = kind
 	fields := strings.SplitN(body, "\x00", 3)
 	switch kind {

@@ -2,6 +2,8 @@ package sqltest
 
 import (
 	"context"
+	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
 // eachFreeze runs a test in which one connection freezes at a place, and one in which all open connections do.
@@ -144,4 +147,104 @@ func TestATransactionMayOutlastTheLease(t *testing.T) {
 			f.requireExact()
 		})
 	}
+}
+
+// A job's connection goes silent after the TRUNCATE of its Reset, whose lock blocks the listener and all queries.
+func TestASilentResetGivesUpItsLocks(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		at         place
+		partitions int
+	}{
+		"between requests":  {afterRequest("truncate"), 0},
+		"inside a pipeline": {insidePipeline("truncate"), 0},
+		"with partitions":   {afterRequest("truncate"), 2},
+	} {
+		each(t, name, bothStores, func(t *testing.T, f *fixture) {
+			cfg := shortLease()
+			cfg.Partitions = c.partitions
+			f.write(3)
+			f.follow(f.open(""), cfg, apply)
+			f.await("the rows", f.hasAllRows)
+
+			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+			newJob := func() func() error {
+				s := f.open("")
+				l, err := s.newTx(f.client, cfg, apply)
+				require.NoError(t, err)
+				return func() error {
+					return s.reset(ctx, l, func(ctx context.Context, tx txn) error { return tx.exec(ctx, `TRUNCATE effects`) })
+				}
+			}
+			silentJob := newJob()
+			var resetting sync.WaitGroup
+			defer resetting.Wait()
+			defer cancel()
+			f.proxy.arm(c.at, (*link).freeze)
+			resetting.Go(func() { _ = silentJob() })
+			f.await("the silence", f.proxy.hasFired)
+
+			f.session()(`BEGIN; SET LOCAL lock_timeout = '1min'; LOCK effects IN ACCESS SHARE MODE; COMMIT`)
+			if c.partitions > 0 { // they wait until a Reset has ended
+				require.NoError(t, newJob()())
+			}
+			f.write(3)
+			f.await("the later rows", f.hasAllRows)
+		})
+	}
+}
+
+// The listener's transactions have an idle limit, with or without a lease. A program's own call of InTx has none, even
+// with the context of a listener's callback.
+func TestIdleLimitsOfTransactions(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, viaQueue)
+	store := f.open("").plain().(*pgxstore.Store)
+	limits := map[string]string{}
+	note := func(ctx context.Context, tx *pgxstore.Tx, name string) error {
+		var limit string
+		err := tx.QueryRow(ctx, `SHOW idle_in_transaction_session_timeout`).Scan(&limit)
+		limits[name] = limit
+		return err
+	}
+	noteWithOwnCall := func(ctx context.Context, tx *pgxstore.Tx, name string) error {
+		return errors.Join(note(ctx, tx, name), store.InTx(ctx, "own", func(tx *pgxstore.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			return at, note(ctx, tx, "InTx in "+name)
+		}))
+	}
+	cfg := strict()
+	cfg.LeaseTTL = 70 * time.Second
+	f.append("bad")
+	phase := "Run"
+	l, err := listener.NewTx(f.client, cfg, store, func(ctx context.Context, tx *pgxstore.Tx, _ eventstore.ResolvedEvent) error {
+		err := noteWithOwnCall(ctx, tx, phase)
+		if phase == "Run" {
+			return errors.New("bad event")
+		}
+		return err
+	})
+	require.NoError(t, err)
+	f.run(l)
+	f.awaitCheckpoint()
+	f.stopLast()
+	phase = "ReplayFailed"
+	require.NoError(t, errorOf(l.ReplayFailed(t.Context())))
+	require.NoError(t, listener.Reset(t.Context(), l, func(ctx context.Context, tx *pgxstore.Tx) error { return noteWithOwnCall(ctx, tx, "Reset") }))
+
+	require.Equal(t, map[string]string{
+		"Run": "70s", "ReplayFailed": "70s", "Reset": "70s", "InTx in Run": "0", "InTx in ReplayFailed": "0", "InTx in Reset": "0",
+	}, limits)
+}
+
+// A read locks no row, but its transaction would block a migration of the table for hours.
+func TestASilentReadGivesUpItsLock(t *testing.T) {
+	t.Parallel()
+	testenv.FullLaneOnly(t)
+	each(t, "Load", bothStores, func(t *testing.T, f *fixture) {
+		store := f.open("").plain()
+		require.NoError(t, store.Save(t.Context(), checkpoint, eventstore.Start))
+		f.proxy.arm(afterRequest("select checkpoint"), (*link).freeze)
+		require.ErrorContains(t, errorOf(store.Load(t.Context(), checkpoint)), "the database has not answered")
+		f.session()(`BEGIN; SET LOCAL lock_timeout = '1min'; LOCK checkpoints; COMMIT`)
+	})
 }

@@ -44,7 +44,9 @@ var table = []row{
 	{pkg: "internal/base/addrtext"},
 	{pkg: "internal/base/localcert"},
 	{pkg: "internal/client/appendqueue", imports: []string{"internal/base/linked"}},
-	{pkg: "internal/base/sqltx", imports: []string{"internal/base/pause"}},
+	{pkg: "internal/base/sqlerr"},
+	{pkg: "internal/base/redact", imports: []string{"internal/base/sqlerr"}},
+	{pkg: "internal/base/sqltx", imports: []string{"internal/base/pause", "internal/base/sqlerr"}},
 	{pkg: "internal/base/secure"},
 	{pkg: "internal/base/newfile"},
 	{pkg: "internal/protocol/gossipdoc"},
@@ -135,17 +137,20 @@ var table = []row{
 		"internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire", "internal/base/parallel", "internal/protocol/servertext",
 	}},
 	// listeners
+	{pkg: "listener/internal/txcontext"},
 	{pkg: "listener", imports: []string{
 		".", "messages/pb", "subscription", "internal/app/bookkeeping", "internal/app/checkpoints", "internal/app/history",
 		"internal/base/pause", "internal/protocol/index", "internal/app/ordering", "internal/app/filters", "internal/app/invoke",
 		"internal/app/causation", "internal/app/resubscribe", "internal/base/throttle", "internal/app/logtopic", "internal/base/panics",
-		"internal/app/shares", "internal/app/sharedpages",
+		"internal/app/shares", "internal/app/sharedpages", "internal/base/redact", "listener/internal/txcontext",
 	}},
 	{pkg: "listener/storetest", imports: []string{".", "listener", "eventstoretest"}, tests: []string{"internal/base/pause"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener", "internal/app/checkpoints"}},
-	{pkg: "listener/internal/table", imports: []string{".", "listener", "internal/base/pause", "internal/base/sqltx"}},
+	{pkg: "listener/internal/table", imports: []string{
+		".", "listener", "listener/internal/txcontext", "internal/base/pause", "internal/base/sqltx", "internal/base/sqlerr",
+	}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx"}},
-	{pkg: "listener/pgxstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx"}},
+	{pkg: "listener/pgxstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx", "internal/base/sqlerr"}},
 	// events as Go values
 	{
 		pkg: "typed", imports: []string{".", "listener", "internal/base/quickjson", "internal/base/erasure", "internal/base/jsonshape", "internal/app/causation"},
@@ -202,7 +207,7 @@ var table = []row{
 		tests: []string{"eventsrc/storagetest", "typed"},
 	},
 	{pkg: "eventsrc/sqlstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "listener/sqlstore", "internal/app/engine", "internal/base/pause", "internal/base/sqltx"}},
-	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/base/sqltx"}},
+	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/base/sqltx", "internal/base/sqlerr"}},
 	{pkg: "internal/testkit/incidents", imports: []string{".", "admin", "eventstoretest", "listener", "persistent", "server"}},
 	{pkg: "internal/testkit/restore", imports: []string{".", "eventstoretest"}},
 	// servers and tools for tests
@@ -343,6 +348,7 @@ var table = []row{
 			".", "listener", "subscription", "internal/app/bookkeeping", "internal/app/history", "chief", "chief/chiefpb",
 			"chief/internal/layout", "chief/internal/unary", "internal/app/invoke", "internal/app/sharedpages", "internal/app/ordering",
 			"internal/base/throttle", "internal/base/pause", "internal/app/logtopic", "internal/app/checkpoints", "internal/app/shares",
+			"internal/base/redact",
 		},
 		tests: []string{"chief/chieftyped", "chief/examples/...", "chief/internal/cospb"},
 	},

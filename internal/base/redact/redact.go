@@ -1,0 +1,73 @@
+// Package redact removes quoted values from the text of an error, before the library stores that text. A value may be
+// personal data, and a stored copy would outlast its erasure.
+package redact
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+)
+
+// leftOut ends a text that was cut.
+const leftOut = " [see the log for the value]"
+
+// beforeValue matches the words after which a message of pgx or of encoding/json quotes a value.
+var beforeValue = regexp.MustCompile(`failed to encode args\[\d+\]|unable to encode|parsing time|trying to unmarshal`)
+
+// jsonNumber matches a number that does not fit into its field, in a message of encoding/json.
+var jsonNumber = regexp.MustCompile(`(cannot unmarshal number) \S+ into Go `)
+
+// Error returns the text of err without the messages that are known to quote values: PostgreSQL's data exceptions, pgx's
+// encoding errors, and some errors of encoding/json. It drops everything after such a message too, because a value can
+// contain any character, so that its end cannot be found. What a handler has written before it stays.
+func Error(err error) string {
+	text := withoutDataException(err)
+	text = jsonNumber.ReplaceAllString(text, "$1 into Go ")
+	found := beforeValue.FindStringIndex(text)
+	if found == nil {
+		return text
+	}
+	return text[:found[1]] + leftOut
+}
+
+// dataException matches the end of pgx's text for an error of class 22.
+var dataException = regexp.MustCompile(`\(SQLSTATE (22\w{3})\)`)
+
+// withoutDataException replaces the message of a data exception by its code, table and column.
+func withoutDataException(err error) string {
+	text := err.Error()
+	var sent sqlerr.Error
+	if errors.As(err, &sent) && strings.HasPrefix(sent.SQLState(), "22") {
+		fields := sqlerr.FieldsOf(sent)
+		before, _, isQuoted := strings.Cut(text, sent.Error())
+		if !isQuoted && fields.Message != "" {
+			before, _, isQuoted = strings.Cut(text, fields.Message)
+		}
+		if isQuoted {
+			return before + describe(sent.SQLState(), fields)
+		}
+	}
+	found := dataException.FindStringSubmatchIndex(text) // the handler has not wrapped the error
+	if found == nil {
+		return text
+	}
+	before, _, isEnglish := strings.Cut(text[:found[0]], "ERROR: ")
+	if !isEnglish {
+		before = ""
+	}
+	return before + describe(text[found[2]:found[3]], sqlerr.Fields{})
+}
+
+func describe(state string, fields sqlerr.Fields) string {
+	text := "the database refused a value with SQLSTATE " + state
+	if fields.Table != "" {
+		text += fmt.Sprintf(", table %q", fields.Table)
+	}
+	if fields.Column != "" {
+		text += fmt.Sprintf(", column %q", fields.Column)
+	}
+	return text + leftOut
+}

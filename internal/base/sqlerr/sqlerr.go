@@ -1,0 +1,116 @@
+// Package sqlerr says what an error of PostgreSQL or SQLite means, without importing a driver.
+package sqlerr
+
+import (
+	"errors"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Error is an error that PostgreSQL has sent, as pgx and lib/pq return it.
+type Error interface {
+	error
+	SQLState() string
+}
+
+// stateInText finds the SQLSTATE in the text of an error of pgx.
+var stateInText = regexp.MustCompile(`\(SQLSTATE (\w{5})\)`)
+
+// State returns the SQLSTATE of an error of PostgreSQL, or "". If a handler has not wrapped the error, its text may
+// still tell.
+func State(err error) string {
+	var e Error
+	switch {
+	case err == nil:
+		return ""
+	case errors.As(err, &e):
+		return e.SQLState()
+	}
+	found := stateInText.FindStringSubmatch(err.Error())
+	if found == nil {
+		return ""
+	}
+	return found[1]
+}
+
+// Fields are parts of an error of PostgreSQL. Each is empty if the server has not sent it.
+type Fields struct {
+	Message, Table, Column string
+	Routine                string // of the server; unlike the message, it does not depend on the language
+}
+
+// FieldsOf returns the fields of the error of PostgreSQL that err wraps. The drivers have no methods for them.
+func FieldsOf(err error) Fields {
+	var e Error
+	if !errors.As(err, &e) {
+		return Fields{}
+	}
+	return Fields{
+		Message: field(e, "Message"),
+		Table:   field(e, "TableName", "Table"),
+		Column:  field(e, "ColumnName", "Column"),
+		Routine: field(e, "Routine"),
+	}
+}
+
+// field returns the first string field of e that has one of the names.
+func field(e Error, names ...string) string {
+	v := reflect.Indirect(reflect.ValueOf(e))
+	if v.Kind() != reflect.Struct {
+		return ""
+	}
+	for _, name := range names {
+		f := v.FieldByName(name)
+		if f.Kind() == reflect.String {
+			return f.String()
+		}
+	}
+	return ""
+}
+
+// Mentions reports whether the text of an error contains one of the texts. SQLite's drivers have no common error codes.
+func Mentions(err error, texts ...string) bool {
+	return err != nil && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
+// IsMisplaced reports whether a driver has prepared a statement on another connection than the one that executes it, or
+// has prepared it there before. A pooler such as PgBouncer causes this, because it gives each transaction another
+// connection to PostgreSQL.
+func IsMisplaced(err error) bool {
+	return slices.Contains([]string{"26000", "42P05"}, State(err)) // the prepared statement does not exist, or exists already
+}
+
+// IsEncoding reports whether pgx could not encode an argument of a statement, or a value for COPY.
+func IsEncoding(err error) bool { return Mentions(err, "failed to encode args", "unable to encode ") }
+
+// MayBeOutdated reports whether a statement may have failed only because it was prepared before a migration changed its
+// columns.
+func MayBeOutdated(err error) bool {
+	return IsEncoding(err) ||
+		slices.Contains([]string{"0A000", "42804", "42883", "XX000"}, State(err)) // a result, a value or an operator has another type, or a type is gone
+}
+
+// IsReadOnly reports whether the server cannot write. After a switchover it stays a standby, while a new connection may
+// reach the primary.
+func IsReadOnly(err error) bool { return State(err) == "25006" }
+
+// IsDenied reports whether the role lacks a permission, or a security policy has refused a row.
+func IsDenied(err error) bool { return State(err) == "42501" }
+
+// IsRefusedByPolicy reports whether a row-level security policy has refused a row.
+func IsRefusedByPolicy(err error) bool {
+	return IsDenied(err) && isRaisedIn(err, "ExecWithCheckOptions", "violates row-level security policy")
+}
+
+// IsAbortedCopy reports whether the client has aborted a COPY, because it could not produce or encode a row. The code is
+// that of a statement timeout.
+func IsAbortedCopy(err error) bool {
+	return State(err) == "57014" && isRaisedIn(err, "CopyGetData", "COPY from stdin failed")
+}
+
+// isRaisedIn recognizes an error by its routine, or by its English message if a handler has not wrapped it.
+func isRaisedIn(err error, routine, message string) bool {
+	return FieldsOf(err).Routine == routine || Mentions(err, message)
+}
