@@ -19,7 +19,7 @@ type calendar struct {
 	listener *listener.Listener
 }
 
-func openCalendar(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool) (*calendar, error) {
+func openCalendar(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool, store *pgxstore.Store) (*calendar, error) {
 	// The lock is for replicas that start together. until is when a reservation expires, or NULL once it is confirmed.
 	_, err := pool.Exec(ctx, `SELECT pg_advisory_xact_lock(1);
 		CREATE TABLE IF NOT EXISTS nights_v1 (room text, night text, guest text, until timestamptz, PRIMARY KEY (room, night));
@@ -27,7 +27,7 @@ func openCalendar(ctx context.Context, client *eventstore.Client, pool *pgxpool.
 	if err != nil {
 		return nil, err
 	}
-	l, err := newListener(ctx, client, pool)
+	l, err := newListener(client, store)
 	return &calendar{pool: pool, listener: l}, err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -26,8 +27,10 @@ type hotel struct {
 	logger   *slog.Logger
 }
 
-func newHotel(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool, sendMail func(guest, text string) error) (*hotel, error) {
-	calendar, err := openCalendar(ctx, client, pool)
+func newHotel(
+	ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool, store *pgxstore.Store, sendMail func(guest, text string) error,
+) (*hotel, error) {
+	calendar, err := openCalendar(ctx, client, pool, store)
 	if err != nil {
 		return nil, err
 	}

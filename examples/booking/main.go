@@ -68,7 +68,16 @@ func run(ctx context.Context, args []string, listening func(url string)) error {
 		return err
 	}
 	defer pool.Close()
-	h, err := newHotel(ctx, client, pool, func(guest, text string) error {
+	storePool, err := pgxpool.New(ctx, *database)
+	if err != nil {
+		return err
+	}
+	defer storePool.Close()
+	store, err := openStore(ctx, storePool)
+	if err != nil {
+		return err
+	}
+	h, err := newHotel(ctx, client, pool, store, func(guest, text string) error {
 		_, err := fmt.Fprintf(os.Stderr, "mail to %s: %s\n", guest, text)
 		return err
 	})

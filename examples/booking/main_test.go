@@ -44,7 +44,9 @@ func bubble(t *testing.T, test func(t *testing.T, client *eventstore.Client, poo
 // start starts a replica of the hotel.
 func start(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool, sendMail func(guest, text string) error) (h *hotel, stop func()) {
 	t.Helper()
-	h, err := newHotel(t.Context(), client, pool, sendMail)
+	store, err := openStore(t.Context(), pool)
+	require.NoError(t, err)
+	h, err = newHotel(t.Context(), client, pool, store, sendMail)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)

@@ -15,15 +15,18 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// newListener returns the listener that keeps the calendar up to date. Its name has the same version as the table.
-func newListener(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool) (*listener.Listener, error) {
-	if err := pgxstore.CreateTable(ctx, pool, "checkpoints"); err != nil {
-		return nil, err
-	}
-	store, err := pgxstore.New(ctx, pool, "checkpoints")
+// openStore returns the store for all listeners of the process. It has its own pool, so that a rebuild and the queries
+// do not wait for each other.
+func openStore(ctx context.Context, ownPool *pgxpool.Pool) (*pgxstore.Store, error) {
+	err := pgxstore.CreateTable(ctx, ownPool, "checkpoints")
 	if err != nil {
 		return nil, err
 	}
+	return pgxstore.New(ctx, ownPool, "checkpoints")
+}
+
+// newListener returns the listener that keeps the calendar up to date. Its name has the same version as the table.
+func newListener(client *eventstore.Client, store *pgxstore.Store) (*listener.Listener, error) {
 	return listener.NewTx(client, listener.Config{
 		Name: "calendar-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("room"),
 		OnFailure: listener.RetryThenHold(5), Report: true,
