@@ -42,11 +42,58 @@ func chooseDialect(version, httpURL string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w; set it in %s", err, testenv.Dialect)
 	}
-	names := server.DialectNames()
-	return names[slices.IndexFunc(names, func(name string) bool {
-		d, _ := server.ParseDialect(name)
-		return d == want
-	})], nil
+	// A version such as 24.10 has rules of its own, so it equals no preset. It belongs to the last preset before it.
+	numbers := versionNumbers(strings.TrimPrefix(version, "v"))
+	var previous string
+	for _, name := range server.DialectNames() {
+		preset, _ := server.ParseDialect(name) // the names are valid
+		if preset == want {
+			return name, nil
+		}
+		if slices.Compare(versionNumbers(name), numbers) <= 0 {
+			previous = name
+		}
+	}
+	return previous, nil
+}
+
+func TestTheSuiteStartsOnEveryVersion(t *testing.T) {
+	for want, versions := range map[string][]string{
+		"3.9.3": {"3.9.3.0"},
+		"3.9.4": {"3.9.4.0"},
+		"4.1":   {"4.0.3.0", "4.1.4.0"},
+		"5.0":   {"5.0.11.0"},
+		"20.10": {"20.6.1.0", "20.10.5.0", "21.6.0.0"},
+		"21.10": {"21.10.11.0"},
+		"22.6":  {"22.10.5.0"},
+		"23.10": {"23.6.0.0", "23.10.8.0", "24.6.0.0", "24.10", "24.10.0", "v24.10.4", "24.10.4-jammy", "24.10.14+abc", "24.10.14.0"},
+		"26.0":  {"25.0.1", "25.1.4", "26.0.3"},
+		"26.1":  {"26.1.0", "26.2.0", "27.0.0"},
+	} {
+		for _, version := range versions {
+			info := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				_, _ = fmt.Fprintf(w, `{"esVersion":%q}`, version)
+			}))
+			got, err := chooseDialect("", info.URL)
+			info.Close()
+			require.NoError(t, err, version)
+			require.Equal(t, want, got, version)
+		}
+	}
+	// This also covers the versions that get rules of their own later.
+	for major := 1; major <= 30; major++ {
+		if major > 5 && major < 20 { // there are no such releases
+			continue
+		}
+		for minor := range 13 {
+			for patch := range 21 {
+				version := fmt.Sprintf("%d.%d.%d", major, minor, patch)
+				got, err := chooseDialect(version, "")
+				require.NoError(t, err, version)
+				require.Contains(t, server.DialectNames(), got, version)
+			}
+		}
+	}
 }
 
 func TestTheSuiteTakesTheDialectOfTheServer(t *testing.T) {
