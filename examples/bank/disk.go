@@ -116,7 +116,32 @@ func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) er
 	if err != nil {
 		return err
 	}
+	err = d.resetIfOutdated(ctx, l)
+	if err != nil {
+		return err
+	}
 	return l.Run(ctx)
+}
+
+// resetIfOutdated starts the balances over if an earlier version of this program has stored them. That version followed the
+// stream $ce-CATEGORY, so its checkpoint is an event number, which means nothing in $all.
+func (d *disk) resetIfOutdated(ctx context.Context, l *listener.Listener) error {
+	at, err := d.checkpoints.Load(ctx, checkpointName)
+	if errors.Is(err, listener.ErrNoCheckpoint) {
+		return nil
+	}
+	_, isNumber := at.Number()
+	if err != nil || !isNumber {
+		return err
+	}
+	return listener.Reset(ctx, l, func(_ context.Context, tx *bbolt.Tx) error {
+		err := tx.DeleteBucket(accountBucket)
+		if err != nil {
+			return err
+		}
+		_, err = tx.CreateBucket(accountBucket)
+		return err
+	})
 }
 
 func apply(tx *bbolt.Tx, e *eventstore.Event) error {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"compress/gzip"
 	"context"
 	"fmt"
 	"io"
@@ -117,6 +118,37 @@ func TestTheFolderAlsoHasTheEvents(t *testing.T) {
 	require.NoError(t, run(t.Context(), []string{"-db", folder}, &out))
 	require.Contains(t, out.String(), "\nresuming: 2000 of 2000 events are written, and 2000 are in the balances\n")
 	require.Equal(t, first, cut(out.String()))
+}
+
+// The samples are directories that the bank of each released commit has left, after a whole run and after a kill.
+func TestADirectoryOfAnEarlierRelease(t *testing.T) {
+	for _, commit := range []string{"c3d9a2b7", "2c300d75"} {
+		for sample, events := range map[string]string{"finished": "60", "killed": "1200"} {
+			t.Run(commit+"/"+sample, func(t *testing.T) {
+				dir := t.TempDir()
+				for _, file := range []string{"bank.db", "eventstore.db"} {
+					unpack(t, filepath.Join("../../testdata/formats", commit, "bank", sample, file+".gz"), filepath.Join(dir, file))
+				}
+				want := table(t, "-events", events, "-seed", "7")
+				require.Equal(t, want, table(t, "-db", dir))
+				var out bytes.Buffer
+				require.NoError(t, run(t.Context(), []string{"-db", dir}, &out))
+				require.Contains(t, out.String(), "and "+events+" are in the balances\n")
+				require.Equal(t, want, cut(out.String()))
+			})
+		}
+	}
+}
+
+func unpack(t *testing.T, from, to string) {
+	t.Helper()
+	packed, err := os.ReadFile(from)
+	require.NoError(t, err)
+	r, err := gzip.NewReader(bytes.NewReader(packed))
+	require.NoError(t, err)
+	content, err := io.ReadAll(r)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(to, content, 0o600))
 }
 
 // The bank is killed again and again until it finishes. Its table is the same as without kills. KILLS sets the highest
