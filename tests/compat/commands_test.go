@@ -26,13 +26,15 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
+	"github.com/goeventstore/eventstore/tests/internal/samples"
 )
 
 // The files of commands have command lines of cmd/eventstore. Together with those of earlier commits, they use every
 // command, flag and variable of the commit that the file is named after. The test replaces the words in capitals. NODE is
 // the host and port for HTTP and gRPC, and NUMBER is that port. A line can begin with variables, as in a shell, or with
 // "exit" and the exit code if that is not 0. After a tab, it can have a regular expression that the output must match, and
-// after another tab the standard input. The first line can name a dialect. The server then also runs projections.
+// after another tab the standard input. The first line can name a dialect. The server then also runs projections. Instead,
+// it can name a sample in testdata/formats, on whose log the server starts.
 func TestCommandLines(t *testing.T) {
 	testenv.FullLaneOnly(t) // it links the program and starts it for each line
 	t.Parallel()
@@ -54,6 +56,11 @@ func TestCommandLines(t *testing.T) {
 			cfg := server.Config{DB: t.TempDir()} // a log in memory has no backup
 			if dialect, ok := strings.CutPrefix(commands[0], "dialect "); ok {
 				cfg.Dialect, cfg.Projections, commands = withoutTLS(t, dialect), true, commands[1:]
+			}
+			sample, hasSample := strings.CutPrefix(commands[0], "sample ")
+			if hasSample {
+				require.NoError(t, samples.Unpack("../../testdata/formats/"+sample+"/eventstore.db.gz", cfg.DB))
+				commands = commands[1:]
 			}
 			srv, err := server.Start(cfg)
 			require.NoError(t, err)

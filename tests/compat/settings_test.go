@@ -81,7 +81,7 @@ func TestVariablesOfEventstoretest(t *testing.T) {
 					write(t.Context(), t, eventstoretest.Run(t).Client(t), t.Name(), "noted")
 					_, err := client.ReadEvent(t.Context(), t.Name(), eventstore.At(0))
 					require.NoError(t, err)
-				case "gRPC with 23.10", "gRPC with 26.1":
+				case "gRPC with 23.10", "gRPC with 26.0", "gRPC with 26.1":
 					version := strings.TrimPrefix(effect, "gRPC with ")
 					t.Setenv(name, version)
 					s := eventstoretest.Run(t)

@@ -52,7 +52,7 @@ func writeBolt(ctx context.Context, folder string, all []samples.Checkpoint) err
 	if err := withBolt(folder, func(s listener.Store) error { return samples.Save(ctx, s, all) }); err != nil {
 		return err
 	}
-	return pack(filepath.Join(folder, boltFile))
+	return samples.Pack(filepath.Join(folder, boltFile))
 }
 
 func withBolt(folder string, use func(listener.Store) error) error {

@@ -39,7 +39,7 @@ func TestCheckpointsInFiles(t *testing.T) {
 func TestCheckpointsInBolt(t *testing.T) {
 	samples.Each(t, root, "bolt", func(t *testing.T, folder string, all []samples.Checkpoint) {
 		dir := t.TempDir()
-		require.NoError(t, unpack(filepath.Join(folder, boltFile+".gz"), dir))
+		require.NoError(t, samples.Unpack(filepath.Join(folder, boltFile+".gz"), dir))
 		for _, use := range []func(*testing.T, listener.Store, []samples.Checkpoint){samples.Check, samples.Move, samples.CheckMoved} {
 			db, err := bbolt.Open(filepath.Join(dir, boltFile), 0o600, &bbolt.Options{Timeout: time.Second})
 			require.NoError(t, err)
@@ -57,7 +57,7 @@ func TestCheckpointsWithIDs(t *testing.T) {
 		require.NoError(t, os.CopyFS(dir, os.DirFS(folder)))
 		samples.CheckID(t, listener.FileStore(dir), all)
 
-		require.NoError(t, unpack(filepath.Join(folder, boltFile+".gz"), dir))
+		require.NoError(t, samples.Unpack(filepath.Join(folder, boltFile+".gz"), dir))
 		require.NoError(t, withBolt(dir, func(s listener.Store) error { samples.CheckID(t, s, all); return nil }))
 
 		record, err := os.ReadFile(filepath.Join(folder, recordFile))

@@ -1,13 +1,10 @@
 package main
 
 import (
-	"bytes"
-	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/tests/internal/samples"
 )
 
 // The files beside a log that say what a server finds in it.
@@ -43,7 +41,7 @@ func writeExpected(ctx context.Context, folder string) error {
 	if err != nil {
 		return err
 	}
-	return pack(logFile(folder))
+	return samples.Pack(logFile(folder))
 }
 
 // onCopy starts a server on a copy of a log.
@@ -69,41 +67,6 @@ func copyLog(from, to string) error {
 		return err
 	}
 	return os.WriteFile(logFile(to), b, 0o600) // #nosec G703 -- of a sample
-}
-
-// pack compresses a database, most of which is empty, and removes it.
-func pack(file string) error {
-	b, err := os.ReadFile(file) // #nosec G304 -- of a sample
-	if err != nil {
-		return err
-	}
-	var packed bytes.Buffer
-	w := gzip.NewWriter(&packed)
-	_, err = w.Write(b)
-	if err = errors.Join(err, w.Close()); err != nil {
-		return err
-	}
-	if err := os.WriteFile(file+".gz", packed.Bytes(), 0o600); err != nil {
-		return err
-	}
-	return os.Remove(file)
-}
-
-// unpack writes a database that was packed to a folder.
-func unpack(packed, folder string) error {
-	b, err := os.ReadFile(packed) // #nosec G304 -- of a sample
-	if err != nil {
-		return err
-	}
-	r, err := gzip.NewReader(bytes.NewReader(b))
-	if err != nil {
-		return err
-	}
-	if b, err = io.ReadAll(r); err != nil {
-		return err
-	}
-	file := filepath.Join(folder, strings.TrimSuffix(filepath.Base(packed), ".gz"))
-	return os.WriteFile(file, b, 0o600) // #nosec G703 -- of a sample
 }
 
 // describeLog returns a line for each event of $all.

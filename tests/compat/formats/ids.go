@@ -22,7 +22,7 @@ func writeIDs(ctx context.Context, folder string, _ []samples.Checkpoint) error 
 	err := errors.Join(
 		samples.Listen(ctx, listener.FileStore(folder), samples.SampleEvent),
 		withBolt(folder, func(s listener.Store) error { return samples.Listen(ctx, s, samples.SampleEvent) }),
-		pack(filepath.Join(folder, boltFile)),
+		samples.Pack(filepath.Join(folder, boltFile)),
 	)
 	if err != nil {
 		return err

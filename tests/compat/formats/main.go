@@ -9,6 +9,11 @@
 //	unfinished the same, in the middle of a large append
 //	all        the log of a server with groups on $all, their checkpoints and a parked message
 //	ids        a checkpoint with its id, as listener.FileStore, listener/boltstore and listener.StreamStore keep it
+//	workers    the log of a server with a group whose last worker had a filter
+//	creation   the events and the receipt of an eventsrc.Transact that has only created a stream
+//
+// The samples boltmodels and streammodels have read models with held events, partitions, seats, an interrupted reset, void
+// records and reports. Package tests/internal/samples/models describes these states.
 //
 // tests/external/sqlformats does the same for listener/sqlstore. A cluster has its logs in memory only.
 //
@@ -58,14 +63,18 @@ func main() {
 
 // writers write the samples, each into a folder with its name.
 var writers = map[string]func(ctx context.Context, folder string, all []samples.Checkpoint) error{
-	"files":      writeFiles,
-	"bolt":       writeBolt,
-	"server":     writeServer,
-	"scavenged":  writeScavenged,
-	"killed":     writeKilled,
-	"unfinished": writeUnfinished,
-	"all":        writeGroupsOnAll,
-	"ids":        writeIDs,
+	"files":        writeFiles,
+	"bolt":         writeBolt,
+	"server":       writeServer,
+	"scavenged":    writeScavenged,
+	"killed":       writeKilled,
+	"unfinished":   writeUnfinished,
+	"all":          writeGroupsOnAll,
+	"ids":          writeIDs,
+	"workers":      writeWorkers,
+	"creation":     writeCreation,
+	"boltmodels":   writeBoltModels,
+	"streammodels": writeStreamModels,
 }
 
 // writeSamples writes the samples with these names, or all.

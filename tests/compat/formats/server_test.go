@@ -53,7 +53,7 @@ func TestAScavengedLog(t *testing.T) {
 func TestTheLogOfAKilledServer(t *testing.T) {
 	samples.Each(t, root, "killed", func(t *testing.T, folder string, _ []samples.Checkpoint) {
 		untouched := t.TempDir()
-		require.NoError(t, unpack(logFile(folder)+".gz", untouched))
+		require.NoError(t, samples.Unpack(logFile(folder)+".gz", untouched))
 		var last *eventstore.Event
 		openTwice(t, folder, func(t *testing.T, r *running) {
 			e, err := r.client.LastEvent(t.Context(), killedStream)
@@ -73,7 +73,7 @@ func TestTheLogOfAKilledServer(t *testing.T) {
 func TestTheLogWithAnUnfinishedAppend(t *testing.T) {
 	samples.Each(t, root, "unfinished", func(t *testing.T, folder string, _ []samples.Checkpoint) {
 		untouched := t.TempDir()
-		require.NoError(t, unpack(logFile(folder)+".gz", untouched))
+		require.NoError(t, samples.Unpack(logFile(folder)+".gz", untouched))
 		unfinished, err := hasUnfinished(untouched)
 		require.NoError(t, err)
 		require.True(t, unfinished, "the sample has no part of a large append")
@@ -129,7 +129,7 @@ func goOnWithLossyGroups(t *testing.T, folder string) {
 func openTwice(t *testing.T, folder string, first, second func(t *testing.T, r *running)) {
 	t.Helper()
 	dir := t.TempDir()
-	require.NoError(t, unpack(logFile(folder)+".gz", dir))
+	require.NoError(t, samples.Unpack(logFile(folder)+".gz", dir))
 	want := read(t, filepath.Join(folder, logText))
 	open := func(use func(t *testing.T, r *running)) {
 		r, err := start(t.Context(), dir, filepath.Base(folder), func() time.Time { return opened })

@@ -1,5 +1,6 @@
 // Command sqlformats writes a sample of the table in which listener/sqlstore keeps checkpoints and leases, and its
-// tests open it. The sample is the table as SQL statements, which both SQLite and PostgreSQL take.
+// tests open it. The sample is the table as SQL statements, which both SQLite and PostgreSQL take. With -models it writes
+// read models in the states of tests/internal/samples/models.
 //
 // It is like tests/compat/formats, and is in this module because of the driver of SQLite.
 package main
@@ -28,8 +29,15 @@ const (
 func main() {
 	out := flag.String("out", "", "`folder` for the sample, which has the file checkpoints.txt")
 	ids := flag.Bool("ids", false, "write the sample sqlids, which has a checkpoint with its id, instead of sql")
+	withModels := flag.Bool("models", false, "write the sample sqlmodels, which has read models in each state, instead of sql")
 	flag.Parse()
-	if err := write(context.Background(), *out, *ids); err != nil {
+	var err error
+	if *withModels {
+		err = writeModels(context.Background(), *out)
+	} else {
+		err = write(context.Background(), *out, *ids)
+	}
+	if err != nil {
 		_, _ = fmt.Fprintln(os.Stderr, "sqlformats:", err)
 		os.Exit(1)
 	}
@@ -61,7 +69,7 @@ func write(ctx context.Context, out string, ids bool) (err error) {
 	if err != nil {
 		return err
 	}
-	text, err := dump(ctx, db)
+	text, err := dump(ctx, db, table)
 	if err != nil {
 		return err
 	}
@@ -81,19 +89,19 @@ func openMemory() (*sql.DB, error) {
 	return db, err
 }
 
-// dump returns the statements that make the table and its rows.
-func dump(ctx context.Context, db *sql.DB) (string, error) {
+// dump returns the statements that make a table and its rows.
+func dump(ctx context.Context, db *sql.DB, table string) (string, error) {
 	var create string
 	if err := db.QueryRowContext(ctx, `SELECT sql FROM sqlite_master WHERE name = ?`, table).Scan(&create); err != nil {
 		return "", err
 	}
-	columns, err := columnsOf(ctx, db)
+	columns, err := columnsOf(ctx, db, table)
 	if err != nil {
 		return "", err
 	}
 	// quote(c1) || ', ' || quote(c2) ... are the values of a row as SQL.
 	values := `quote("` + strings.Join(columns, `") || ', ' || quote("`) + `")`
-	rows, err := db.QueryContext(ctx, `SELECT `+values+` FROM "`+table+`" ORDER BY name`) // #nosec G202 -- names of columns
+	rows, err := db.QueryContext(ctx, `SELECT `+values+` FROM "`+table+`" ORDER BY `+columns[0]) // #nosec G202 -- names of columns
 	if err != nil {
 		return "", err
 	}
@@ -110,8 +118,8 @@ func dump(ctx context.Context, db *sql.DB) (string, error) {
 	return b.String(), rows.Err()
 }
 
-func columnsOf(ctx context.Context, db *sql.DB) ([]string, error) {
-	rows, err := db.QueryContext(ctx, `SELECT * FROM "`+table+`" WHERE 1 = 0`)
+func columnsOf(ctx context.Context, db *sql.DB, table string) ([]string, error) {
+	rows, err := db.QueryContext(ctx, `SELECT * FROM "`+table+`" WHERE 1 = 0`) // #nosec G202 -- a table of the sample
 	if err != nil {
 		return nil, err
 	}

@@ -1,8 +1,7 @@
 // Package samples has what the writers and the tests of the samples in testdata/formats share: checkpoints and leases,
 // which every store has in a format of its own.
 //
-// Writers run with the code of earlier commits as well. So this package, tests/compat/formats and
-// tests/external/sqlformats use only names that commit 7a220db has.
+// Writers are copied into a checkout of the commit whose samples they write, so they must compile there.
 package samples
 
 import (

@@ -1,0 +1,193 @@
+package models
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// A state is what a release can leave behind. Its sample is in a directory with its name.
+type state struct {
+	name        string
+	cfg         listener.Config
+	needsTx     bool
+	needsLeases bool
+	// steps write the sample. Instances that still run after the last step are killed.
+	steps []step
+	// stored has patterns for checkpoints by their names. They prove that the sample is in the state.
+	stored map[string]string
+	// resume continues the sample.
+	resume func(t *testing.T, s *service)
+}
+
+// onAll returns the configuration of a listener that follows the orders in $all.
+func onAll(partitions int, policy listener.Policy) listener.Config {
+	return listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Partitions: partitions, OnFailure: policy}
+}
+
+// The listeners that are not just onAll.
+var (
+	holdingLinks = listener.Config{Stream: "$ce-order", OnFailure: listener.RetryThenHold(2)}
+	// A key of more than 200 bytes is shortened, both in a held record and to find its partition.
+	holdingLongKeys = listener.Config{
+		Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Partitions: 4, OnFailure: listener.RetryThenHold(2),
+		Key: func(e eventstore.ResolvedEvent) string { return strings.Repeat("k", 200) + e.Event.Stream },
+	}
+	reporting = listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order").Or("refund"), Report: true}
+)
+
+// splitTag ends the checkpoint of a listener that has had one split.
+const splitTag = ` with partitions 4 epochs 2-3 \(in use: do not clear\)`
+
+// states has all states. A round of events has one for each of the 8 orders.
+var states = []state{
+	{
+		// A second release has applied two of the held events of order-1, and fails on the third.
+		name: "held", cfg: onAll(0, listener.RetryThenHold(2)),
+		steps: []step{
+			rounds(5), start("1@order-1", "3@order-2"), await(34, listener.ErrHeld), stop,
+			start("3@order-1", "3@order-2"), awaitHeld("3@order-1"), await(36, listener.ErrHeld), stop, rounds(1),
+		},
+		stored: map[string]string{name: ` held \d`},
+		resume: resumeHeld("3@order-1", "3@order-2"),
+	},
+	{
+		// The repair of a key was interrupted after one event, which the record of the checkpoint still lists.
+		name: "held-repair", cfg: onAll(0, listener.RetryThenHold(2)), needsTx: true,
+		steps: []step{
+			rounds(5), start("1@order-1"), await(36, listener.ErrHeld), stop,
+			startUntil(1), rounds(1),
+		},
+		stored: map[string]string{name: ` held \d+-0$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// The same after a second transaction, which had two events.
+		name: "held-repair-many", cfg: onAll(0, listener.RetryThenHold(2)), needsTx: true,
+		steps: []step{
+			rounds(5), start("1@order-1"), await(36, listener.ErrHeld), stop,
+			startUntil(2), rounds(1),
+		},
+		stored: map[string]string{name: ` held \d+-0-2$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		name: "held-links", cfg: holdingLinks,
+		steps:  []step{rounds(5), start("3@order-1", "3@order-2"), await(36, listener.ErrHeld), stop, rounds(1)},
+		stored: map[string]string{name: `^after 39 held \d+$`},
+		resume: resumeHeld("3@order-1", "3@order-2"),
+	},
+	{
+		// One partition has inherited a held key from the whole listener, and another key was held after the split.
+		name: "held-partitions", cfg: holdingLongKeys,
+		steps: []step{
+			partitions(0), rounds(4), start("3@order-1"), await(31, listener.ErrHeld), stop,
+			partitions(4), rounds(1), start("3@order-1", "4@order-4"), await(37, listener.ErrHeld), stop, rounds(1),
+		},
+		stored: map[string]string{name: splitTag + `$`, name + "/partition-2": ` held \d+ with epoch 3$`},
+		resume: resumeHeld("3@order-1", "4@order-4"),
+	},
+	{
+		// The partition of order-1 is stuck behind the others.
+		name: "partitions", cfg: onAll(4, listener.RetryForever),
+		steps: []step{
+			partitions(0), rounds(2), start(), await(16, nil), stop,
+			partitions(4), rounds(3), start("3@order-1"), awaitApplied(36), stop, rounds(1),
+		},
+		stored: map[string]string{name: splitTag + `$`, name + "/partition-0": ` with epoch 3$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// The split is complete, but no partition has run yet.
+		name: "partitions-new", cfg: onAll(4, listener.RetryForever), needsTx: true,
+		steps:  []step{partitions(0), rounds(2), start(), await(16, nil), stop, partitions(4), rounds(1), startUntil(6)},
+		stored: map[string]string{name: splitTag + `$`, name + "/partition-0": ` with epoch 2$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// The split was interrupted after two partitions, so the listener is still whole.
+		name: "partitions-half", cfg: onAll(4, listener.RetryForever), needsTx: true,
+		steps:  []step{partitions(0), rounds(2), start(), await(16, nil), stop, partitions(4), rounds(1), startUntil(3)},
+		stored: map[string]string{name: `^after C:\d+/P:\d+$`, name + "/partition-1": ` with epoch 2$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// Two instances were killed, so they still have their seats and leases.
+		name: "seats", cfg: onAll(4, listener.RetryForever), needsLeases: true,
+		steps:  []step{rounds(2), start(), start(), await(16, nil), awaitShares, rounds(2), await(32, nil)},
+		stored: map[string]string{name + "/instance-0": `"partitions":\[\d,\d\]`, name + "/instance-1": `"partitions":\[\d,\d\]`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// The process of Reset has crashed in its last transaction.
+		name: "reset", cfg: onAll(4, listener.RetryForever), needsTx: true,
+		steps:  []step{rounds(3), start(), await(24, nil), stop, crashReset(11), rounds(1)},
+		stored: map[string]string{name: splitTag + `, reset 2$`, name + "/partition-3": ` with epoch 4$`},
+		resume: resumeReset,
+	},
+	{
+		// It has crashed after it had stopped two of the partitions.
+		name: "reset-half", cfg: onAll(4, listener.RetryForever), needsTx: true,
+		steps:  []step{rounds(3), start(), await(24, nil), stop, crashReset(4), rounds(1)},
+		stored: map[string]string{name: splitTag + `, reset 1$`, name + "/partition-1": ` with epoch 4$`, name + "/partition-2": ` with epoch 3$`},
+		resume: resumeReset,
+	},
+	{
+		// Reset has returned an error at that point, so the partitions continue without another call.
+		name: "reset-failed", cfg: onAll(4, listener.RetryForever), needsTx: true,
+		steps:  []step{rounds(3), start(), await(24, nil), stop, failReset(4), rounds(1)},
+		stored: map[string]string{name: ` epochs 2-4 `, name + "/partition-1": ` with epoch 4$`, name + "/partition-2": ` with epoch 3$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// Two events were skipped. A rebuild has made their records void, applied the first, and skipped the second again.
+		name: "void", cfg: onAll(0, listener.RetryThenSkip(2)), steps: skipAndRebuild,
+		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
+		resume: resumeVoid,
+	},
+	{
+		name: "void-partitions", cfg: onAll(4, listener.RetryThenSkip(2)), steps: skipAndRebuild,
+		stored: map[string]string{name: ` with partitions 4 `},
+		resume: resumeVoid,
+	},
+	{
+		// An instance was killed after it had reported that it is stuck.
+		name: "reports", cfg: reporting, needsTx: true,
+		steps:  []step{rounds(3), start("1@order-1"), awaitReport(`"stuck":"1@order-1"`)},
+		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
+		resume: resumeReports,
+	},
+}
+
+var skipAndRebuild = []step{
+	rounds(3), start("1@order-1", "2@order-2"), await(22, nil), stop,
+	reset, start("2@order-2"), await(23, nil), stop,
+}
+
+// fits reports whether a listener with this model can get into the state.
+func (st *state) fits(m Model) bool {
+	_, hasTx := m.(transactional)
+	_, hasLeases := m.Checkpoints().(listener.Leaser)
+	lacksTx := st.needsTx && !hasTx
+	lacksLeases := st.needsLeases && !hasLeases
+	return !lacksTx && !lacksLeases
+}
+
+// checkStored compares the checkpoints of a model with the patterns of the state.
+func (st *state) checkStored(ctx context.Context, m Model) error {
+	for checkpoint, pattern := range st.stored {
+		at, err := m.Checkpoints().Load(ctx, checkpoint)
+		if err != nil {
+			return err
+		}
+		if !regexp.MustCompile(pattern).MatchString(at.String()) {
+			return fmt.Errorf("the checkpoint %s is %q, want a match of %s", checkpoint, at, pattern)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,209 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/tests/internal/samples"
+)
+
+// logFile is the name that the server gives its file.
+const logFile = "eventstore.db"
+
+// A Database is an empty database for a sample.
+type Database struct {
+	Model func(*eventstore.Client) Model
+	Dump  func(ctx context.Context, dir string) error // writes the content to the sample's directory
+	Close func() error
+}
+
+// Write writes a sample into dir for each state that the models of open can get into.
+func Write(ctx context.Context, dir string, open func(context.Context) (Database, error)) error {
+	for i := range states {
+		db, err := open(ctx)
+		if err != nil {
+			return err
+		}
+		err = errors.Join(states[i].write(ctx, filepath.Join(dir, states[i].name), db), db.Close())
+		if err != nil {
+			return fmt.Errorf("%s: %w", states[i].name, err)
+		}
+	}
+	return nil
+}
+
+//nolint:contextcheck // the server is closed also after ctx is done
+func (st *state) write(ctx context.Context, dir string, db Database) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	err := os.Mkdir(dir, 0o750) // a sample that is there stays as it is
+	if err != nil {
+		return err
+	}
+	s, err := openService(ctx, dir, &st.cfg, db.Model)
+	if err != nil {
+		return err
+	}
+	if !st.fits(s.model) {
+		return errors.Join(s.close(), os.RemoveAll(dir))
+	}
+	s.cfg.Owner = "old"
+	s.cfg.LeaseTTL = time.Second // tests wait that long for the seats and leases of killed instances
+	for i, do := range st.steps {
+		err = do(ctx, s)
+		if err != nil {
+			return errors.Join(fmt.Errorf("step %d: %w", i+1, err), s.close())
+		}
+	}
+	err = st.checkStored(ctx, s.model)
+	if err != nil {
+		return errors.Join(err, s.close())
+	}
+	// The dump comes first, because the instances give up their seats and leases in the database when their client is closed.
+	return errors.Join(db.Dump(ctx, dir), s.close(), samples.Pack(filepath.Join(dir, logFile)))
+}
+
+// A step writes a part of a sample.
+type step func(ctx context.Context, s *service) error
+
+func rounds(n int) step {
+	return func(ctx context.Context, s *service) error { return s.appendRounds(ctx, n) }
+}
+
+// partitions sets Config.Partitions for the instances that start later.
+func partitions(n int) step {
+	return func(_ context.Context, s *service) error {
+		s.cfg.Partitions = n
+		return nil
+	}
+}
+
+func start(failing ...string) step {
+	return func(ctx context.Context, s *service) error { return s.start(ctx, s.model, failing...) }
+}
+
+// startUntil runs an instance that can commit only this many transactions, and waits until it has tried another.
+func startUntil(transactions int64) step {
+	return func(ctx context.Context, s *service) error {
+		var begun atomic.Int64
+		check := func() error {
+			if begun.Add(1) > transactions {
+				return listener.ErrStoreUnavailable
+			}
+			return nil
+		}
+		err := s.start(ctx, s.model.(transactional).watched(check))
+		if err != nil {
+			return err
+		}
+		return until(ctx, func() error {
+			if begun.Load() <= transactions {
+				return fmt.Errorf("the instance has begun only %d transactions", begun.Load())
+			}
+			return nil
+		})
+	}
+}
+
+func stop(_ context.Context, s *service) error { return s.stop() }
+
+func reset(ctx context.Context, s *service) error { return s.reset(ctx) }
+
+func await(applied int, want error) step {
+	return func(ctx context.Context, s *service) error { return s.await(ctx, applied, want) }
+}
+
+func awaitApplied(n int) step {
+	return func(ctx context.Context, s *service) error { return s.awaitApplied(ctx, n) }
+}
+
+// awaitHeld waits until the last record has this event as the first of its key.
+func awaitHeld(event string) step {
+	return func(ctx context.Context, s *service) error {
+		return until(ctx, func() error {
+			for f, err := range listener.Failures(ctx, s.client, listener.SkippedStream(name)) {
+				if err != nil || nameOf(f.Event.Event) == event {
+					return err
+				}
+			}
+			return fmt.Errorf("no key is held from %s on", event)
+		})
+	}
+}
+
+// awaitShares waits until each of two instances has two partitions.
+func awaitShares(ctx context.Context, s *service) error {
+	hasTwo := regexp.MustCompile(`"partitions":\[\d,\d\]`)
+	return until(ctx, func() error {
+		for _, seat := range []string{name + "/instance-0", name + "/instance-1"} {
+			at, err := s.model.Checkpoints().Load(ctx, seat)
+			if err != nil {
+				return err
+			}
+			if !hasTwo.MatchString(at.String()) {
+				return fmt.Errorf("the seat %s is %q", seat, at)
+			}
+		}
+		return nil
+	})
+}
+
+// awaitReport waits until the last report contains a string.
+func awaitReport(want string) step {
+	return func(ctx context.Context, s *service) error {
+		return until(ctx, func() error {
+			e, err := s.client.LastEvent(ctx, reportStream)
+			if err == nil && !strings.Contains(string(e.Event.Data), want) {
+				return fmt.Errorf("the last report is %s, want %s in it", e.Event.Data, want)
+			}
+			return err
+		})
+	}
+}
+
+var errInterrupted = errors.New("the reset is interrupted")
+
+// failReset calls Reset, and makes its transaction with this number fail. The first one has the number 1.
+func failReset(transaction int) step {
+	return func(ctx context.Context, s *service) error {
+		return interruptReset(ctx, s, transaction, func() error { return errInterrupted })
+	}
+}
+
+// crashReset is failReset with a panic, after which Reset stores nothing more.
+func crashReset(transaction int) step {
+	return func(ctx context.Context, s *service) (err error) {
+		defer func() {
+			if recover() == nil {
+				err = errors.Join(errors.New("the reset has not crashed"), err)
+			}
+		}()
+		return interruptReset(ctx, s, transaction, func() error { panic(errInterrupted) })
+	}
+}
+
+func interruptReset(ctx context.Context, s *service, transaction int, interrupt func() error) error {
+	begun := 0
+	watched := *s
+	watched.model = s.model.(transactional).watched(func() error {
+		begun++
+		if begun == transaction {
+			return interrupt()
+		}
+		return nil
+	})
+	err := watched.reset(ctx)
+	if !errors.Is(err, errInterrupted) {
+		return errors.Join(fmt.Errorf("the reset has ended after %d transactions", begun), err)
+	}
+	return nil
+}
