@@ -167,26 +167,26 @@ func TestASilentResetGivesUpItsLocks(t *testing.T) {
 			f.follow(f.open(""), cfg, apply)
 			f.await("the rows", f.hasAllRows)
 
-			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-			newJob := func() func() error {
+			newJob := func() func(context.Context) error {
 				s := f.open("")
 				l, err := s.newTx(f.client, cfg, apply)
 				require.NoError(t, err)
-				return func() error {
+				return func(ctx context.Context) error {
 					return s.reset(ctx, l, func(ctx context.Context, tx txn) error { return tx.exec(ctx, `TRUNCATE effects`) })
 				}
 			}
 			silentJob := newJob()
+			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 			var resetting sync.WaitGroup
 			defer resetting.Wait()
 			defer cancel()
 			f.proxy.arm(c.at, (*link).freeze)
-			resetting.Go(func() { _ = silentJob() })
+			resetting.Go(func() { _ = silentJob(ctx) })
 			f.await("the silence", f.proxy.hasFired)
 
 			f.session()(`BEGIN; SET LOCAL lock_timeout = '1min'; LOCK effects IN ACCESS SHARE MODE; COMMIT`)
 			if c.partitions > 0 { // they wait until a Reset has ended
-				require.NoError(t, newJob()())
+				require.NoError(t, newJob()(ctx))
 			}
 			f.write(3)
 			f.await("the later rows", f.hasAllRows)
