@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 	"github.com/goeventstore/eventstore/server/internal/store"
 	"github.com/goeventstore/eventstore/server/internal/users"
@@ -62,7 +63,8 @@ func TestARestartKeepsTheLog(t *testing.T) {
 
 	n = n.restarted(t, folder)
 	require.NoError(t, n.WaitForProjections(t.Context()))
-	require.Equal(t, at, n.core.Store.Tip(), "the start writes nothing")
+	at.End += quorum.EpochSize
+	require.Equal(t, at, n.core.Store.Tip(), "the start writes only an epoch record")
 	require.Equal(t, scavenged, n.core.Store.ScavengedTo())
 	require.Equal(t, log, n.everything(t))
 	require.Equal(t, indexes, n.readIndexes(t))
@@ -284,6 +286,28 @@ func TestNothingIsAnsweredBeforeItsCommit(t *testing.T) {
 		require.Equal(t, i, other.event(id).Event.Number)
 	}
 	require.LessOrEqual(t, commits.Load(), int64(4), "100 writes that waited go together, and links behind them")
+}
+
+func TestAServerStartsWithoutRoomForItsEpochRecord(t *testing.T) {
+	folder := t.TempDir()
+	n := runOn(t, folder)
+	n.peer(t).appended("s", core.ExpectAny, "a")
+	require.NoError(t, n.Close())
+
+	network := memnet.New()
+	cfg, now := Config{Listen: network.Listen, DB: folder}.withDefaults()
+	log, err := core.OpenStore(folder)
+	require.NoError(t, err)
+	c := &committing{Store: log}
+	full := func(func() error) error { return errors.New("no space left on device") }
+	c.commit.Store(&full)
+	s, err := start(&cfg, c, now)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	p := (&node{Server: s, network: network}).peer(t)
+	require.Equal(t, []int64{0}, p.forward("s", 0, 9).numbers)
+	c.commit.Store(nil)
+	require.EqualValues(t, 1, p.appended("s", 0, "b").First)
 }
 
 // TestADiskThatIsFull checks that writes are refused and leave nothing behind, not even in the memory of the writer,

@@ -1,6 +1,9 @@
 package server_test
 
 import (
+	"bytes"
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 
@@ -9,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/server"
+	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
 func TestRestartKeepsEventsAndAddresses(t *testing.T) {
@@ -46,4 +50,34 @@ func TestRestartKeepsEventsAndAddresses(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAnEpochRecordTakesThePositionOfTheFirstLostEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := func(db string) (*server.Server, *eventstore.Client) {
+			network := memnet.New()
+			srv, err := server.Start(server.Config{DB: db, Listen: network.Listen})
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, srv.Close()) })
+			client, err := eventstore.Connect(t.Context(), srv.AdminURL(), eventstore.WithDialer(network.Dial))
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, client.Close()) })
+			return srv, client
+		}
+		original, client := start(t.TempDir())
+		var backup bytes.Buffer
+		require.NoError(t, original.Backup(t.Context(), &backup))
+		lost, err := client.AppendOne(t.Context(), "order-1", eventstore.Any, eventstore.JSONEvent("lost", 1))
+		require.NoError(t, err)
+
+		restored := t.TempDir()
+		require.NoError(t, os.WriteFile(filepath.Join(restored, "eventstore.db"), backup.Bytes(), 0o600))
+		_, client = start(restored)
+		next, err := client.AppendOne(t.Context(), "order-1", eventstore.Any, eventstore.JSONEvent("next", 1))
+		require.NoError(t, err)
+		require.Equal(t, lost.Position.Commit+quorum.EpochSize, next.Position.Commit)
+		page, err := client.ReadPage(t.Context(), eventstore.AllStreams, eventstore.AtPosition(lost.Position), 1)
+		require.NoError(t, err)
+		require.Equal(t, next.Position, page.Events[0].Position)
+	})
 }

@@ -5,11 +5,12 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // firstPosition is the position of the first event. A real server has an epoch record of this size before it.
-const firstPosition = 168
+const firstPosition = quorum.EpochSize
 
 // OpenStore opens the database in a directory, or returns a new in-memory log if the directory is "".
 func OpenStore(folder string) (store.Store, error) {
@@ -19,8 +20,8 @@ func OpenStore(folder string) (store.Store, error) {
 	return store.OpenDisk(folder, firstPosition)
 }
 
-// recover prepares the writer for the log in the store. A new log gets its first events. Everything else is read when
-// it is needed, so that a long log does not slow down the start.
+// recover prepares the writer for the log in the store. A new log gets its first events, and any other a new epoch.
+// Everything else is read when it is needed, so that a long log does not slow down the start.
 func (n *Node) recover() error {
 	switch first := n.Store.Tip().Commit < 0; {
 	case n.member != nil: // the first leader writes the first events, and a node forgets all ids when it restarts
@@ -28,6 +29,7 @@ func (n *Node) recover() error {
 		if err := n.writer.loadRecentIDs(); err != nil {
 			return err
 		}
+		n.writer.beginEpoch()
 	default:
 		if err := n.writer.beginLog(); err != nil {
 			return err
@@ -43,6 +45,19 @@ func (w *writer) beginLog() error {
 		return err
 	}
 	return w.store.Commit()
+}
+
+// beginEpoch writes the record with which a real server begins after each start. Reads skip it, and after a restore it takes
+// the position of the first lost event. It is stored as Pending, which earlier releases can read too.
+func (w *writer) beginEpoch() {
+	w.beginBatch()
+	_, err := w.stagePlaceholder(store.Pending, quorum.EpochSize)
+	if err == nil {
+		err = w.store.Commit()
+	}
+	if err != nil { // a server with a full disk must still start, so that its events can be read
+		w.rollback(err)
+	}
 }
 
 // stageFirst stages the first events of a new log.

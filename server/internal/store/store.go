@@ -31,7 +31,8 @@ const (
 	// Void is the commit of a transaction without events. It only takes its position.
 	Void
 	// Pending is a part of a transaction, such as its start or an event, at the position where it was written. It does
-	// not move the end of the committed log. The commit adds the events as records of their own.
+	// not move the end of the committed log. The commit adds the events as records of their own. The epoch record of a
+	// standalone server has this kind too.
 	Pending
 	// Blank is a write without events. It counts for the end of the log that reads report, but not for subscriptions.
 	Blank
