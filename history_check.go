@@ -20,7 +20,8 @@ func markOf(e *ResolvedEvent) recordMark {
 	o := e.Original()
 	m := recordMark{At: At(o.Number), ID: o.ID, IsLarge: len(o.Data)+len(o.Metadata) >= mark.LargeRecord}
 	if e.All {
-		m.At, m.Created = AtPosition(e.Position), o.Created.UnixMilli()
+		m.At = AtPosition(e.Position)
+		m.SetCreated(o.Stream, o.Created)
 	}
 	if e.Link != nil && e.Event != nil {
 		m.SetTarget(e.Link.Data, e.Event.ID, len(e.Event.Data)+len(e.Event.Metadata))
@@ -49,6 +50,16 @@ func (h historyCheck) compare(ctx context.Context, m recordMark) (mark.Verdict, 
 		}
 		defer done()
 	}
+	verdict, next, err := h.compareRecord(ctx, m)
+	if next == nil || m.Created <= 0 {
+		return verdict, err
+	}
+	return h.explainMissing(ctx, m, next)
+}
+
+// compareRecord reads the record of a mark. If the server returns a later one in its place, the verdict is Gone, and next is
+// that record.
+func (h historyCheck) compareRecord(ctx context.Context, m recordMark) (verdict mark.Verdict, next *ResolvedEvent, err error) {
 	opts := h.options()
 	if m.Target == uuid.Nil {
 		opts = h.options(RawLinks())
@@ -61,15 +72,15 @@ func (h historyCheck) compare(ctx context.Context, m recordMark) (mark.Verdict, 
 	number, isNumber := m.At.Number()
 	switch {
 	case errors.Is(err, ErrHistoryChanged):
-		return mark.Changed, err
+		return mark.Changed, nil, err
 	case errors.Is(err, ErrStreamDeleted):
-		return mark.Gone, nil
+		return mark.Gone, nil, nil
 	case err != nil:
-		return mark.Unknown, err
+		return mark.Unknown, nil, err
 	case isNumber && page.Last < number, !isNumber && len(page.Events) == 0:
-		return mark.Unreached, nil
+		return mark.Unreached, nil, nil
 	case len(page.Events) == 0, m.IsZero():
-		return mark.Gone, nil
+		return mark.Gone, nil, nil
 	}
 	found := markOf(&page.Events[0])
 	want, got := m.ID, found.ID
@@ -78,30 +89,61 @@ func (h historyCheck) compare(ctx context.Context, m recordMark) (mark.Verdict, 
 	}
 	switch {
 	case found.At != m.At:
-		return h.compareTimes(ctx, m, page.Events[0].Checkpoint())
+		return mark.Gone, &page.Events[0], nil
 	case got != want:
-		return mark.Changed, fmt.Errorf("%w: the event %v of %q had the id %v, but now has %v", ErrHistoryChanged, m.At, h.stream, want, got)
+		return mark.Changed, nil, fmt.Errorf("%w: the event %v of %q had the id %v, but now has %v", ErrHistoryChanged, m.At, h.stream, want, got)
 	}
-	return mark.Same, nil
+	return mark.Same, nil, nil
 }
 
-// compareTimes decides about a record that is missing. After a scavenge, a server answers a read in the middle of a record
-// with the next one, as it does for a record that was removed. But only in another history does a newer record come before it.
-// The times of a transaction say nothing, because its events are written before its commit.
-func (h historyCheck) compareTimes(ctx context.Context, m recordMark, next Checkpoint) (mark.Verdict, error) {
+// explainMissing decides whether a record that AllStreams no longer has was scavenged or lost. A read at its position returns
+// the next event in both cases, because after a restore or an election the server writes an epoch record, which reads skip,
+// where the first lost event was.
+//
+// A read in the middle of the record tells them apart. A server accepts every position in a part of its log that it has
+// scavenged, and elsewhere only those at which a record begins. See docs/maintainers/protocol.md, "Epochs and scavenged positions".
+func (h historyCheck) explainMissing(ctx context.Context, m recordMark, next *ResolvedEvent) (mark.Verdict, error) {
 	at, _ := m.At.Position()
-	if m.Created <= 0 || at.Commit != at.Prepare {
+	inside := Position{Commit: at.Prepare + 1, Prepare: at.Prepare + 1} // the commit of a transaction can be in another part
+	_, err := h.readAll(ctx, AtPosition(inside), h.options(RawLinks()))
+	if err == nil {
+		return h.compareTimes(ctx, m, next)
+	}
+	if !errors.Is(err, ErrHistoryChanged) {
+		return mark.Unknown, err
+	}
+	// Each node of a cluster scavenges on its own. If the client has moved from a node that has removed the record to one that
+	// has not, the second node has refused the position. It still has the record then, so look for it once more.
+	verdict, next, err := h.compareRecord(ctx, m)
+	if next == nil {
+		return verdict, err
+	}
+	return mark.Changed, fmt.Errorf("%w: %s no longer has the event %v with the id %v, although that part of the log was not scavenged",
+		ErrHistoryChanged, AllStreams, m.At, m.ID)
+}
+
+// compareTimes decides about a record that is missing from a scavenged part of the log. A newer record comes before its position
+// only in another history, unless the clock has gone back, as it does when a node with a slower clock becomes the leader. The
+// times of a transaction say nothing, because its events are written before its commit.
+func (h historyCheck) compareTimes(ctx context.Context, m recordMark, next *ResolvedEvent) (mark.Verdict, error) {
+	at, _ := m.At.Position()
+	if at.Commit != at.Prepare {
 		return mark.Gone, nil
 	}
-	page, err := h.c.ReadPage(ctx, AllStreams, next, 1, h.options(RawLinks(), Backward())...)
+	page, err := h.c.ReadPage(ctx, AllStreams, next.Checkpoint(), 1, h.options(RawLinks(), Backward())...)
 	if err != nil {
 		return mark.Unknown, err
 	}
-	if len(page.Events) == 0 || page.Events[0].Original().Created.UnixMilli() <= m.Created {
+	if len(page.Events) == 0 {
+		return mark.Gone, nil
+	}
+	before := page.Events[0].Original().Created
+	hasClockGoneBack := next.Original().Created.Before(before)
+	if before.UnixMilli() <= m.Created || hasClockGoneBack {
 		return mark.Gone, nil
 	}
 	return mark.Changed, fmt.Errorf("%w: the event %v of %s was written at %v, but the event before this position is from %v",
-		ErrHistoryChanged, m.At, AllStreams, time.UnixMilli(m.Created).UTC(), page.Events[0].Original().Created)
+		ErrHistoryChanged, m.At, AllStreams, time.UnixMilli(m.Created).UTC(), before)
 }
 
 // readStream returns a page with the record of a stream at a checkpoint, if there is one.

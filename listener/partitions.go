@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/app/shares"
@@ -41,13 +42,17 @@ func (l *Listener) runPartitions(ctx context.Context) error {
 	l.crew.Store(new(crew))
 	defer s.seats.leave(bookkeeping.Mark(ctx))
 	defer s.endDelivery(ctx)
-	return s.workers.Run(ctx, s.step, 0, l.runOwnFanout, s.pages.Run)
+	return s.workers.Run(ctx, s.step, 0, s.runOwnFanout, s.pages.Run)
 }
 
 // runOwnFanout supplies the partitions with live events, unless Config.Fanout does. While it fails they read the events themselves.
-func (l *Listener) runOwnFanout(ctx context.Context) {
-	for waits := pause.Endless(l.cfg.Backoff()); l.cfg.Fanout == nil && ctx.Err() == nil; _ = pause.For(ctx, waits.NextBackOff()) {
-		_ = l.parts[0].cfg.Fanout.Run(ctx) // it logs its error
+func (s *sharing) runOwnFanout(ctx context.Context) {
+	for waits := pause.Endless(s.cfg.Backoff()); s.cfg.Fanout == nil && ctx.Err() == nil; _ = pause.For(ctx, waits.NextBackOff()) {
+		err := s.parts[0].cfg.Fanout.Run(ctx) // it logs its error
+		if errors.Is(err, eventstore.ErrHistoryChanged) {
+			s.workers.Fail(changedError(err, s.cfg.Name))
+			return
+		}
 	}
 }
 

@@ -97,6 +97,7 @@ type plan struct {
 	Padding           int           // bytes in each event
 	NewPadding        int           // the same for the new events
 	ReusesIDs         bool          // the new events have the IDs and times of the lost ones
+	HasEpoch          bool          // the restored server has written an epoch record where the first lost event was
 
 	Fault    fault
 	Measure  measure
@@ -146,7 +147,11 @@ func newPlan(seed uint64, c consumer, via route) plan {
 		events = 600 + r.IntN(900) // the first page has 500
 	}
 	p.Backup = 1 + r.IntN(events/3)
+	if r.IntN(4) == 0 {
+		p.Backup = events - 1
+	}
 	p.Lost = events - p.Backup
+	p.HasEpoch = oneOf(r, false, true, true)
 	p.New = oneOf(r, 0, r.IntN(p.Lost), p.Lost, p.Lost, p.Lost+1+r.IntN(p.Lost))
 	p.NewPadding = oneOf(r, p.Padding, r.IntN(100))
 	if c.loads {

@@ -79,7 +79,7 @@ func TestADisabledCheckIsCaught(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			requireMixed(t, c, routes[i%len(routes)], func(p *plan) {
-				p.ReusesIDs, p.New, p.NewPadding = true, p.Lost, p.Padding
+				p.ReusesIDs, p.HasEpoch, p.New, p.NewPadding = true, false, p.Lost, p.Padding
 			})
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
@@ -51,6 +52,12 @@ func newRun(t *testing.T, p plan, c consumer) *run {
 	}
 	both.Go(func() { assert.NoError(t, r.old.write(t.Context(), backupPart, p.Backup, p.Padding)) })
 	both.Wait()
+	if p.Fault.restores() && p.HasEpoch {
+		restarted, err := r.restored.server.Restart()
+		require.NoError(t, err)
+		r.restored.server = restarted
+		r.restored.direct = connect(t, tcpTarget, r.restored.network.Dial)
+	}
 	r.serving = r.old
 
 	target, dial := grpcTarget, r.dial

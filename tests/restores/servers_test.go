@@ -99,11 +99,16 @@ func (n *node) write(ctx context.Context, part string, count, padding int) error
 			n.labels = append(n.labels, label)
 		}
 		left -= len(batch)
-		if _, err := n.direct.Append(ctx, stream, eventstore.Any, batch); err != nil {
+		_, err := n.direct.Append(ctx, stream, eventstore.Any, batch)
+		if err != nil {
 			return err
 		}
-		other := eventstore.EventData{ID: n.id("other", len(n.labels)), Type: "other"}
-		if _, err := n.direct.AppendOne(ctx, "other-1", eventstore.Any, other); err != nil {
+		isOnlyLostEvent := part == lostPart && n.plan.Lost == 1 // it must be the last record of the log
+		if !isOnlyLostEvent {
+			other := eventstore.EventData{ID: n.id("other", len(n.labels)), Type: "other"}
+			_, err = n.direct.AppendOne(ctx, "other-1", eventstore.Any, other)
+		}
+		if err != nil {
 			return err
 		}
 		time.Sleep(time.Microsecond) // the projections and indexes catch up

@@ -33,7 +33,8 @@ func After(e *eventstore.ResolvedEvent) Point {
 	m := Mark{At: eventstore.At(o.Number), ID: o.ID, IsLarge: len(o.Data)+len(o.Metadata) >= mark.LargeRecord}
 	m.Projection, m.Epoch = epochOf(e)
 	if e.All {
-		m.At, m.Created = eventstore.AtPosition(e.Position), o.Created.UnixMilli()
+		m.At = eventstore.AtPosition(e.Position)
+		m.SetCreated(o.Stream, o.Created)
 	}
 	if e.Link != nil && e.Event != nil {
 		m.SetTarget(e.Link.Data, e.Event.ID, len(e.Event.Data)+len(e.Event.Metadata))

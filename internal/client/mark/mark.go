@@ -5,6 +5,7 @@ package mark
 import (
 	"bytes"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -17,7 +18,7 @@ type Mark[C any] struct {
 	// Target is the ID of a link's target. It takes precedence over the link's own ID, because a projection that
 	// rewrites a lost link gives it a new ID, and a program may derive the ID of a link from its number.
 	Target uuid.UUID
-	// Created is the time of the record in Unix milliseconds, or 0. It decides about a record of $all that is gone.
+	// Created is the time of the record in Unix milliseconds, or 0. Without it, a missing record of $all counts as Gone.
 	Created int64
 	IsLarge bool // the record and its target have LargeRecord bytes
 
@@ -34,6 +35,15 @@ func (m *Mark[C]) IsZero() bool { return m.ID == uuid.Nil }
 func (m *Mark[C]) SetTarget(link []byte, id uuid.UUID, size int) {
 	if !bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) { // -1 is the last event, which changes
 		m.Target, m.IsLarge = id, m.IsLarge || size >= LargeRecord
+	}
+}
+
+// SetCreated adds the time of a record of $all, unless some servers hide the record's stream there. Such a record can be missing
+// although it is neither scavenged nor lost. See docs/maintainers/protocol.md, "Streams that `$all` hides".
+func (m *Mark[C]) SetCreated(stream string, created time.Time) {
+	mayBeHidden := stream == "$epoch-information" || strings.HasPrefix(stream, "$persistentsubscription-$all::")
+	if !mayBeHidden {
+		m.Created = created.UnixMilli()
 	}
 }
 

@@ -74,6 +74,14 @@ func (n Node) Write(t *testing.T, stream string, data ...string) {
 	}
 }
 
+// BeginEpoch writes a record that reads skip, like the one with which a server begins after a restore or an election. It makes
+// an append without events for that, because the server of a node cannot be restarted.
+func (n Node) BeginEpoch(t *testing.T) {
+	t.Helper()
+	_, err := n.Direct.Append(t.Context(), "epoch", eventstore.Any, nil)
+	require.NoError(t, err)
+}
+
 // Texts returns n different texts for Write that begin with prefix and are of one length.
 func Texts(prefix string, n int) []string {
 	texts := make([]string, n)
