@@ -74,12 +74,16 @@ func (c *Client) newAppend(stream string, expected ExpectedVersion, events []Eve
 	if err != nil {
 		return nil, &OpError{Op: "append", Stream: stream, Err: err}
 	}
-	call := c.transport.BeginAppend(o.credentials)
-	call.Append.RequireLeader = !o.anyNode
-	if call.IDs, err = fillAppend(&call.Append, stream, expected, events); err != nil {
-		call.Recycle()
+	size, err := checkAppend(stream, expected, events)
+	if err == nil {
+		err = checkRequestSize(size)
+	}
+	if err != nil {
 		return nil, &OpError{Op: "append", Stream: stream, Err: err}
 	}
+	call := c.transport.BeginAppend(o.credentials)
+	call.Append.RequireLeader = !o.anyNode
+	call.IDs = fillAppend(&call.Append, stream, expected, events)
 	return call, nil
 }
 
@@ -112,21 +116,24 @@ func wrongVersion(stream string, expected ExpectedVersion, known bool, actual in
 	return e
 }
 
-// fillAppend checks an append and puts it into m. It returns where the ids of the events come from.
-func fillAppend(m *messages.Append, stream string, expected ExpectedVersion, events []EventData) (ids appendqueue.IDs, err error) {
-	if err := checkStream(stream); err != nil {
-		return ids, err
+// checkAppend checks the arguments of an append, and returns the size of its events.
+func checkAppend(stream string, expected ExpectedVersion, events []EventData) (size int64, err error) {
+	err = checkStream(stream)
+	if err == nil {
+		err = expected.check()
 	}
-	if err := expected.check(); err != nil {
-		return ids, err
+	if err != nil {
+		return 0, err
 	}
+	return checkEvents(events)
+}
+
+// fillAppend puts an append that was checked into m. It returns where the ids of the events come from.
+func fillAppend(m *messages.Append, stream string, expected ExpectedVersion, events []EventData) (ids appendqueue.IDs) {
 	m.Stream = stream
 	m.Expected = int64(expected)
 	for i := range events {
 		e := &events[i]
-		if err := e.check(); err != nil {
-			return ids, fmt.Errorf("events[%d]: %w", i, err)
-		}
 		id, kind := e.useID()
 		ids = max(ids, kind)
 		contentType := int32(0)
@@ -137,7 +144,7 @@ func fillAppend(m *messages.Append, stream string, expected ExpectedVersion, eve
 			ID: id, Type: e.Type, ContentType: contentType, Data: e.Data, Metadata: e.Metadata,
 		})
 	}
-	return ids, nil
+	return ids
 }
 
 func checkStream(stream string) error {

@@ -97,12 +97,18 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 	if !a.c.transport.Protocol().AppendStreams {
 		return fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 25.1.1 on, preferably 26.1, or append to each stream", errors.ErrUnsupported)
 	}
+	err = checkStreamsSize(appends)
+	if err != nil {
+		return err
+	}
 	a.credentials = o.credentials
 	ordered, partOf := make([]messages.Append, len(appends)), make(map[string]int)
 	for i, s := range appends {
-		if _, err := fillAppend(&ordered[i], s.Stream, s.Expected, s.Events); err != nil {
+		_, err = checkAppend(s.Stream, s.Expected, s.Events)
+		if err != nil {
 			return fmt.Errorf("stream %q: %w", shortened(s.Stream), err)
 		}
+		fillAppend(&ordered[i], s.Stream, s.Expected, s.Events)
 		if err := a.add(&ordered[i], partOf); err != nil {
 			return fmt.Errorf("stream %q: appends[%d]: %w", shortened(s.Stream), i, err)
 		}

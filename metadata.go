@@ -281,6 +281,9 @@ func (c *Client) Metadata(ctx context.Context, stream string, opts ...CallOption
 // SetMetadata recreates a soft-deleted stream, in which case the server writes a second metadata event after this one.
 func (c *Client) SetMetadata(ctx context.Context, stream string, expected ExpectedVersion, m StreamMetadata, opts ...CallOption) (WriteResult, error) {
 	err := checkMetadataOf(stream)
+	if err == nil {
+		err = m.checkCustomSize()
+	}
 	var data []byte
 	if err == nil {
 		data, err = m.MarshalJSON()

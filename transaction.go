@@ -78,24 +78,25 @@ func (t *Transaction) Write(ctx context.Context, events []EventData) error {
 	if err == nil && t.id < 0 {
 		err = argument("transaction ID must not be negative, got %d", t.id)
 	}
-	m := &pb.TransactionWrite{TransactionId: &t.id, RequireLeader: proto.Bool(!o.anyNode)}
-	for i := 0; err == nil && i < len(events); i++ {
-		m.Events, err = appendNewEvent(m.Events, &events[i])
-		if err != nil {
-			err = fmt.Errorf("events[%d]: %w", i, err)
-		}
+	var size int64
+	if err == nil {
+		size, err = checkEvents(events)
+	}
+	if err == nil {
+		err = checkRequestSize(size)
 	}
 	if err != nil {
 		return &OpError{Op: op, Stream: t.stream, Err: err}
+	}
+	m := &pb.TransactionWrite{TransactionId: &t.id, RequireLeader: proto.Bool(!o.anyNode)}
+	for i := range events {
+		m.Events = append(m.Events, transactionEvent(&events[i]))
 	}
 	var answer pb.TransactionWriteCompleted
 	return t.c.transact(ctx, op, t.stream, t.expected, messages.Of(messages.TransactionWrite, m), o, &answer)
 }
 
-func appendNewEvent(to []*pb.NewEvent, e *EventData) ([]*pb.NewEvent, error) {
-	if err := e.check(); err != nil {
-		return to, err
-	}
+func transactionEvent(e *EventData) *pb.NewEvent {
 	id, _ := e.useID()
 	contentType := int32(0)
 	if e.JSON {
@@ -105,10 +106,10 @@ func appendNewEvent(to []*pb.NewEvent, e *EventData) ([]*pb.NewEvent, error) {
 	if data == nil {
 		data = []byte{} // the field is required
 	}
-	return append(to, &pb.NewEvent{
+	return &pb.NewEvent{
 		EventId: messages.AppendGUID(nil, id), EventType: &e.Type, DataContentType: &contentType, MetadataContentType: proto.Int32(0),
 		Data: data, Metadata: e.Metadata,
-	}), nil
+	}
 }
 
 // Commit makes the events of the transaction visible. If the stream is not at the version that was passed to

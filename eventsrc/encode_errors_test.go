@@ -48,6 +48,30 @@ func storeEverywhere(ctx context.Context, t *testing.T, client *eventstore.Clien
 	return errs
 }
 
+func TestOversizedEventsAreRefusedBeforeTheyAreDecoded(t *testing.T) {
+	withClient(t, func(t *testing.T, client *eventstore.Client, _ *bytes.Buffer) {
+		data, decoded := make([]byte, 65<<20), 0
+		events := typed.NewRegistry[any](typed.Encoded("large",
+			func(measured) ([]byte, error) { return data, nil },
+			func([]byte) (measured, error) {
+				decoded++
+				return measured{}, nil
+			}))
+		stream := eventsrc.NewStream(eventsrc.On(client), "c", events)
+		_, err := stream.Save(t.Context(), "7", stream.Insert(measured{}))
+		require.ErrorIs(t, err, eventstore.ErrTooLarge)
+		scopes, err := atomicstore.New(client, atomicstore.Config[any]{Category: "a", Events: events})
+		require.NoError(t, err)
+		_, err = scopes.StoreIfValid(t.Context(), "7", measured{}, accept)
+		require.ErrorIs(t, err, eventstore.ErrTooLarge)
+		require.Zero(t, decoded)
+
+		stream = eventsrc.NewStream(eventsrc.Memory(), "c", events)
+		_, err = stream.Save(t.Context(), "7", stream.Insert(measured{}))
+		require.NoError(t, err, "the limit is that of the client")
+	})
+}
+
 func TestErrorsOfEncodingMatchErrArgument(t *testing.T) {
 	withClient(t, func(t *testing.T, client *eventstore.Client, _ *bytes.Buffer) {
 		events := faultyEvents.Personal(typed.MemoryKeys())

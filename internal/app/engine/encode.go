@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -52,8 +53,25 @@ func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 			*data = data.WithNewID()
 		}
 	}
-	err = n.Decode(ctx, registry, r.Stream)
+	err = e.Streams.checkSize(r.Stream, n.Data)
+	if err == nil {
+		err = n.Decode(ctx, registry, r.Stream)
+	}
 	return n, err
+}
+
+// checkSize refuses events that no append of a client can hold, before Decode copies them. Other storages have other limits.
+func (s *Streams) checkSize(stream string, events []eventstore.EventData) error {
+	var size int64
+	for i := range events {
+		size += int64(len(events[i].Data))
+	}
+	_, isServer := s.storage.(interface{ server() Server })
+	if !isServer || size <= messages.MaxFrame {
+		return nil
+	}
+	return &eventstore.OpError{Op: "append", Stream: stream, Err: fmt.Errorf(
+		"%w: the events take at least %d bytes, but the limit is %d; write fewer events per call", eventstore.ErrTooLarge, size, messages.MaxFrame)}
 }
 
 // Decode decodes the events. Encode calls it once; call it again if they expired while their request was waiting.
