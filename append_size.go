@@ -3,7 +3,8 @@ package eventstore
 import (
 	"fmt"
 
-	"github.com/goeventstore/eventstore/internal/protocol/wire"
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -25,12 +26,15 @@ func checkEvents(events []EventData) (size int64, err error) {
 
 func (e *EventData) encodedSize() int64 {
 	const fixed = 22 // the ID and the two content types
-	size := fixed + wire.SizeText(len(e.Type)) + wire.SizeText(len(e.Data))
+	size := fixed + fieldSize(len(e.Type)) + fieldSize(len(e.Data))
 	if e.Metadata != nil {
-		size += wire.SizeText(len(e.Metadata))
+		size += fieldSize(len(e.Metadata))
 	}
-	return int64(wire.SizeText(size))
+	return int64(fieldSize(size))
 }
+
+// fieldSize returns the size of a protobuf field with n bytes and a tag of one byte.
+func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 
 // checkStreamsSize checks the size of an AppendStreams. Its request has the metadata in another form, which can be shorter than
 // the JSON.

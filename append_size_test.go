@@ -18,7 +18,9 @@ func TestTheSizeOfAnEventIsNeverOverestimated(t *testing.T) {
 		return int64(len(body))
 	}
 	for _, metadata := range [][]byte{
-		nil, {}, []byte(`{}`), []byte(`{"a":"b"}`), []byte(`{"a":[1.000000000000000000000,false,null]}` + strings.Repeat(" ", 500)),
+		nil,
+		{},
+		[]byte(`{}`), []byte(`{"a":"b"}`), []byte(`{"a":[1.000000000000000000000,false,null]}` + strings.Repeat(" ", 500)),
 		[]byte(`{"a":"` + strings.Repeat(`\u0041\"\\`, 100) + `"}`), []byte(`{"$schema.name":"paid","$schema.format":"Bytes"}`),
 	} {
 		for _, length := range []int{0, 1, 100, 128, 20_000} {

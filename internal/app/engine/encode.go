@@ -11,7 +11,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/base/erasure"
-	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -60,6 +59,9 @@ func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 	return n, err
 }
 
+// maxAppend is the size of the largest request that a client sends.
+const maxAppend = 64 << 20
+
 // checkSize refuses events that no append of a client can hold, before Decode copies them. Other storages have other limits.
 func (s *Streams) checkSize(stream string, events []eventstore.EventData) error {
 	var size int64
@@ -67,11 +69,11 @@ func (s *Streams) checkSize(stream string, events []eventstore.EventData) error 
 		size += int64(len(events[i].Data))
 	}
 	_, isServer := s.storage.(interface{ server() Server })
-	if !isServer || size <= messages.MaxFrame {
+	if !isServer || size <= maxAppend {
 		return nil
 	}
 	return &eventstore.OpError{Op: "append", Stream: stream, Err: fmt.Errorf(
-		"%w: the events take at least %d bytes, but the limit is %d; write fewer events per call", eventstore.ErrTooLarge, size, messages.MaxFrame)}
+		"%w: the events take at least %d bytes, but the limit is %d; write fewer events per call", eventstore.ErrTooLarge, size, maxAppend)}
 }
 
 // Decode decodes the events. Encode calls it once; call it again if they expired while their request was waiting.
