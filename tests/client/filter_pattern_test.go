@@ -117,12 +117,15 @@ func TestAPatternSelectsTheSameEventsWhoeverAppliesIt(t *testing.T) {
 	onKinds(t, "old tcp grpc", func(t *testing.T, kind string) {
 		c := patternClient(t, kind, patternTypes...)
 		for pattern, want := range map[string][]string{
-			`^Order\w+$`:          patternTypes[1:],
-			`^Order\d$`:           {"Order7\n", "Order٣"},
-			`^Order(Ge)?\b`:       {"Order"},
-			`^Order[[:alpha:]]+$`: {"OrderDraft"},
-			`^(?P<n>Order)\w*$`:   {"Order", "OrderDraft"}, // only Go accepts these
-			`^\QOrder\E\pN`:       {"Order7\n", "Order٣"},
+			`^Order\w+$`:           patternTypes[1:],
+			`^Order\d$`:            {"Order7\n", "Order٣"},
+			`^Order(Ge)?\b`:        {"Order"},
+			`^Order[[:alpha:]]+$`:  {"OrderDraft"},
+			`^Order[\w-[A-Z]]$`:    {"Order7\n", "Order٣"},
+			`^\117rder\d\cJ`:       {"Order7\n"},
+			`(?m:^Order7$)|Draft$`: {"OrderDraft", "Order7\n"},
+			`^(?P<n>Order)\w*$`:    {"Order", "OrderDraft"}, // only Go accepts these
+			`^\QOrder\E\pN`:        {"Order7\n", "Order٣"},
 		} {
 			f := eventstore.EventTypeRegexp(pattern)
 			require.NoError(t, f.CheckMatch())

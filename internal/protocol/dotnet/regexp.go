@@ -3,79 +3,68 @@ package dotnet
 import (
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"regexp/syntax"
-	"strings"
-	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
 )
 
-// ErrNoTranslation is matched by the error for a pattern that may be valid in .NET, but that Go's regexp cannot express,
-// such as one with a lookahead.
+// ErrNoTranslation is matched by the error for a pattern that may be valid in .NET, but that a Regexp cannot apply, such as
+// one with a lookahead.
 var ErrNoTranslation = errors.New("has no equivalent in Go")
 
-// maxChar is the largest character of .NET, whose strings are in UTF-16.
-const maxChar = 0xffff
-
-// Regexp is a regular expression of .NET, translated for Go's regexp. It is safe for concurrent use.
+// Regexp is a regular expression of .NET that is applied in linear time. It is safe for concurrent use.
 //
-// Go's \b knows only ASCII, and its $ does not match before a final line feed. So in a text for which that matters, each
-// character is framed by two others that make \b, ^ and $ behave as in .NET, and which the expression skips.
+// It differs from a regular expression of Go in these points: \w, \d, \s and \b know all of Unicode, $ also matches before
+// a final line feed, and a character above U+FFFF counts as two.
 type Regexp struct {
-	plain, framed *regexp.Regexp
-	framesLines   bool // each line feed is framed by line feeds, and not only a final one
-	size          int
+	plain *regexp.Regexp // for the usual text, where these points do not matter
+	prog  *syntax.Prog   // for all others
 }
 
 // CompileRegexp compiles a pattern. An error that does not match ErrNoTranslation means that .NET refuses the pattern too.
 func CompileRegexp(pattern string) (*Regexp, error) {
-	t := translate(pattern)
-	if t.err != nil {
-		return nil, t.err
-	}
-	plain := strings.ReplaceAll(t.out.String(), frame, "")
-	tree, err := syntax.Parse(plain, syntax.Perl)
-	if err != nil {
-		return nil, explainSyntax(err)
-	}
-	framed, err := regexp.Compile(`(?ms)\A(?:...)*?(?:` + strings.ReplaceAll(t.out.String(), frame, ".") + ")")
-	if err != nil {
-		return nil, explainSyntax(err)
-	}
-	program, err := syntax.Compile(tree.Simplify())
+	tree, err := parseRegexp(pattern)
 	if err != nil {
 		return nil, err
 	}
-	return &Regexp{plain: regexp.MustCompile(plain), framed: framed, framesLines: t.hasLineEnd, size: len(program.Inst)}, nil
-}
-
-// explainSyntax removes the translated pattern from an error of Go's parser, and tells Go's limits from mistakes.
-func explainSyntax(err error) error {
-	var invalid *syntax.Error
-	if !errors.As(err, &invalid) {
-		return err
+	plain, err := regexp.Compile(forPlainText(tree).String()) // this also limits the size of prog
+	if err != nil {
+		return nil, fmt.Errorf("this number of repetitions or nested groups %w", ErrNoTranslation)
 	}
-	switch invalid.Code {
-	case syntax.ErrInvalidRepeatSize, syntax.ErrNestingDepth, syntax.ErrLarge:
-		return fmt.Errorf("this number of repetitions or nested groups %w", ErrNoTranslation)
-	default:
-		return errors.New(invalid.Code.String())
+	prog, err := syntax.Compile(tree.Simplify())
+	if err != nil {
+		return nil, err
 	}
+	return &Regexp{plain: plain, prog: prog}, nil
 }
 
 // Size returns the most steps that a match takes for each character.
-func (r *Regexp) Size() int { return r.size }
+func (r *Regexp) Size() int { return len(r.prog.Inst) }
 
-// MatchString reports whether text contains a match.
-func (r *Regexp) MatchString(text string) bool {
+// forPlainText returns a copy of a tree that has the same result for a plain text.
+func forPlainText(tree *syntax.Regexp) *syntax.Regexp {
+	if tree.Op == opEndOfLastLine {
+		return &syntax.Regexp{Op: syntax.OpEndText}
+	}
+	plain := &syntax.Regexp{Op: tree.Op, Min: tree.Min, Max: tree.Max}
+	for i := 0; i < len(tree.Rune) && tree.Rune[i] < utf8.RuneSelf; i += 2 {
+		plain.Rune = append(plain.Rune, tree.Rune[i], min(tree.Rune[i+1], utf8.RuneSelf-1))
+	}
+	for _, sub := range tree.Sub {
+		plain.Sub = append(plain.Sub, forPlainText(sub))
+	}
+	return plain
+}
+
+// isPlainText reports whether a text has only ASCII characters, and no line feed.
+func isPlainText(text string) bool {
 	for i := range len(text) {
 		if text[i] >= utf8.RuneSelf || text[i] == '\n' {
-			return r.framed.MatchReader(&framedText{chars: UTF16(text), framesLines: r.framesLines})
+			return false
 		}
 	}
-	return r.plain.MatchString(text)
+	return true
 }
 
 // UTF16 returns the UTF-16 code units of text, which are its characters in .NET.
@@ -91,33 +80,73 @@ func UTF16(text string) []rune {
 	return chars
 }
 
-// framedText returns each character between its two frames.
-type framedText struct {
-	chars       []rune
-	framesLines bool
-	read        int
+// MatchString reports whether text contains a match.
+func (r *Regexp) MatchString(text string) bool {
+	if isPlainText(text) {
+		return r.plain.MatchString(text)
+	}
+	return r.simulate(UTF16(text))
 }
 
-func (t *framedText) ReadRune() (r rune, size int, err error) {
-	at, part := t.read/3, t.read%3
-	if at == len(t.chars) {
-		return 0, 0, io.EOF
+// simulate follows all paths through the program at once, character by character. Package regexp cannot run it, because its \b
+// knows only ASCII, and it has no operator for the end of the last line.
+func (r *Regexp) simulate(text []rune) bool {
+	visited := make([]int, len(r.prog.Inst)) // one more than the last position at which an instruction ran
+	var now, next []uint32
+	for at := range len(text) + 1 {
+		now, next = append(next, uint32(r.prog.Start)), now
+		for len(now) > 0 {
+			pc := now[len(now)-1]
+			now = now[:len(now)-1]
+			if visited[pc] > at {
+				continue
+			}
+			visited[pc] = at + 1
+			inst := &r.prog.Inst[pc]
+			switch inst.Op {
+			case syntax.InstMatch:
+				return true
+			case syntax.InstFail:
+			case syntax.InstAlt, syntax.InstAltMatch:
+				now = append(now, inst.Out, inst.Arg)
+			case syntax.InstNop, syntax.InstEmptyWidth, syntax.InstCapture:
+				if holds(inst, text, at) {
+					now = append(now, inst.Out)
+				}
+			default:
+				if at < len(text) && inst.MatchRune(text[at]) {
+					next = append(next, inst.Out)
+				}
+			}
+		}
 	}
-	t.read++
-	c := t.chars[at]
-	isLineBreak := part == 2 || t.framesLines || at == len(t.chars)-1 // ^ looks at the second frame, and $ at the first
-	switch {
-	case part == 1:
-		return c, 1, nil
-	case continuesWord(c):
-		return 'w', 1, nil
-	case c == '\n' && isLineBreak:
-		return '\n', 1, nil
-	}
-	return ' ', 1, nil
+	return false
 }
 
-// continuesWord reports whether a character is part of a word for \b. Unlike \w, this includes the joiners.
-func continuesWord(c rune) bool {
-	return unicode.In(c, unicode.L, unicode.Mn, unicode.Nd, unicode.Pc, unicode.Join_Control)
+// holds reports whether the condition of an instruction that takes no character is true at a position.
+func holds(inst *syntax.Inst, text []rune, at int) bool {
+	if inst.Op == syntax.InstCapture { // see opEndOfLastLine
+		isBeforeFinalLineFeed := at == len(text)-1 && text[at] == '\n'
+		return at == len(text) || isBeforeFinalLineFeed
+	}
+	switch syntax.EmptyOp(inst.Arg) {
+	case syntax.EmptyBeginText:
+		return at == 0
+	case syntax.EmptyEndText:
+		return at == len(text)
+	case syntax.EmptyBeginLine:
+		return at == 0 || text[at-1] == '\n'
+	case syntax.EmptyEndLine:
+		return at == len(text) || text[at] == '\n'
+	case syntax.EmptyWordBoundary:
+		return isWordBoundary(text, at)
+	case syntax.EmptyNoWordBoundary:
+		return !isWordBoundary(text, at)
+	}
+	return true
+}
+
+// isWordBoundary reports whether \b matches at a position.
+func isWordBoundary(text []rune, at int) bool {
+	return (at > 0 && continuesWord(text[at-1])) != (at < len(text) && continuesWord(text[at]))
 }

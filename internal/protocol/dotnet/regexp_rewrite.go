@@ -40,16 +40,11 @@ func rewrite(pattern string, replace func(part string, inClass bool) string) str
 	return b.String()
 }
 
-// charSet has the first and the last character of each range.
-type charSet []rune
-
-// inClass returns the ranges that are not empty in the syntax of a class, without brackets.
+// inClass returns the ranges in the syntax of a class, without brackets.
 func (s charSet) inClass() string {
 	var b strings.Builder
 	for r := range slices.Chunk(s, 2) {
-		if r[0] <= r[1] {
-			_, _ = fmt.Fprintf(&b, `\u%04X-\u%04X`, r[0], min(r[1], maxChar))
-		}
+		_, _ = fmt.Fprintf(&b, `\u%04X-\u%04X`, r[0], min(r[1], maxChar))
 	}
 	return b.String()
 }
@@ -84,7 +79,7 @@ func ExpandUnicode(pattern string) string {
 			return part
 		}
 		if part[1] == 'P' {
-			block = charSet{0, block[0] - 1, block[1] + 1, maxChar}
+			block = block.negated()
 		}
 		if inClass {
 			return block.inClass()

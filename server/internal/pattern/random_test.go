@@ -52,9 +52,11 @@ func (g *generator) sequence(depth int) string {
 func (g *generator) atom(depth int) string {
 	switch kind := g.IntN(10); {
 	case kind <= 1 && depth > 0:
-		return g.oneOf(`( (?: (?<n> (?i:`) + g.alternatives(depth-1) + ")"
-	case kind < 7:
+		return g.oneOf(`( (?: (?<n> (?i: (?m: (?-m:`) + g.alternatives(depth-1) + ")"
+	case kind < 6:
 		return g.oneOf(`a a b ab -`)
+	case kind == 6: // regexp2 does not apply the option i to a subtraction, so these subtract no letters
+		return g.oneOf(`[0-z-[_]] [\w-[\d_]] [^a-[1]] [\w-[\d-[1]]] \cJ [\cj-] \141 \344 \012 [\142\40]`)
 	default:
 		return g.oneOf(`. \w \W \d \s \S \n ä [ab] [^a] [^\s-] \D [A-a] 😀 [\w-] [^\W\d] \p{Lu} \P{L} \p{IsGreek} [\P{IsBasicLatin}a] \x61 \u00e4`)
 	}
@@ -68,10 +70,7 @@ func compareWithRegexp2(t *testing.T, seed uint64, texts ...string) {
 	reference, err := regexp2.Compile(dotnet.ForRegexp2(pattern))
 	require.NoError(t, err, pattern)
 	translated, err := dotnet.CompileRegexp(pattern)
-	if err != nil {
-		require.ErrorContains(t, err, "$ both with and without the option m", pattern)
-		return
-	}
+	require.NoError(t, err, pattern)
 	for _, text := range texts {
 		want, err := reference.MatchRunes(dotnet.UTF16(text))
 		require.NoError(t, err, pattern)

@@ -1,0 +1,367 @@
+package dotnet
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"regexp/syntax"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// opEndOfLastLine stands for $ and \Z, for which Go has no operator. A tree has no real captures.
+const opEndOfLastLine = syntax.OpCapture
+
+// maxNesting is how many groups or classes may be inside each other.
+const maxNesting = 1000
+
+var (
+	counts       = regexp.MustCompile(`^(?:[*+?]|\{(\d+)(,(\d*))?\})`)
+	inlineFlags  = regexp.MustCompile(`^\?([-+imnsxIMNSX]+[:)]|:)`)
+	groupName    = regexp.MustCompile(`^\?(?:<` + nameSyntax + `>|'` + nameSyntax + `')`)
+	specialGroup = regexp.MustCompile(`^\?(?:[=!>(]|<[=!]|[<'][\pL\p{Mn}\p{Nd}\p{Pc}]*-)`)
+	reference    = regexp.MustCompile(`^(?:<(` + nameSyntax + `)>|'(` + nameSyntax + `)')`)
+	numberedName = regexp.MustCompile(`\(\?[<']\d`)
+)
+
+const nameSyntax = `(?:[1-9]\d{0,8}|[\pL\p{Mn}\p{Pc}][\pL\p{Mn}\p{Nd}\p{Pc}]*)`
+
+// regexpParser reads a pattern of .NET into a tree of Go, in which each character is a class.
+type regexpParser struct {
+	pattern string
+	rest    string // is empty after an error
+	low     rune   // the second half of a character above U+FFFF, which comes before rest
+	flags   regexpFlags
+	depth   int
+	err     error // the first one
+}
+
+// regexpFlags are the options i, m, s and x.
+type regexpFlags struct{ ignoreCase, multiline, singleline, ignoreSpace bool }
+
+func parseRegexp(pattern string) (*syntax.Regexp, error) {
+	if !utf8.ValidString(pattern) {
+		return nil, errors.New("invalid UTF-8")
+	}
+	p := regexpParser{pattern: pattern, rest: pattern}
+	tree := p.alternatives()
+	if p.more() {
+		p.fail("unexpected )")
+	}
+	return tree, p.err
+}
+
+func (p *regexpParser) fail(format string, args ...any) {
+	p.rest, p.low = "", 0
+	if p.err == nil {
+		p.err = fmt.Errorf(format, args...)
+	}
+}
+
+func (p *regexpParser) more() bool { return p.rest != "" || p.low != 0 }
+
+func (p *regexpParser) sees(prefix string) bool {
+	return p.low == 0 && strings.HasPrefix(p.rest, prefix)
+}
+
+// skip skips a prefix if it is next, and reports whether it was.
+func (p *regexpParser) skip(prefix string) bool {
+	found := p.sees(prefix)
+	if found {
+		p.rest = p.rest[len(prefix):]
+	}
+	return found
+}
+
+// take skips the match of an anchored expression, and returns it with its groups. It returns nil if there is none.
+func (p *regexpParser) take(e *regexp.Regexp) []string {
+	m := e.FindStringSubmatch(p.rest)
+	if m == nil || !p.sees(m[0]) {
+		return nil
+	}
+	p.skip(m[0])
+	return m
+}
+
+// char returns the next character.
+func (p *regexpParser) char() rune {
+	low := p.low
+	if low != 0 {
+		p.low = 0
+		return low
+	}
+	r, size := utf8.DecodeRuneInString(p.rest)
+	p.rest = p.rest[size:]
+	if size == 0 {
+		p.fail("unexpected end of the pattern")
+	}
+	if r > maxChar {
+		r, p.low = utf16.EncodeRune(r)
+	}
+	return r
+}
+
+// skipBlanks skips comments, and white space if the option x is on.
+func (p *regexpParser) skipBlanks() {
+	for p.low == 0 {
+		if p.flags.ignoreSpace {
+			p.rest = strings.TrimLeft(p.rest, " \t\n\f\r")
+		}
+		switch {
+		case p.flags.ignoreSpace && p.sees("#"):
+			_, p.rest, _ = strings.Cut(p.rest, "\n")
+		case p.sees("(?#"):
+			var closed bool
+			_, p.rest, closed = strings.Cut(p.rest, ")")
+			if !closed {
+				p.fail("missing closing ) of a comment")
+			}
+		default:
+			return
+		}
+	}
+}
+
+// alternatives reads up to the end of the group or pattern.
+func (p *regexpParser) alternatives() *syntax.Regexp {
+	sequence := &syntax.Regexp{Op: syntax.OpConcat}
+	all := &syntax.Regexp{Op: syntax.OpAlternate, Sub: []*syntax.Regexp{sequence}}
+	for p.skipBlanks(); p.more() && !p.sees(")"); p.skipBlanks() {
+		if p.sees("|") {
+			p.skip("|")
+			sequence = &syntax.Regexp{Op: syntax.OpConcat}
+			all.Sub = append(all.Sub, sequence)
+			continue
+		}
+		atom := p.atom()
+		if atom != nil {
+			sequence.Sub = append(sequence.Sub, p.repeated(atom))
+		}
+	}
+	return all
+}
+
+// quantifier reads a quantifier if there is one. most is -1 for no limit.
+func (p *regexpParser) quantifier() (least, most int, found bool) {
+	m := p.take(counts)
+	switch {
+	case m == nil:
+		return 0, 0, false
+	case m[0] == "*":
+		return 0, -1, true
+	case m[0] == "+":
+		return 1, -1, true
+	case m[0] == "?":
+		return 0, 1, true
+	}
+	number := func(digits string) int {
+		n, err := strconv.ParseInt(digits, 10, 32)
+		if err != nil {
+			p.fail("the count %s is too large", digits)
+		}
+		return int(n)
+	}
+	least = number(m[1])
+	switch {
+	case m[2] == "":
+		return least, least, true
+	case m[3] == "":
+		return least, -1, true
+	}
+	most = number(m[3])
+	if most < least {
+		p.fail("the counts of %s are in reverse order", m[0])
+	}
+	return least, most, true
+}
+
+// repeated applies the quantifier after an atom, if there is one.
+func (p *regexpParser) repeated(atom *syntax.Regexp) *syntax.Regexp {
+	p.skipBlanks()
+	least, most, found := p.quantifier()
+	if !found {
+		return atom
+	}
+	p.skipBlanks()
+	p.skip("?") // a lazy quantifier matches the same texts
+	return &syntax.Regexp{Op: syntax.OpRepeat, Min: least, Max: most, Sub: []*syntax.Regexp{atom}}
+}
+
+// atom reads what a quantifier can apply to. It returns nil for options such as (?i).
+func (p *regexpParser) atom() *syntax.Regexp {
+	_, _, isQuantifier := p.quantifier()
+	if isQuantifier {
+		p.fail("a quantifier has nothing to repeat")
+	}
+	c := p.char()
+	switch {
+	case c == '(':
+		return p.group()
+	case c == '[':
+		return p.class().tree()
+	case c == '\\':
+		return p.escape()
+	case c == '.' && p.flags.singleline:
+		return charSet{0, maxChar}.tree()
+	case c == '.':
+		return charSet{'\n', '\n'}.negated().tree()
+	case c == '^' && p.flags.multiline:
+		return anchor(syntax.OpBeginLine)
+	case c == '^':
+		return anchor(syntax.OpBeginText)
+	case c == '$' && p.flags.multiline:
+		return anchor(syntax.OpEndLine)
+	case c == '$':
+		return anchor(opEndOfLastLine)
+	default:
+		return p.chars(c, c).tree()
+	}
+}
+
+func anchor(op syntax.Op) *syntax.Regexp {
+	if op == opEndOfLastLine {
+		return &syntax.Regexp{Op: op, Cap: 1, Sub: []*syntax.Regexp{{Op: syntax.OpEmptyMatch}}}
+	}
+	return &syntax.Regexp{Op: op}
+}
+
+// nest counts a group or class until the returned function is called.
+func (p *regexpParser) nest() (leave func()) {
+	p.depth++
+	if p.depth > maxNesting {
+		p.fail("nesting this deep %w", ErrNoTranslation)
+	}
+	return func() { p.depth-- }
+}
+
+// group reads what follows a (.
+func (p *regexpParser) group() *syntax.Regexp {
+	defer p.nest()()
+	outer := p.flags
+	switch {
+	case !p.sees("?"):
+	case specialGroup.MatchString(p.rest):
+		p.fail("(%s %w", specialGroup.FindString(p.rest), ErrNoTranslation)
+	case inlineFlags.MatchString(p.rest):
+		letters := p.take(inlineFlags)[1]
+		p.flags.set(letters)
+		if strings.HasSuffix(letters, ")") {
+			return nil
+		}
+	case groupName.MatchString(p.rest):
+		p.take(groupName)
+	default:
+		p.fail("unknown kind of group (%.3s", p.rest)
+	}
+	tree := p.alternatives()
+	p.flags = outer
+	if !p.sees(")") {
+		p.fail("missing closing )")
+	}
+	p.skip(")")
+	return tree
+}
+
+func (f *regexpFlags) set(letters string) {
+	on := true
+	for _, letter := range letters {
+		switch unicode.ToLower(letter) {
+		case '-', '+':
+			on = letter == '+'
+		case 'i':
+			f.ignoreCase = on
+		case 'm':
+			f.multiline = on
+		case 's':
+			f.singleline = on
+		case 'x':
+			f.ignoreSpace = on
+		}
+	}
+}
+
+// anchors has the escapes that match no character.
+var anchors = map[string]syntax.Op{
+	"A": syntax.OpBeginText, "G": syntax.OpBeginText, "z": syntax.OpEndText, "Z": opEndOfLastLine,
+	"b": syntax.OpWordBoundary, "B": syntax.OpNoWordBoundary,
+}
+
+// escape reads what follows a backslash outside of a class.
+func (p *regexpParser) escape() *syntax.Regexp {
+	letter := p.rest[:min(1, len(p.rest))]
+	op, isAnchor := anchors[letter]
+	if isAnchor {
+		p.skip(letter)
+		return anchor(op)
+	}
+	set, found := p.namedSet()
+	if found {
+		return set.tree()
+	}
+	p.refuseReference()
+	c := p.escapedChar()
+	return p.chars(c, c).tree()
+}
+
+// refuseReference fails if a backreference follows. A number above 9 is an octal code if there is no such group.
+func (p *regexpParser) refuseReference() {
+	digits := p.rest[:len(p.rest)-len(strings.TrimLeft(p.rest, "0123456789"))]
+	n, _ := strconv.Atoi(digits)
+	mayHaveGroup := n <= 9 || n <= strings.Count(p.pattern, "(") || numberedName.MatchString(p.pattern)
+	isNumbered := n > 0 && digits[0] != '0' && mayHaveGroup
+	isReference := isNumbered || p.sees("k")
+	m := p.take(reference) // the old form of \k<name>
+	if m != nil {
+		name := m[1] + m[2]
+		isReference = name[0] <= '9' || strings.Contains(p.pattern, "?<"+name) || strings.Contains(p.pattern, "?'"+name)
+		if !isReference {
+			p.fail("there is no group %s", name)
+		}
+	}
+	if isReference {
+		p.fail("a backreference %w", ErrNoTranslation)
+	}
+}
+
+// escapedChar reads the character that follows a backslash.
+func (p *regexpParser) escapedChar() rune {
+	c := p.char()
+	control := strings.IndexRune("abefnrtv", c)
+	switch {
+	case control >= 0:
+		return rune("\a\b\x1b\f\n\r\t\v"[control])
+	case c == 'x':
+		return p.hex(2)
+	case c == 'u':
+		return p.hex(4)
+	case c == 'c':
+		c = p.char()
+		isLowerCase, isUpperCaseOrSign := 'a' <= c && c <= 'z', '@' <= c && c <= '_'
+		if isLowerCase || isUpperCaseOrSign {
+			return c & 0x1f
+		}
+		p.fail(`unknown control character \c%c`, c)
+	case '0' <= c && c <= '7':
+		c -= '0'
+		for i := 0; i < 2 && p.rest != "" && '0' <= p.rest[0] && p.rest[0] <= '7'; i++ {
+			c = c*8 + p.char() - '0'
+		}
+		return c & 0xff
+	case continuesWord(c):
+		p.fail(`unknown escape \%c`, c)
+	}
+	return c
+}
+
+func (p *regexpParser) hex(digits int) rune {
+	text := p.rest[:min(digits, len(p.rest))]
+	n, err := strconv.ParseUint(text, 16, 16)
+	p.skip(text)
+	if err != nil || len(text) < digits {
+		p.fail("an escape needs %d hexadecimal digits, got %q", digits, text)
+	}
+	return rune(n)
+}
