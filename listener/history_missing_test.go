@@ -35,7 +35,9 @@ func runnerOf(t *testing.T, source string, got *texts) func(*eventstore.Client) 
 	t.Helper()
 	cfg := sources[source]
 	cfg.Store = listener.MemoryStore()
-	return func(c *eventstore.Client) error { return runFor(t, newOfKind(t, "plain", c, cfg, got.handle), time.Minute) }
+	return func(c *eventstore.Client) error {
+		return runFor(t, newOfKind(t, "plain", c, cfg, got.handle), time.Minute)
+	}
 }
 
 func TestTheLossOfOneEventIsNoticed(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
+	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/store"
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
