@@ -40,7 +40,8 @@ type Filter struct {
 //
 // A prefix that starts with "$idx-", such as "$idx-ce-account", selects a KurrentDB secondary index instead and must be
 // the only prefix. Indexes require gRPC and a server from 26.1 on, because those of 25.1 and 26.0 skip events.
-// Otherwise the error matches [errors.ErrUnsupported].
+// Otherwise the error matches [errors.ErrUnsupported]. An index is faster for events that are rare in a large log, but it can
+// miss events without an error after a scavenge, and those of explicit transactions. Prefer [Category] or [EventTypePrefix].
 func StreamPrefix(prefixes ...string) Filter {
 	f := prefixFilter(false, prefixes)
 	if i := slices.IndexFunc(prefixes, index.IsName); i >= 0 && len(prefixes) > 1 {
@@ -53,18 +54,15 @@ func StreamPrefix(prefixes ...string) Filter {
 // "account". It excludes links and other events whose types start with $. The name must not contain a hyphen or start
 // with $. [Filter.Or] adds more categories.
 //
-// It works on every server version, and its checkpoints remain valid after an upgrade. On servers from
-// 26.1 on, forward reads and subscriptions use the index of the category to avoid scanning the log. They continue in the
-// log where the index ends, so it does not matter how far the index lags. The index can miss events of explicit
-// transactions, so use [StreamPrefix] for streams that have those.
+// It works on every server version, and its checkpoints remain valid after an upgrade. The server scans the log for it and
+// uses no secondary index, because an index can hide events.
 func Category(name string) Filter { return Filter{category: true}.Or(name) }
 
 // Or returns a copy of a [Category] filter that also selects the events of more categories, all in the order of the log:
 //
 //	eventstore.Category("order").Or("payment", "refund")
 //
-// A read of several categories uses no index, so the server scans the log. On any other kind of filter, Or returns an
-// invalid filter, with which a call fails with [ErrArgument].
+// On any other kind of filter, Or returns an invalid filter, with which a call fails with [ErrArgument].
 func (f Filter) Or(categories ...string) Filter {
 	if !f.category {
 		return Filter{err: argument("Or(%q) needs a filter from Category; pass several prefixes to StreamPrefix or EventTypePrefix", categories)}
@@ -188,12 +186,6 @@ func (f *Filter) indexName() string {
 		return prefixes[0]
 	}
 	return ""
-}
-
-// indexMessage returns the filter for the index of a Category.
-func (f *Filter) indexMessage() *pb.Filter {
-	ofIndex := StreamPrefix(index.OfCategory(strings.TrimSuffix(f.prefixList()[0], "-")))
-	return ofIndex.message()
 }
 
 // describe returns a text that differs between filters, and "" for nil.

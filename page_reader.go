@@ -33,7 +33,7 @@ type pageReader struct {
 	before        *Position           // the read began after this position, but returns only the events before it
 	keep          func(Position) bool // selects the events of the current page that are returned. nil: all
 	serverFilter  *pb.Filter          // nil without a filter, and when the server cannot apply it
-	category      *categoryIndex      // not nil while serverFilter is the index of a Category
+	category      *struct{}           // always nil
 	clientFilters bool                // the current page may have events that the filter does not select
 	isSeeking     bool                // the filter has left out all events that the current page has examined
 	first         ResolvedEvent       // the first event of a filtered page, until the caller has it
@@ -55,6 +55,9 @@ func (c *Client) newPageReader(stream string, from Checkpoint, opts []ReadOption
 	}
 	return r, nil
 }
+
+// chooseFilter lets the server apply the filter of the read, until fetchAll finds that it cannot.
+func (r *pageReader) chooseFilter() { r.serverFilter = r.options.filter.message() }
 
 // firstCheckpoint returns where the first request of a read begins. For a stream that is always At or End. nothing says
 // that a backward read begins before the first event.

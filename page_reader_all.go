@@ -115,8 +115,6 @@ func (r *pageReader) afterTransaction(ctx context.Context, at Position) (Positio
 // read. That is not possible for an index.
 func (r *pageReader) fetchAll(ctx context.Context, at paging.Place, left int64) error {
 	switch {
-	case r.category != nil:
-		return r.fetchCategory(ctx, at, left)
 	case r.readsIndex() && !r.c.transport.Protocol().Indexes:
 		return &OpError{Op: "read", Stream: AllStreams, Err: index.NeedsGRPC(r.options.filter.indexName())}
 	case at.Filter == nil || r.readsIndex():

@@ -45,8 +45,9 @@
 //   - Events of deleted and truncated streams are delivered until a scavenge removes them, whereas $ce-account delivers
 //     their links with a nil ResolvedEvent.Event.
 //
-// Where can also name an index, as in eventstore.StreamPrefix("$idx-et-opened"). An index lags behind the log. The listener
-// loses no events because of that, but OnCaughtUp, Status.Lag and Status.Behind reflect only the events that have been indexed.
+// Where can also name an index, as in eventstore.StreamPrefix("$idx-et-opened"). An index lags behind the log, so
+// OnCaughtUp, Status.Lag and Status.Behind reflect only the events that have been indexed. It can also miss events, as
+// [eventstore.StreamPrefix] explains.
 //
 // Without Where, AllStreams also delivers the checkpoint events of a StreamStore and the links that projections write.
 // Those of system projections are not resolved unless Where names their streams, so each event arrives once.

@@ -41,14 +41,14 @@ func withIndexes(t *testing.T, test func(*testing.T, *eventstoretest.Server, *ev
 	})
 }
 
-func serveUserIndex(srv *eventstoretest.Server) {
-	srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-		name := []byte("$idx-user-accnt")
-		if !f.FromServer && bytes.Contains(f.Body, name) {
-			return eventstoretest.Replace(f.Command, bytes.ReplaceAll(f.Body, name, []byte("$idx-ce-account")))
-		}
-		return eventstoretest.Pass
-	})
+func serveUserIndex(srv *eventstoretest.Server) { srv.Intercept(renameUserIndex) }
+
+func renameUserIndex(f *eventstoretest.Frame) eventstoretest.Fault {
+	name := []byte("$idx-user-accnt")
+	if !f.FromServer && bytes.Contains(f.Body, name) {
+		return eventstoretest.Replace(f.Command, bytes.ReplaceAll(f.Body, name, []byte("$idx-ce-account")))
+	}
+	return eventstoretest.Pass
 }
 
 func withFilter(t *testing.T, name string, where eventstore.Filter, test indexTest) {

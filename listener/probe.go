@@ -38,7 +38,7 @@ import (
 //     link left unless it never had any. The link that it writes for a soft
 //     delete counts only once it exists.
 //   - The server does not tell how far a user-defined index has got. CatchUp assumes that it is as far as the built-in
-//     indexes, which is not true while the server is building it.
+//     indexes, which is not true while the server is building it. Each poll also makes the server sort that index.
 //   - A client that reads from a follower misses the events that the follower does not have yet.
 func (l *Listener) CatchUp(ctx context.Context) error {
 	if l.pauser.isInside(ctx) {
@@ -183,8 +183,12 @@ func (s *heldSet) explain() error {
 func (p *prober) explainNext(m *measurement) error {
 	err := fmt.Errorf("the oldest unhandled event, %v, is %v old, and the checkpoint is at %d%% of %q",
 		targetOf(m.next), ageOf(p.storedAt(m.next)), int(100*fraction(m.at.Checkpoint, m.end)), p.cfg.Stream)
-	if m.isUnderived {
-		return fmt.Errorf("%w; the server has not linked or indexed the event yet, so check that its projections or indexes are running", err)
+	const advice = "the server has not linked or indexed the event yet, so check that its projections or indexes are running"
+	switch {
+	case m.isUnderived:
+		return fmt.Errorf("%w; %s", err, advice)
+	case p.index().Name != "" && !p.index().IsUserDefined(): // the event was found in the log
+		return fmt.Errorf("%w; either the listener is behind, or %s", err, advice)
 	}
 	return err
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,9 +17,6 @@ import (
 const (
 	firstSearch = 16   // events in the first page of a search
 	maxSearch   = 4096 // events after which a search accepts a place that is later than necessary
-	// maxLogSearch is the number of events after which a search continues in the index, if the listener follows one. With
-	// its last page, it stays below maxSearch.
-	maxLogSearch = maxSearch / 2
 	// clockSlack is how far the times of events may differ from their order in the log, because of transactions and of the
 	// clocks of a cluster.
 	clockSlack = time.Minute
@@ -61,8 +56,8 @@ func placeOf(e *eventstore.ResolvedEvent) eventstore.Checkpoint {
 	return eventstore.At(e.Original().Number)
 }
 
-// search finds the places of the events of waiters in the stream that the listener follows. No request returns the position
-// of an event, or the number of the link to it. But the events are new as a rule, so it reads backward from the end.
+// search finds the places of the events of waiters in the stream that the listener follows. No request returns the number of
+// the link to an event, and only gRPC tells its position. But the events are new as a rule, so it reads backward from the end.
 type search struct {
 	*settings
 	at   eventstore.Checkpoint // of the listener
@@ -77,40 +72,20 @@ type search struct {
 }
 
 // findPlaces sets the places of the waiters that are not found yet. at is the checkpoint of the listener.
-//
-// A listener of an index does not pass other events of the log, so only an event of the index can be a place. The search
-// still begins in the log, which has a new event although the index is behind.
-func findPlaces(ctx context.Context, s *settings, list []*waiter, at eventstore.Checkpoint) error {
-	if s.index().Name == "" {
-		return newSearch(s, list, at, false).run(ctx, math.MaxInt)
-	}
-	if err := newSearch(s, list, at, false).run(ctx, maxLogSearch); err != nil {
-		return err
-	}
-	return newSearch(s, list, at, true).run(ctx, math.MaxInt, *s.filter)
-}
-
-// newSearch returns a search for the waiters that are not found yet, either the old ones or the others.
-func newSearch(in *settings, list []*waiter, at eventstore.Checkpoint, isOld bool) *search {
+func findPlaces(ctx context.Context, in *settings, list []*waiter, at eventstore.Checkpoint) error {
 	s := &search{settings: in, at: at, missing: make(map[eventName][]*waiter)}
 	for _, w := range list {
-		if !w.isFound && w.isOld == isOld {
+		if !w.isFound {
 			s.missing[w.event] = append(s.missing[w.event], w)
 		}
 	}
-	return s
+	return s.run(ctx)
 }
 
-// run reads until each waiter has its place, or is known to have none yet. After most events it marks the others as old.
-func (s *search) run(ctx context.Context, most int, opts ...eventstore.ReadOption) error {
-	opts = append(opts, eventstore.Options(s.cfg.CallOptions...), eventstore.Backward())
+// run reads until each waiter has its place, or is known to have none yet.
+func (s *search) run(ctx context.Context) error {
+	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...), eventstore.Backward()}
 	for from, size := eventstore.End, firstSearch; len(s.missing)+len(s.seen) > 0; {
-		if s.read >= most {
-			for _, w := range slices.Concat(append(slices.Collect(maps.Values(s.missing)), s.seen)...) {
-				w.isOld = true
-			}
-			return nil
-		}
 		page, err := s.client.ReadPage(ctx, s.cfg.Stream, from, size, opts...)
 		if errors.Is(err, eventstore.ErrStreamNotFound) && s.cfg.Stream != eventstore.AllStreams {
 			page.End, err = true, nil // the first link is not written yet, or the stream was deleted
@@ -127,7 +102,7 @@ func (s *search) run(ctx context.Context, most int, opts ...eventstore.ReadOptio
 			s.finish(page.Last)
 			return nil
 		}
-		from, size = page.Next, max(1, min(page.NextCount, most-s.read))
+		from, size = page.Next, page.NextCount
 	}
 	return nil
 }
@@ -229,6 +204,10 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 					return false
 				}
 				w.place = s.end
+			case e.All && w.position.Commit > 0 && s.read >= maxSearch:
+				// A later event would not do for a listener of an index, whose checkpoint passes no other events of the log.
+				w.record = eventstore.AtPosition(w.position)
+				w.found(w.record, s.end)
 			case age > clockSlack && isPassed, age > 0 && s.read >= maxSearch:
 				s.seen = append(s.seen, w)
 			case written.Before(w.created), !ordering.After(placeOf(e), w.place):

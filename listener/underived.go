@@ -14,12 +14,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// underived returns the part of the log that the server has yet to add to the index or the projection's stream that the
-// listener follows. It is empty for other streams. at is the checkpoint of the listener.
+// underived returns the part of the log that the server has yet to add to the user-defined index or the projection's stream
+// that the listener follows. It is empty for other streams. at is the checkpoint of the listener.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
-	x := f.index()
-	if x.Name != "" {
-		return f.unindexed(ctx, x, at)
+	if f.index().IsUserDefined() {
+		return f.unindexed(ctx, at)
 	}
 	isProjected := strings.HasPrefix(f.cfg.Stream, "$ce-") || strings.HasPrefix(f.cfg.Stream, "$et-")
 	if !isProjected || f.isLogDenied.Load() {
@@ -28,29 +27,39 @@ func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan,
 	return f.unlinked(ctx)
 }
 
-// unindexed takes the progress of an index from that of $idx-all. The server writes the built-in indexes together. It does not
-// tell how far a user-defined one has got.
-func (f *finder) unindexed(ctx context.Context, x filters.Index, at eventstore.Checkpoint) (scan, error) {
-	s, err := f.scanOfLog(ctx, x)
+// unindexed takes the progress of a user-defined index from that of $idx-all, because the server does not tell it, and the log
+// does not show which events belong in the index.
+func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
+	s, err := f.scanOfLog(ctx, f.index())
 	if err != nil {
 		return s, err
 	}
-	s.from = at
-	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
-		mayHave := index.MayHave(x.Name, e.Original().Stream, e.Original().Type)
-		if !mayHave || x.IsUserDefined() { // Pick must not get events that the index excludes
-			return mayHave, nil
-		}
-		return f.isDelivered(e)
+	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) { // without Pick, which must not get events that the index excludes
+		return f.filter.Match(e.Original()), nil
 	}
-	last, err := f.client.LastEvent(ctx, eventstore.AllStreams, eventstore.Options(f.cfg.CallOptions...), eventstore.StreamPrefix(index.All))
+	last, err := f.lastIndexed(ctx)
 	switch {
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound), errors.As(err, new(*eventstore.ServerError)): // the latter after a scavenge
-		err = nil
+		s.from, err = at, nil
 	}
 	return s, err
+}
+
+// lastIndexed returns the last event of $idx-all. The server sorts the whole index to read it from its end. So that is done only
+// if the index lacks the newest event of the log, which is cheap to look up.
+func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
+	call, inIndex := eventstore.Options(f.cfg.CallOptions...), eventstore.StreamPrefix(index.All)
+	newest, err := f.client.LastEvent(ctx, eventstore.AllStreams, call, eventstore.ExcludeSystemEvents())
+	if err != nil {
+		return newest, err
+	}
+	indexed, err := f.client.ReadEvent(ctx, eventstore.AllStreams, eventstore.AtPosition(newest.Position), call, inIndex)
+	if errors.Is(err, eventstore.ErrEventNotFound) {
+		return f.client.LastEvent(ctx, eventstore.AllStreams, call, inIndex)
+	}
+	return indexed, err
 }
 
 // unlinked takes the progress of a projection from its last link, and from its checkpoint if the stream is quiet.

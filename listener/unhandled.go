@@ -38,7 +38,7 @@ type stretch struct{ from, to eventstore.Checkpoint }
 // finding is what a finder has found after a checkpoint.
 type finding struct {
 	end    eventstore.Checkpoint     // of the followed stream
-	logEnd eventstore.Checkpoint     // for a projection or an index; otherwise Start
+	logEnd eventstore.Checkpoint     // for a projection or a user-defined index; otherwise Start
 	next   *eventstore.ResolvedEvent // nil if there is none
 
 	isUnderived bool // next is an event of the log that the server has not linked or indexed yet
@@ -92,7 +92,7 @@ func (f *finder) findWith(ctx context.Context, model *readModel, known *memo) (f
 		return found, err
 	}
 	if f.cfg.Stream == eventstore.AllStreams {
-		followed.filter = f.filter
+		followed.filter = f.searchFilter()
 	}
 	found.end, found.logEnd = followed.end, source.end
 	found.next, err = f.first(ctx, &followed, &known.stream)
@@ -101,6 +101,17 @@ func (f *finder) findWith(ctx context.Context, model *readModel, known *memo) (f
 		found.isUnderived = found.next != nil
 	}
 	return found, err
+}
+
+// searchFilter returns the filter with which the finder reads $all. The events of a built-in index are searched in the log,
+// which has them first, and where a read that finds nothing costs the server much less.
+func (f *finder) searchFilter() *eventstore.Filter {
+	x := f.index()
+	if x.Name == "" || x.IsUserDefined() {
+		return f.filter
+	}
+	superset := x.Superset()
+	return &superset
 }
 
 // verifyNew verifies the checkpoints that have changed since the last call.
@@ -201,8 +212,7 @@ func (f *finder) first(ctx context.Context, s *scan, empty *stretch) (*eventstor
 // checkpoints do not count, because it stores one after it has handled the last.
 func (f *finder) isDelivered(e *eventstore.ResolvedEvent) (bool, error) {
 	filters.Unresolve(f.filter, e)
-	isExcluded := !e.All && !filters.Matches(f.filter, e)
-	if isExcluded || f.isOwnCheckpoint(e) || f.isOwnFailure(e) {
+	if !filters.Matches(f.filter, e) || f.isOwnCheckpoint(e) || f.isOwnFailure(e) {
 		return false, nil
 	}
 	return f.isPicked(*e)

@@ -78,7 +78,7 @@ var (
 //
 // Each call reads its event and searches the followed stream for it, backward from the end. It rereads the event every
 // 5 s, and once more at the end unless the listener remembers it. Concurrent calls share the search and the checkpoint
-// reads. If the event is not among the last 4,096, WaitFor waits for a later event instead, which it identifies by
+// reads. If the event is not among the last 4,096, WaitFor may wait for a later event instead, which it identifies by
 // timestamp, so the clocks of a cluster must agree. If the listener filters out thousands of consecutive events, the
 // wait can take 30 s, because that is how often the checkpoint advances past them.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
@@ -208,7 +208,7 @@ func (g *waiting) newWaiter(ctx context.Context, name eventName) (*waiter, error
 		w.record = eventstore.At(name.number)
 		w.found(w.record, eventstore.After(name.number))
 	}
-	event, err := g.readWritten(ctx, name)
+	written, err := g.readWritten(ctx, name)
 	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
 		w.removed, w.doubtUntil = err, time.Now()
 		if g.progress.snapshot().isSubscribed { // the listener may have received it before
@@ -219,6 +219,7 @@ func (g *waiting) newWaiter(ctx context.Context, name eventName) (*waiter, error
 	if err != nil {
 		return nil, err
 	}
+	event := written.Original()
 	wanted, ok := strings.CutPrefix(g.cfg.Stream, "$et-")
 	if ok && name.stream != g.cfg.Stream && event.Type != wanted {
 		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, g.cfg.Stream, event.Type)
@@ -228,7 +229,7 @@ func (g *waiting) newWaiter(ctx context.Context, name eventName) (*waiter, error
 	if likeIndex && !g.filter.Match(event) {
 		return nil, fmt.Errorf("%w: Config.Where excludes its type %q", ErrNotFollowed, event.Type)
 	}
-	w.created, w.isLink = event.Created, event.Type == linkTo
+	w.created, w.position, w.isLink = event.Created, written.Position, event.Type == linkTo
 	return w, nil
 }
 
@@ -271,7 +272,7 @@ func (g *waiting) checkFollows(stream string) error {
 
 // readWritten reads an event that was written. If it was removed since, the error is errDeleted. A follower of a cluster
 // may not have the event yet, so it reads again for a while.
-func (g *waiting) readWritten(ctx context.Context, name eventName) (*eventstore.Event, error) {
+func (g *waiting) readWritten(ctx context.Context, name eventName) (*eventstore.ResolvedEvent, error) {
 	opts := []eventstore.ReadOption{eventstore.Options(g.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward()}
 	waits := pause.Doubling(firstPoll, lastPoll)
 	for began := time.Now(); ; {
@@ -280,7 +281,7 @@ func (g *waiting) readWritten(ctx context.Context, name eventName) (*eventstore.
 		case err != nil && !errors.Is(err, eventstore.ErrStreamNotFound):
 			return nil, err
 		case len(page.Events) > 0 && page.Events[0].Original().Number == name.number:
-			return page.Events[0].Original(), nil
+			return &page.Events[0], nil
 		case page.Last >= name.number:
 			// After an append to a deleted stream, the server needs a moment to restore the stream.
 			_, isKnown := g.recent.recall(&waiter{event: name})

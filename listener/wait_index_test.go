@@ -1,9 +1,11 @@
 package listener_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 func TestWaitForWaitsForTheIndex(t *testing.T) {
@@ -126,4 +129,53 @@ func TestWaitForACategoryDoesNotDependOnTheIndex(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A server sorts an index to read it from its end, and the bridge does that too when a forward read reaches the end.
+func TestProbesAndWaitsReadNoBuiltInIndex(t *testing.T) {
+	for _, where := range []eventstore.Filter{eventstore.Category("account"), indexes["category index"], indexes["type index"]} {
+		withIndexes(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
+			l := stuckAt(t, c, onAll(where), nil)
+			stop := start(t, l)
+			appendTo(t, c, "account-1", "a")
+			bury(t, c)
+			requests := countFrames(srv, "$idx-")
+			require.NoError(t, errors.Join(l.Check(t.Context(), 0), catchUpWithin(t, l, time.Second), waitBriefly(t, l, "account-1", 0), stop()))
+
+			appendTo(t, c, "account-1", "a")
+			bury(t, c)
+			require.ErrorContains(t, l.Check(t.Context(), 0), "1@account-1")
+			require.ErrorIs(t, catchUpWithin(t, l, time.Second), context.DeadlineExceeded)
+			require.ErrorIs(t, waitBriefly(t, l, "account-1", 1), context.DeadlineExceeded)
+			require.Zero(t, requests.Load())
+		})
+	}
+}
+
+func TestAProbeOfAUserDefinedIndexReadsNoOtherFromItsEnd(t *testing.T) {
+	withIndexes(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
+		l := stuckAt(t, c, onAll(userIndex), nil)
+		appendTo(t, c, "other-1", "a")
+		var backward atomic.Int64
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.FilteredReadAllEventsBackward && bytes.Contains(f.Body, []byte("$idx-")) {
+				backward.Add(1)
+			}
+			return renameUserIndex(f)
+		})
+		require.NoError(t, l.Check(t.Context(), 0))
+		require.Zero(t, backward.Load())
+	})
+}
+
+// countFrames counts the requests that contain a string.
+func countFrames(srv *eventstoretest.Server, text string) *atomic.Int64 {
+	var n atomic.Int64
+	srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		if !f.FromServer && bytes.Contains(f.Body, []byte(text)) {
+			n.Add(1)
+		}
+		return eventstoretest.Pass
+	})
+	return &n
 }

@@ -25,16 +25,16 @@ const (
 
 // waiter is a call of WaitFor. After await has added it, only the goroutine of the waiters changes it.
 type waiter struct {
-	event   eventName
-	created time.Time // of the event; zero if it was removed, until the search or the listener knows it
-	isLink  bool
-	removed error      // why the event could not be read; nil if it was read
-	done    chan error // the goroutine of the waiters sends the result, once and without waiting
+	event    eventName
+	created  time.Time           // of the event; zero if it was removed, until the search or the listener knows it
+	position eventstore.Position // of the event; zero if the server has not told it
+	isLink   bool
+	removed  error      // why the event could not be read; nil if it was read
+	done     chan error // the goroutine of the waiters sends the result, once and without waiting
 
 	// If isFound, the wait is over when the checkpoint is after place. Otherwise the event is not before place.
 	place   eventstore.Checkpoint
 	isFound bool
-	isOld   bool // the event is too far back in the log, so it is searched in the index that the listener follows
 
 	record     eventstore.Checkpoint // at the event or its link in the followed stream; Start if the search has not read it
 	doubtUntil time.Time             // when the wait ends, because the event or its link seems to be removed; zero otherwise

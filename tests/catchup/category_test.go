@@ -1,67 +1,45 @@
 package catchup
 
 import (
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/testkit/restore"
-	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-func TestACategoryScansOnlyWhatIsNotIndexed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		srv := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Dev())
-		node := restore.Node{Server: srv, Direct: srv.Client(t)}
-		c, ctx := node.Direct, t.Context()
-		node.Write(t, stream, "indexed")
-		node.Write(t, "other-1", restore.Texts("other", 5)...)
-		time.Sleep(time.Second)
-		indexEnd, err := c.LastEvent(ctx, "other-1")
+// Releases up to 2c300d75 read a Category from its index, and skipped to the last event of $idx-all where that ended.
+func TestACategoryContinuesAtTheCheckpointsOfIndexes(t *testing.T) {
+	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
+		w.write(t, stream, 2, 1)
+		w.write(t, "other-1", 2, 1)
+		c, ctx := w.far(t, w.grpc()), t.Context()
+		page, err := c.ReadPage(ctx, es.AllStreams, es.Start, 1, index)
 		require.NoError(t, err)
-		defer srv.HoldIndexes()()
-		node.Write(t, stream, "only in the log")
+		indexEnd, err := c.LastEvent(ctx, es.AllStreams, es.StreamPrefix("$idx-all"))
+		require.NoError(t, err)
+		w.write(t, stream, 1, 1)
 
-		var firstScan atomic.Int64 // where the first filtered read of the log has begun
-		firstScan.Store(-1)
-		var refusesAll atomic.Bool
-		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-			var m pb.FilteredReadAllEvents
-			isRead := f.Command == messages.FilteredReadAllEventsForward || f.Command == messages.FilteredReadAllEventsBackward
-			if !isRead || (messages.Reply{Body: f.Body}).Unmarshal(&m) != nil {
-				return eventstoretest.Pass
-			}
-			switch prefix := m.GetFilter().GetData()[0]; {
-			case prefix == "$idx-all" && refusesAll.Load():
-				return eventstoretest.Answer(messages.BadRequest, []byte("a scavenge has removed the last entries"))
-			case prefix[0] != '$':
-				firstScan.CompareAndSwap(-1, m.GetCommitPosition())
-			}
-			return eventstoretest.Pass
-		})
-		both := []string{"0@account-1", "1@account-1"}
-		for category, want := range map[string][]string{"account": both, "empty": nil} {
-			where := es.Category(category)
-			for _, read := range []events{
-				c.ReadAll(ctx, es.Start, where),
-				subscribed(forAWhile(t), c, subscription.Config{Stream: es.AllStreams, Where: where}),
-			} {
-				require.Equal(t, want, mustNames(t, read))
-				require.GreaterOrEqual(t, firstScan.Swap(-1), indexEnd.Position.Commit, category)
+		where, later := es.Category("account"), []string{"1@account-1", "2@account-1"}
+		for _, test := range []struct {
+			from es.Checkpoint
+			want []string
+		}{
+			{page.Events[0].Checkpoint(), later},
+			{page.Next, later},
+			{indexEnd.Checkpoint(), later[1:]},
+		} {
+			for protocol, target := range w.targets() {
+				c := w.far(t, target)
+				require.Equal(t, test.want, mustNames(t, c.ReadAll(ctx, test.from, where)), protocol)
+				cfg := subscription.Config{Stream: es.AllStreams, From: test.from, Where: where}
+				require.Equal(t, test.want, mustNames(t, subscribed(forAWhile(t), c, cfg)), protocol)
 			}
 		}
-		refusesAll.Store(true)
-		require.Equal(t, both, mustNames(t, c.ReadAll(ctx, es.Start, es.Category("account"))))
-		require.Less(t, firstScan.Load(), indexEnd.Position.Commit)
-		require.Positive(t, firstScan.Load())
 	})
 }
 
@@ -71,7 +49,7 @@ func TestSeveralCategories(t *testing.T) {
 		target  func(*eventstoretest.Server) string
 	}{
 		{server.Dialect{}, (*eventstoretest.Server).URL},        // the client applies the filter
-		{server.Dialect261(), (*eventstoretest.Server).GRPCURL}, // each category has an index
+		{server.Dialect261(), (*eventstoretest.Server).GRPCURL}, // the server does
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			test.dialect.TLS = false
@@ -87,7 +65,6 @@ func TestSeveralCategories(t *testing.T) {
 				}
 			}
 			write()
-			time.Sleep(time.Second) // for the indexes
 			one := es.Category("order")
 			both := one.Or("account", "order")
 			require.Equal(t, []string{"0@order-1"}, mustNames(t, c.ReadAll(ctx, es.Start, one)))

@@ -32,8 +32,7 @@ type Index struct {
 	Name string // "" if there is none
 }
 
-// IndexOf returns the index that a subscription to a stream follows with a filter. f may be nil. For a Category there is
-// none, because its readers continue in the log.
+// IndexOf returns the index that a subscription to a stream follows with a filter. f may be nil.
 func IndexOf(stream string, f *eventstore.Filter) Index {
 	if f == nil || stream != eventstore.AllStreams {
 		return Index{}

@@ -22,8 +22,8 @@ const (
 )
 
 // search finds the streams that have checkpoints. No request lists them, so it reads events of their type backward from the end
-// of the log. Where the server has an index of that type, it reads the log only as far as the index is behind. If a check runs out of
-// time, the next one continues the search, and also reads the new part of the log.
+// of the log. If a projection links those events, it reads the log only as far as the projection is behind. If a check runs out
+// of time, the next one continues the search, and also reads the new part of the log.
 type search struct {
 	streams map[string]bool
 	head    eventstore.Position // the end of the log at the last check; zero before the first
@@ -31,7 +31,7 @@ type search struct {
 	isFull  bool                // there are more than maxListeners
 }
 
-// span is a part of the log or of an index.
+// span is a part of the log or of a projection's stream.
 type span struct {
 	stream string
 	filter eventstore.Filter // for $all
@@ -81,8 +81,9 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 		s.head, s.spans = eventstore.Position{}, nil
 	}
 	if s.head == (eventstore.Position{}) {
-		if index, end, ok := k.indexOfCheckpoints(ctx, projections); ok {
-			s.head, s.spans = end, []span{index}
+		linked, isLinked := linkedByType(projections)
+		if isLinked {
+			s.head, s.spans = linked, []span{{stream: "$et-" + checkpoints.Type, from: eventstore.End}}
 		}
 	}
 	log := span{stream: eventstore.AllStreams, from: eventstore.End, downTo: s.head}
@@ -93,21 +94,15 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 	return nil
 }
 
-// indexOfCheckpoints returns an index that has all checkpoints up to a position.
-func (k *check) indexOfCheckpoints(ctx context.Context, projections []admin.Projection) (_ span, end eventstore.Position, ok bool) {
-	page, err := k.Client.ReadPage(ctx, eventstore.AllStreams, eventstore.End, 1,
-		k.readOptions(eventstore.Backward(), eventstore.StreamPrefix("$idx-all"))...)
-	if err == nil && len(page.Events) > 0 {
-		filter := eventstore.StreamPrefix("$idx-et-" + checkpoints.Type)
-		return span{stream: eventstore.AllStreams, filter: filter, from: eventstore.End}, page.Events[0].Position, true
-	}
+// linkedByType returns the position up to which the streams that begin with $et- have links to the events of the log.
+func linkedByType(projections []admin.Projection) (_ eventstore.Position, ok bool) {
 	for i := range projections {
-		if p := &projections[i]; p.Name == "$by_event_type" {
-			from, _ := positionOf(p.Position)
-			end, ok = from.Position()
+		if projections[i].Name == "$by_event_type" {
+			from, _ := positionOf(projections[i].Position)
+			return from.Position()
 		}
 	}
-	return span{stream: "$et-" + checkpoints.Type, from: eventstore.End}, end, ok
+	return eventstore.Position{}, false
 }
 
 // readSpans reads a page of each span in turn, and returns those that are not finished in time.

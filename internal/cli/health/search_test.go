@@ -81,29 +81,27 @@ func TestTheSearchUsesProjections(t *testing.T) {
 	})
 }
 
-func TestTheSearchUsesTheIndex(t *testing.T) {
+func TestTheSearchUsesNoIndex(t *testing.T) {
 	dialect := server.Dialect261()
 	dialect.TLS = false
 	o := incidents.Options{GRPC: true, Server: []eventstoretest.Option{eventstoretest.WithServer(server.Config{Dialect: dialect})}}
 	inBubble(t, o, func(t *testing.T, s *incidents.Scene) {
 		bury(s)
-		defer s.Server.HoldIndexes()()
-		s.Listen(listener.Config{Name: "new", Stream: "none"}, nil)
-		var reads callCounter
+		var reads filteredReads
 		c, err := eventstore.Connect(t.Context(), s.URL, eventstore.WithDialer(s.Server.Dial), eventstore.WithHooks(&reads))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close()) }()
 		r, err := new(health.Checker).Check(t.Context(), serverOf(c, s.Admin))
 		require.NoError(t, err)
-		require.Equal(t, map[string]string{"old": "stopped!", "new": "ok"}, verdicts(r, health.Listener))
-		require.EqualValues(t, 4, reads.ofAll.Load(), "the ends of the log and of the index, and a page of each")
+		require.Equal(t, map[string]string{"old": "stopped!"}, verdicts(r, health.Listener))
+		require.Zero(t, reads.count.Load(), "only a filter can name an index")
 	})
 }
 
-type callCounter struct{ ofAll atomic.Int64 }
+type filteredReads struct{ count atomic.Int64 }
 
-func (c *callCounter) OnCallStart(info eventstore.CallStartInfo) {
-	if strings.Contains(info.Command.String(), "ReadAll") {
-		c.ofAll.Add(1)
+func (r *filteredReads) OnCallStart(info eventstore.CallStartInfo) {
+	if strings.Contains(info.Command.String(), "FilteredReadAll") {
+		r.count.Add(1)
 	}
 }

@@ -158,8 +158,12 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 	reader := &request{Bridge: r.Bridge, sender: r.sender}
+	if f.index != nil { // a node sorts the whole index to find its last event, and any later one shows that the call is stuck
+		next, err := reader.nextInIndex(ctx, f.index, f.end.Load())
+		return next, err == nil
+	}
 	if f.stream == "" {
-		last, err := reader.lastOf(ctx, f.index)
+		last, err := reader.lastOf(ctx, nil)
 		return last.Commit, err == nil
 	}
 	found, _ = reader.readOne(ctx, f.stream, -1, false, nil) // after an error, the next check tries again

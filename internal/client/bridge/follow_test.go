@@ -141,6 +141,26 @@ func TestASilentSubscriptionIsReplaced(t *testing.T) {
 	}
 }
 
+func TestASilentSubscriptionToAnIndexIsReplaced(t *testing.T) {
+	t.Parallel()
+	for _, stored := range []int{0, 1} {
+		on261(t, func(t *testing.T, w *world) {
+			write(t, w.tcp, "a", stored)
+			p := w.proxy(t, grpcproxy.Limits{})
+			f := follow(t, behind(t, p), subscription.Config{Stream: es.AllStreams, Where: es.StreamPrefix("$idx-ce-a")})
+			f.take()
+			calls := openCalls(p, callRead)
+			write(t, w.tcp, "b", 1)
+			time.Sleep(2 * time.Minute)
+			require.Equal(t, calls, openCalls(p, callRead), "an index without new events needs no new call")
+			calls[0].Silence()
+			write(t, w.tcp, "a-1", 1)
+			time.Sleep(25 * time.Second)
+			require.Equal(t, []string{"0@a-1"}, f.take())
+		})
+	}
+}
+
 func TestAProxyThatEndsEachSubscriptionAtOnceCausesNoLoop(t *testing.T) {
 	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {

@@ -1,7 +1,6 @@
 package bridge
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -18,17 +17,15 @@ import (
 //   - The node looks up as many entries as the count, at most indexPage. If a scavenge has removed all their events, it reports
 //     the end.
 //   - Events are sorted by their prepare positions, so those of a transaction can come too early.
+//   - A backward read makes the node sort all earlier entries, so its cost grows with the database.
 
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// HasIndexes reports whether the node's version has complete indexes. They may still be disabled. In 25.1 and 26.0, a lookup
-// takes at most indexPage entries from the index's file, and then skips to the entries in memory.
-func (b *Bridge) HasIndexes() bool { return b.Since(26, 1, 0) }
-
-// checkIndex refuses an index on a node that would leave out some or all of its events, without an error.
+// checkIndex refuses an index on a node that would leave out some or all of its events, without an error. In 25.1 and 26.0, a
+// lookup takes at most indexPage entries from the index's file, and then skips to the entries in memory.
 func (b *Bridge) checkIndex(name string) error {
-	if name == "" || b.HasIndexes() {
+	if name == "" || b.Since(26, 1, 0) {
 		return nil
 	}
 	err := tcpext.Unsupported.Errorf("the index %q on a server before 26.1, whose indexes skip events or do not exist; "+
@@ -80,7 +77,7 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 // readIndex fills a page of an index. It believes the end only if the event at that end of the index has been read.
 func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
-		return cmp.Or(err, p.disorder)
+		return err
 	}
 	edge, err := r.edgeOf(ctx, p.filter, !p.Backward)
 	rest := allPage{AllRead: p.AllRead, from: p.from}
@@ -96,27 +93,34 @@ func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	}
 	if err := r.readEventsOfAll(ctx, p, true); err != nil || p.events > 0 {
 		p.end = false
-		return cmp.Or(err, p.disorder)
+		return err
 	}
 	return fmt.Errorf("the server ends the index %q at C:%d/P:%d although more events follow, because a scavenge removed %d or more "+
 		"in a row; rebuild the server's indexes, or %s", p.index, p.from.Commit, p.from.Prepare, indexPage, index.Advice)
 }
 
-// endsIndexPage reports whether a page of an index must end before the event at a position. The first event of a transaction
-// begins a page, so that a client that prefers the log there has not passed anything.
-func (r *request) endsIndexPage(p *allPage, at Position) bool {
-	c, previous := r.cursor, r.cursor.previous
-	c.previous = at
-	switch {
-	case previous != endOfAll && at.Before(previous) != p.Backward:
-		p.disorder = fmt.Errorf("the server returns the events of a transaction in the wrong order in the index %q, at C:%d/P:%d; %s",
-			p.index, at.Commit, at.Prepare, index.Advice)
-	case at.Commit == at.Prepare || !p.wants(at):
-		return false
-	case p.events == 0 || p.hasTransaction:
-		p.hasTransaction = true
-		return false
+// nextInIndex returns the commit position of the first event of an index after a commit position, or that position itself if
+// there is none. after is -1 for the start.
+func (r *request) nextInIndex(ctx context.Context, filter *rpcpb.Filter, after int64) (next int64, err error) {
+	from := Position{Commit: max(after, 0), Prepare: max(after, 0)}
+	next = after
+	_, err = r.read(ctx, filtered(inAll(from, false, false), filter), indexPage, func() bool {
+		if r.got.Content == rpc.HasEvent {
+			next = max(next, r.position().Commit)
+		}
+		return next == after
+	})
+	return next, err
+}
+
+// checkOrder returns an error if the event of an index at a position should have come before the previous one. A subscription
+// would drop such an event.
+func (r *request) checkOrder(p *allPage, at Position) error {
+	previous := r.cursor.previous
+	r.cursor.previous = at
+	if previous == endOfAll || at.Before(previous) == p.Backward {
+		return nil
 	}
-	p.isPassed = true
-	return true
+	return fmt.Errorf("the server returns the events of a transaction in the wrong order in the index %q, at C:%d/P:%d; %s",
+		p.index, at.Commit, at.Prepare, index.Advice)
 }

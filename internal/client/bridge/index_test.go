@@ -78,7 +78,7 @@ func TestScavengedEntriesDoNotEndAnIndex(t *testing.T) {
 
 		n, err = count(t, 4900, from, append(opts, es.Category("a"))...)
 		require.NoError(t, err)
-		require.Equal(t, 10+100, n, "a Category continues in the log")
+		require.Equal(t, 10+100, n, "a Category reads the log")
 	}
 }
 

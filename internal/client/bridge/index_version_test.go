@@ -100,27 +100,39 @@ func downgradedNode() script {
 	}
 }
 
-func TestAReadThatMovesToAnOlderNodeLeavesTheIndex(t *testing.T) {
+func TestAReadOfAnIndexEndsOnAnOlderNode(t *testing.T) {
 	t.Parallel()
-	read := func(where es.Filter) (count int, failure error) {
-		synctest.Test(t, func(t *testing.T) {
-			c := connect(t, startScripted(t, "", downgradedNode()), scriptedTarget)
-			for e, err := range c.ReadAll(t.Context(), es.Start, where, es.PageSize(5)) {
-				if err != nil {
-					failure = err
-					return
-				}
-				require.EqualValues(t, count, e.Event.Number)
-				count++
+	synctest.Test(t, func(t *testing.T) {
+		c := connect(t, startScripted(t, "", downgradedNode()), scriptedTarget)
+		var count int64
+		var failure error
+		for e, err := range c.ReadAll(t.Context(), es.Start, es.StreamPrefix("$idx-ce-a"), es.PageSize(5)) {
+			if err != nil {
+				failure = err
+				break
 			}
-		})
-		return count, failure
-	}
-	count, err := read(es.Category("a"))
-	require.NoError(t, err)
-	require.Equal(t, 20, count)
+			require.Equal(t, count, e.Event.Number)
+			count++
+		}
+		require.ErrorIs(t, failure, errors.ErrUnsupported)
+		require.EqualValues(t, 10, count)
+	})
+}
 
-	count, err = read(es.StreamPrefix("$idx-ce-a"))
-	require.ErrorIs(t, err, errors.ErrUnsupported)
-	require.Equal(t, 10, count)
+// An index can hide events after a scavenge, and the client cannot always notice that.
+func TestACategoryUsesNoIndex(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Bool
+		c := connect(t, startScripted(t, "26.1.0", script{"Read": func(c scriptedCall) *rpc.Status {
+			if asksForAnIndex(c.readOptions()) {
+				asked.Store(true)
+			}
+			return nil
+		}}), scriptedTarget)
+		for _, err := range c.ReadAll(t.Context(), es.Start, es.Category("a")) {
+			require.NoError(t, err)
+		}
+		require.False(t, asked.Load())
+	})
 }

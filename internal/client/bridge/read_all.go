@@ -91,11 +91,6 @@ type allPage struct {
 	end        bool // there are no further events in this direction
 
 	whole Whole // the page that this one is a part of, or nil
-
-	// For an index:
-	hasTransaction bool  // the first event is one of a transaction
-	isPassed       bool  // the call has sent an event that must begin the next page
-	disorder       error // the node has sent events in the wrong order
 }
 
 // add adds the event in r.got to the page. It returns false if the page is complete.
@@ -205,16 +200,20 @@ func (r *request) fillAll(ctx context.Context, p *allPage) error {
 
 // readEventsOfAll fills a page from a read with a count, which is large if unlimited is true.
 func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited bool) (err error) {
+	var disorder error
 	f := filler{
 		hasMoved: func() bool { return p.events > 0 },
 		visit: func() bool {
 			if r.got.Content != rpc.HasEvent {
 				return true
 			}
-			switch at := r.position(); {
-			case p.index != "" && r.endsIndexPage(p, at):
+			if p.index != "" {
+				disorder = r.checkOrder(p, r.position())
+			}
+			switch {
+			case disorder != nil:
 				return false
-			case !p.wants(at):
+			case !p.wants(r.position()):
 				return true
 			}
 			return p.events < p.Count && r.add(p)
@@ -232,8 +231,9 @@ func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited boo
 	}
 	p.end, err = r.fill(ctx, &f)
 	switch {
-	case p.isPassed:
+	case disorder != nil:
 		r.cursor.reset()
+		return disorder
 	case err == nil && !p.end && p.events == 0 && !unlimited:
 		return r.readEventsOfAll(ctx, p, true) // all events of the call were before the page
 	}

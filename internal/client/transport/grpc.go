@@ -33,7 +33,6 @@ func (t *Transport) bridgeDialer(dial dialFunc, to string, config *tls.Config) d
 		if !b.Since(23, 10, 0) {
 			t.mayCut.Store(true)
 		}
-		t.hasIndexes.Store(b.HasIndexes())
 		t.hasSeveral.Store(b.AppendsToStreams())
 		client, served := b.Pipe()
 		t.Workers.Go(func() { _ = b.Serve(served) }) //nolint:contextcheck // it outlives the dial; the client reads the error from its end of the pipe
@@ -43,9 +42,6 @@ func (t *Transport) bridgeDialer(dial dialFunc, to string, config *tls.Config) d
 
 // Protocol returns the properties of the protocol that the nodes speak.
 func (t *Transport) Protocol() *tcpext.Protocol { return tcpext.ProtocolOf(t.GRPC) }
-
-// HasIndexes reports whether the version of the last node has complete secondary indexes, and the protocol can read them.
-func (t *Transport) HasIndexes() bool { return t.hasIndexes.Load() }
 
 // AppendsToStreams reports whether the last node can append to several streams atomically, with checks.
 func (t *Transport) AppendsToStreams() bool { return t.hasSeveral.Load() }

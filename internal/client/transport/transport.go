@@ -49,7 +49,6 @@ type Transport struct {
 	connection  atomic.Int64 // see Session.Connection
 	hasCluster  atomic.Bool  // a reply has shown that the node belongs to a cluster
 	mayCut      atomic.Bool  // a gRPC node was older than 23.10; see describeServer
-	hasIndexes  atomic.Bool  // see HasIndexes
 	hasSeveral  atomic.Bool  // see AppendsToStreams
 	batches     atomic.Bool  // a copy of streams.server.Batches, which can be read without the lock
 	draining    atomic.Bool  // Shutdown was called

@@ -30,9 +30,6 @@ func NeedsGRPC(name string) error {
 // Advice says what to do on a server without indexes.
 const Advice = "filter by category, stream prefix or event type instead, which works on every server"
 
-// OfCategory returns the name of the index that has the streams of a category.
-func OfCategory(category string) string { return categoryPrefix + category }
-
 // Category returns the category whose streams an index has, or "" for any other index.
 func Category(name string) string { return after(name, categoryPrefix) }
 

@@ -137,6 +137,8 @@ async function events({device, site, page, text, see, go, open, press, click, lo
     await go(() => click('Newer'), '#10');
     assert.equal((await text()).match(/#\d+/g).length, 50);
     await open('stream?name=%24idx-et-OrderPlaced', 'order-1041');
+    assert(!await page.getByLabel('Live').isChecked());
+    await page.getByLabel('Live').check();
     await append('order-1043', 'OrderPlaced', {customer: 'alan'});
     await see('order-1043');
     await click('tea-earl-grey');

@@ -37,7 +37,7 @@ export async function eventPage({stream, view, own, filter}, params, signal, pro
   };
   showFoot();
   if (!isLive) return {tool: h('a.button', {href: url(view, own)}, 'Go live'), body: [page.list, foot]};
-  const {tool, status, held} = follow(page, read, home, signal, () => foot.contains(document.activeElement) || showFoot());
+  const {tool, status, held} = follow(page, read, home, !isIndex(stream) && !isIndex(filter.prefix), signal, () => foot.contains(document.activeElement) || showFoot());
   return {tool, body: [status, held, page.list, foot]};
 }
 
@@ -66,10 +66,11 @@ async function pageAround(read, home, at, when) {
 }
 
 // follow adds new events to a page. While an event is open, it holds them back, so that nothing moves.
-function follow(page, read, home, signal, changed) {
+// isOn is false for an index, because the server sorts all of it for each poll.
+function follow(page, read, home, isOn, signal, changed) {
   const {list} = page;
   const status = h('p.error', {role: 'alert'});
-  const tool = checkbox('Live', {checked: true});
+  const tool = checkbox('Live', {checked: isOn});
   const held = h('button.primary.held', {hidden: true, click: () => {
     for (const opened of list.querySelectorAll('[open]')) opened.open = false;
     release();
