@@ -37,6 +37,10 @@ type pageReader struct {
 	clientFilters bool                // the current page may have events that the filter does not select
 	isSeeking     bool                // the filter has left out all events that the current page has examined
 	first         ResolvedEvent       // the first event of a filtered page, until the caller has it
+
+	// See page_reader_links.go:
+	avoidsTargets bool                       // the next page is requested without the targets of its links
+	resolved      map[Position]ResolvedEvent // the wanted links of the current page, if that was requested so
 }
 
 // newPageReader checks the arguments of a read. The caller must then call useMemory.
@@ -171,7 +175,11 @@ func (r *pageReader) decode(e *ResolvedEvent) (bool, error) {
 		if ok, err := r.memory.next(e); !ok {
 			return false, r.memory.wrapError(r.stream, err)
 		}
-		if r.stream != AllStreams || r.isWanted(e) {
+		if r.stream != AllStreams {
+			return true, nil
+		}
+		if r.isWanted(e) {
+			r.addTarget(e)
 			return true, nil
 		}
 	}

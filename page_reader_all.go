@@ -49,7 +49,7 @@ func (r *pageReader) readAllPage(ctx context.Context, left int64) error {
 func (r *pageReader) allPlace() (at paging.Place, isPlain bool) {
 	p, isPosition := r.next.Position()
 	byMarkers := !r.c.transport.Protocol().RecordPositions
-	at, isPlain = paging.Place{Backward: r.options.backward, Filter: r.serverFilter, Count: r.count}, true
+	at, isPlain = paging.Place{Backward: r.options.backward, Filter: r.serverFilter, RawLinks: r.avoidsTargets, Count: r.count}, true
 	switch {
 	case r.next.IsEnd():
 		p = Position{Commit: -1, Prepare: -1}
@@ -84,7 +84,7 @@ func (r *pageReader) isWanted(e *ResolvedEvent) bool {
 // event after the transaction, and isWanted leaves out the events in between.
 func (r *pageReader) afterTransaction(ctx context.Context, at Position) (Position, error) {
 	plain := r.options
-	plain.filter = nil
+	plain.filter, plain.rawLinks = nil, true
 	forward := pageReader{c: r.c, stream: AllStreams, options: plain}
 	forward.useMemory(false, false)
 	defer forward.memory.release(false)
@@ -118,13 +118,13 @@ func (r *pageReader) fetchAll(ctx context.Context, at paging.Place, left int64) 
 	case r.readsIndex() && !r.c.transport.Protocol().Indexes:
 		return &OpError{Op: "read", Stream: AllStreams, Err: index.NeedsGRPC(r.options.filter.indexName())}
 	case at.Filter == nil || r.readsIndex():
-		return r.fetchAllOnce(ctx, at, left)
+		return r.fetchAllowed(ctx, at, left)
 	}
 	return r.c.transport.WithFilter(r.options.filter.CheckMatch(), func(serverFilters bool) error {
 		if !serverFilters {
 			at.Filter, r.serverFilter = nil, nil
 		}
-		return r.fetchAllOnce(ctx, at, left)
+		return r.fetchAllowed(ctx, at, left)
 	})
 }
 
@@ -146,7 +146,7 @@ func (r *pageReader) fetchAllOnce(ctx context.Context, at paging.Place, left int
 	if err := r.fetch(ctx, at, r.limitFor(at, left)); err != nil {
 		return err
 	}
-	m, filter := r.memory, r.options.filter
+	m, filter, from := r.memory, r.options.filter, r.next
 	reply := m.call.Answer.Command
 	m.log.Filtered = at.Filter != nil && reply != messages.ReadAllEventsForwardCompleted && reply != messages.ReadAllEventsBackwardCompleted
 	r.clientFilters = filter != nil && (at.Filter == nil || filter.category)
@@ -156,6 +156,14 @@ func (r *pageReader) fetchAllOnce(ctx context.Context, at paging.Place, left int
 	}
 	if err != nil {
 		return m.wrapError(AllStreams, err)
+	}
+	r.resolved = nil
+	if at.RawLinks {
+		err := r.resolveLinks(ctx)
+		if err != nil {
+			r.dropPage(from) // a pager continues after its context was canceled, and must not skip this page
+			return err
+		}
 	}
 	events := m.left
 	if r.scans(at) && at.Filter != nil {
@@ -185,7 +193,7 @@ func (r *pageReader) openAllPage(at paging.Place) error {
 	switch page.Result {
 	case messages.ReadAllSuccess:
 	case messages.ReadAllAccessDenied:
-		if r.options.rawLinks || at.Filter != nil {
+		if r.options.rawLinks || at.RawLinks || at.Filter != nil {
 			return ErrAccessDenied
 		}
 		return fmt.Errorf("%w to %s or, on servers up to 5.0, to an event that a link in this page points to; in the second case, read with RawLinks",

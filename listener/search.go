@@ -65,6 +65,8 @@ type search struct {
 	read int
 	last *eventstore.ResolvedEvent // the oldest event that was read
 
+	lacksTargets bool // the links are read without their targets
+
 	missing map[eventName][]*waiter // their events were not read yet
 	// The events of these waiters were read, or later ones. They wait for the next event that is read and that the handler
 	// gets, because the checkpoint passes other events only slowly.
@@ -84,9 +86,8 @@ func findPlaces(ctx context.Context, in *settings, list []*waiter, at eventstore
 
 // run reads until each waiter has its place, or is known to have none yet.
 func (s *search) run(ctx context.Context) error {
-	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...), eventstore.Backward()}
 	for from, size := eventstore.End, firstSearch; len(s.missing)+len(s.seen) > 0; {
-		page, err := s.client.ReadPage(ctx, s.cfg.Stream, from, size, opts...)
+		page, err := s.readPage(ctx, from, size)
 		if errors.Is(err, eventstore.ErrStreamNotFound) && s.cfg.Stream != eventstore.AllStreams {
 			page.End, err = true, nil // the first link is not written yet, or the stream was deleted
 		}
@@ -105,6 +106,31 @@ func (s *search) run(ctx context.Context) error {
 		from, size = page.Next, page.NextCount
 	}
 	return nil
+}
+
+// readPage reads backward. Servers up to 5.0 refuse a page of $all if the user may not read the target of one link, although
+// Config.Where may drop that link. The search then continues without targets.
+func (s *search) readPage(ctx context.Context, from eventstore.Checkpoint, size int) (eventstore.Page, error) {
+	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...), eventstore.Backward()}
+	if !s.lacksTargets {
+		page, err := s.client.ReadPage(ctx, s.cfg.Stream, from, size, opts...)
+		s.lacksTargets = errors.Is(err, eventstore.ErrAccessDenied) && s.cfg.Stream == eventstore.AllStreams && s.filter != nil
+		if !s.lacksTargets {
+			return page, err
+		}
+	}
+	return s.client.ReadPage(ctx, s.cfg.Stream, from, size, append(opts, eventstore.RawLinks())...)
+}
+
+// isDelivered reports whether the handler may get an event. Config.Pick cannot judge a link without its target.
+func (s *search) isDelivered(e *eventstore.ResolvedEvent) (bool, error) {
+	switch {
+	case !filters.Matches(s.filter, e), s.isOwnFailure(e):
+		return false, nil
+	case s.lacksTargets && e.Original().Type == linkTo:
+		return e.Original().Stream != s.cfg.failureStream(), nil
+	}
+	return s.isPicked(*e)
 }
 
 // finish is called at the beginning of the stream. lastNumber is that of its last event, even if that was removed.
@@ -151,9 +177,9 @@ func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 		return nil
 	}
 	isPlace := isPassed || s.read >= 2*maxSearch
-	if !isPlace && filters.Matches(s.filter, e) && !s.isOwnFailure(e) {
+	if !isPlace {
 		var err error
-		isPlace, err = s.isPicked(*e)
+		isPlace, err = s.isDelivered(e)
 		if err != nil {
 			return err
 		}

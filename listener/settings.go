@@ -154,7 +154,7 @@ func (s *settings) pageOptions() []eventstore.ReadOption {
 
 // endOf returns the checkpoint after the last event that a stream has now.
 func (s *settings) endOf(ctx context.Context, stream string) (eventstore.Checkpoint, error) {
-	e, err := s.client.LastEvent(ctx, stream, eventstore.Options(s.cfg.CallOptions...))
+	e, err := s.client.LastEvent(ctx, stream, eventstore.Options(s.cfg.CallOptions...), eventstore.RawLinks())
 	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
 		return eventstore.Start, nil
 	}

@@ -129,7 +129,7 @@ func (w *worker) restart(ctx context.Context) error {
 	to := eventstore.Start
 	switch about := a.of(w.shard); {
 	case about.End:
-		last, err := w.client.LastEvent(ctx, eventstore.AllStreams, eventstore.RequireLeader(true))
+		last, err := w.client.LastEvent(ctx, eventstore.AllStreams, eventstore.RawLinks(), eventstore.RequireLeader(true))
 		if err != nil {
 			return err
 		}

@@ -18,6 +18,7 @@ type Place struct {
 	Commit, Prepare int64      // a position in $all. For a stream, Commit is an event number. -1 is the end
 	Backward        bool       // the direction
 	Filter          *pb.Filter // for the server; nil for all events
+	RawLinks        bool       // the server resolves no links, whatever the Query says
 	Skips           bool       // the caller leaves out the first event, so the page has one more
 	Count           int32      // the size of a page that stands alone; 0 lets the Reader decide
 }
@@ -61,8 +62,9 @@ func (q *request) encode(query *Query) messages.Request {
 	if at.Skips {
 		count = min(count+1, MaxCount)
 	}
+	resolves := query.ResolveLinks && !at.RawLinks
 	q.all = messages.AllRead{
-		Commit: at.Commit, Prepare: at.Prepare, Count: count, ResolveLinks: query.ResolveLinks, RequireLeader: query.RequireLeader, Backward: at.Backward,
+		Commit: at.Commit, Prepare: at.Prepare, Count: count, ResolveLinks: resolves, RequireLeader: query.RequireLeader, Backward: at.Backward,
 	}
 	q.size = &q.all.Count
 	if at.Filter == nil {
@@ -76,7 +78,7 @@ func (q *request) encode(query *Query) messages.Request {
 	// transactions if it compared more.
 	return messages.Of(command, &pb.FilteredReadAllEvents{
 		CommitPosition: &q.all.Commit, PreparePosition: &q.all.Prepare, MaxCount: q.size, MaxSearchWindow: q.size,
-		ResolveLinkTos: proto.Bool(query.ResolveLinks), RequireLeader: proto.Bool(query.RequireLeader), Filter: at.Filter,
+		ResolveLinkTos: proto.Bool(resolves), RequireLeader: proto.Bool(query.RequireLeader), Filter: at.Filter,
 	})
 }
 

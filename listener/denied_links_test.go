@@ -1,0 +1,76 @@
+package listener_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// withReaderOfAll runs a test with an administrator, and a user who may read $all but not the stream $secret.
+func withReaderOfAll(t *testing.T, test func(t *testing.T, srv *eventstoretest.Server, root, user *eventstore.Client)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		srv := eventstoretest.Run(t, eventstoretest.InMemory())
+		root := srv.Client(t)
+		require.NoError(t, srv.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "reader", FullName: "Reader", Password: "secret-1"}))
+		acl := eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"reader"}}}
+		_, err := root.SetMetadata(t.Context(), eventstore.AllStreams, eventstore.Any, acl)
+		require.NoError(t, err)
+		appendTo(t, root, "$secret", "a")
+		test(t, srv, root, srv.Client(t, eventstore.WithCredentials("reader", "secret-1")))
+	})
+}
+
+func TestALinkThatWhereDropsCannotFailAListener(t *testing.T) {
+	for _, usesFanout := range []bool{false, true} {
+		withReaderOfAll(t, func(t *testing.T, _ *eventstoretest.Server, root, user *eventstore.Client) {
+			write := func() {
+				appendTo(t, root, "account-1", "a")
+				linkTo(t, root, "links", "0@$secret")
+			}
+			write()
+			cfg := onAll(eventstore.Category("account"))
+			if usesFanout {
+				useFanout(t, user, &cfg)
+			}
+			var got, patched named
+			l, err := listener.New(user, cfg, got.handle)
+			require.NoError(t, err)
+			require.ErrorContains(t, checkBriefly(t, l, -time.Second), "0@account-1")
+			stop := start(t, l)
+			write()
+			require.NoError(t, errors.Join(catchUpWithin(t, l, time.Second), checkBriefly(t, l, 0), waitBriefly(t, l, "account-1", 1)))
+			_, err = l.RunPatch(t.Context(), listener.PatchConfig{}, patched.handle)
+			require.NoError(t, errors.Join(err, stop()))
+			want := []string{"0@account-1", "1@account-1"}
+			require.Equal(t, want, got.get())
+			require.Equal(t, want, patched.get())
+		})
+	}
+}
+
+// The search has read the link without its target, so Pick cannot say whether the handler gets it.
+func TestWaitForALinkBesideADeniedOne(t *testing.T) {
+	withReaderOfAll(t, func(t *testing.T, _ *eventstoretest.Server, root, user *eventstore.Client) {
+		appendTo(t, root, "account-1", "stuck")
+		linkTo(t, root, "favorites", "0@account-1")
+		linkTo(t, root, "links", "0@$secret")
+		cfg := onAll(eventstore.StreamPrefix("favorites"))
+		cfg.Pick = func(e eventstore.ResolvedEvent) bool { return e.Event.Type == "stuck" }
+		open := make(chan struct{})
+		l := stuckAt(t, user, cfg, open)
+		stop := start(t, l)
+		require.ErrorIs(t, waitBriefly(t, l, "favorites", 0), context.DeadlineExceeded)
+		close(open)
+		require.NoError(t, errors.Join(waitBriefly(t, l, "favorites", 0), stop()))
+	})
+}
