@@ -94,7 +94,8 @@ func (p Page) Version() ExpectedVersion { return ExpectedVersion(p.Last) }
 
 // ReadPage reads one page of up to count events, where count is between 1 and [MaxPageSize]. It returns the same errors
 // as [Client.ReadStream]. To get the next page, call it again with [Page.Next] and a count of at most [Page.NextCount].
-// Separate calls do not notice if the server is restored between them.
+// Separate calls do not notice if the server is restored between them. If ctx is done before a [Filter] has found an event,
+// the page that comes with the error has the Next at which a later call can continue.
 func (c *Client) ReadPage(ctx context.Context, stream string, from Checkpoint, count int, opts ...ReadOption) (Page, error) {
 	page, _, err := c.readPage(ctx, stream, from, count, opts)
 	return page, err
@@ -117,7 +118,7 @@ func (c *Client) readPage(ctx context.Context, stream string, from Checkpoint, c
 	defer r.memory.release(false)
 	for searched := 0; ; {
 		if err := r.read(ctx, 0); err != nil {
-			return Page{Stream: stream, Next: r.next, End: r.end, Last: r.last, NextCount: count}, 0, err
+			return Page{Stream: stream, Next: r.next, End: r.end, Last: r.last, NextCount: int(r.count)}, 0, err
 		}
 		page, err := r.page(count)
 		asked = r.memory.pages.Asked()
@@ -176,12 +177,18 @@ func (c *Client) readEventOfAll(ctx context.Context, at Checkpoint, opts []ReadO
 	if at.IsEnd() {
 		opts = append(opts, Backward())
 	}
+	p, isPosition := at.Position()
+	isExact := isPosition && !at.Exclusive()
+	searchesOn := !isExact && c.transport.Protocol().FillsFilteredPages // such a page ends by time, however near the next match is
 	page, err := c.ReadPage(ctx, AllStreams, at, 1, opts...)
+	for searchesOn && err == nil && len(page.Events) == 0 && !page.End {
+		page, err = c.ReadPage(ctx, AllStreams, page.Next, 1, opts...)
+	}
 	if err != nil {
 		return ResolvedEvent{}, renameOp(err, "read event", AllStreams)
 	}
-	p, isPosition := at.Position()
-	if len(page.Events) == 0 || isPosition && !at.Exclusive() && page.Events[0].Position != p {
+	isOther := isExact && len(page.Events) > 0 && page.Events[0].Position != p
+	if len(page.Events) == 0 || isOther {
 		return ResolvedEvent{}, &OpError{Op: "read event", Stream: AllStreams, Err: ErrEventNotFound}
 	}
 	return page.Events[0], nil

@@ -30,6 +30,9 @@ import (
 // predates a restore ([ErrBeyondEnd], [eventstore.ErrHistoryChanged]), or Run has failed and the store has no leases. A
 // handler must not call CatchUp on its own listener.
 //
+// If very many events that the handler does not get follow the checkpoint, one call may be too short to search them all. The
+// next call continues where it has stopped.
+//
 // With a $ce- or $et- stream or an index, CatchUp also waits for events that the server has not linked or indexed yet.
 // There are these limits:
 //

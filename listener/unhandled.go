@@ -33,7 +33,10 @@ type memo struct {
 }
 
 // stretch is a range without an event for the handler.
-type stretch struct{ from, to eventstore.Checkpoint }
+type stretch struct {
+	from, to eventstore.Checkpoint
+	size     int // of the first page after it, if its search was cut short; otherwise 0
+}
 
 // finding is what a finder has found after a checkpoint.
 type finding struct {
@@ -174,15 +177,22 @@ type scan struct {
 // first returns the first event that a scan wants, or nil. It skips the stretch and extends it, also if it fails.
 func (f *finder) first(ctx context.Context, s *scan, empty *stretch) (*eventstore.ResolvedEvent, error) {
 	if ordering.Before(s.from, empty.from) || !ordering.Before(s.from, empty.to) {
-		*empty = stretch{s.from, s.from}
+		*empty = stretch{from: s.from, to: s.from}
 	}
 	opts := []eventstore.ReadOption{eventstore.Options(f.cfg.CallOptions...)}
 	if s.filter != nil {
 		opts = append(opts, *s.filter)
 	}
 	isAll := s.stream == eventstore.AllStreams
-	for size := 1; !ordering.After(empty.to, s.end) && empty.to != s.end; {
+	size := max(1, empty.size)
+	empty.size = 0
+	for !ordering.After(empty.to, s.end) && empty.to != s.end {
 		page, err := f.client.ReadPage(ctx, s.stream, empty.to, size, opts...)
+		if err != nil && ctx.Err() != nil {
+			// Short calls would never get far if each began with the smallest page. They would not move at all if each began with a
+			// page that takes too long, so the next one asks for half as many events.
+			empty.to, empty.size = ordering.Later(empty.to, page.Next), page.NextCount/2
+		}
 		if errors.Is(err, eventstore.ErrStreamNotFound) && !isAll { // it was just deleted
 			break
 		}

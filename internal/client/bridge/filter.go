@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
@@ -81,7 +82,7 @@ func (r *request) readMatches(ctx context.Context, p *allPage) (err error) {
 	if r.cursor.searches || prefersSearch {
 		return r.searchForward(ctx, p)
 	}
-	logEnd := r.cursor.logEnd
+	logEnd, began := r.cursor.logEnd, time.Now()
 	switch {
 	case !r.isPartOfRead: // a caller of a single page may poll from its Next, which should not stay at the last match
 		logEnd, err = r.lastOf(ctx, nil)
@@ -90,6 +91,11 @@ func (r *request) readMatches(ctx context.Context, p *allPage) (err error) {
 	}
 	if err != nil {
 		return err
+	}
+	p.patience = r.pageTime() * 3 / 2
+	if canSearch && r.isSinglePage() {
+		roundTrip := time.Since(began)
+		p.patience = roundTrip + r.pageTime()/4
 	}
 	err = r.readEventsOfAll(ctx, p, false)
 	r.cursor.logEnd = logEnd
@@ -104,8 +110,21 @@ func (r *request) readMatches(ctx context.Context, p *allPage) (err error) {
 	case !canSearch:
 		return errNoSearch
 	}
-	p.slowAt = r.pageEnd()
 	return r.searchForward(ctx, p)
+}
+
+// isSinglePage reports whether the request is one of ReadPage. Its caller may be a probe with a deadline of a second or two, which
+// learns how far a search has got only from a reply. If the page took longer than that, each probe would search the same events
+// again and none would ever succeed. So the bridge gives up the read after a quarter of the time for a page, and the search
+// after half of it.
+func (r *request) isSinglePage() bool { return r.cfg.OwnClient && !r.isPartOfRead }
+
+// searchEnd returns the time from which a search that begins now ends its page at the next checkpoint.
+func (r *request) searchEnd() time.Time {
+	if r.isSinglePage() {
+		return time.Now().Add(r.pageTime() / 2)
+	}
+	return r.pageEnd()
 }
 
 // afterEvent returns the options of a subscription to the events after one that exists. event is endOfAll if there is
@@ -151,6 +170,7 @@ func (r *request) searchForward(ctx context.Context, p *allPage) error {
 				return nil, 0, errNothingToSearch
 			}
 			start, err := r.startFor(ctx, p.from)
+			p.slowAt = r.searchEnd()
 			return afterEvent(start, p.ResolveLinks, p.filter), subscribing, err
 		},
 		visit: func() bool {

@@ -88,7 +88,8 @@ type allPage struct {
 	from, next Position
 	events     int32
 	slowAt     time.Time
-	end        bool // there are no further events in this direction
+	patience   time.Duration // see filler
+	end        bool          // there are no further events in this direction
 
 	whole Whole // the page that this one is a part of, or nil
 }
@@ -202,6 +203,7 @@ func (r *request) fillAll(ctx context.Context, p *allPage) error {
 func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited bool) (err error) {
 	var disorder error
 	f := filler{
+		patience: p.patience,
 		hasMoved: func() bool { return p.events > 0 },
 		visit: func() bool {
 			if r.got.Content != rpc.HasEvent {
@@ -225,9 +227,6 @@ func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited boo
 			}
 			return filtered(inAll(start, p.Backward, p.ResolveLinks), p.filter), count, err
 		},
-	}
-	if p.filter != nil && p.index == "" && !p.Backward {
-		f.patience = r.pageTime() * 3 / 2
 	}
 	p.end, err = r.fill(ctx, &f)
 	switch {
