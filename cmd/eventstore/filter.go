@@ -72,8 +72,16 @@ func (v *view) source(stream string) source {
 	return s
 }
 
+// dropsLinks reports whether no link is printed, so that none has to be resolved. Servers up to 5.0 refuse a page of $all if the
+// user may not read the target of one link.
+func (s source) dropsLinks() bool {
+	return s.stream == eventstore.AllStreams && (s.noLinks || s.noSystem)
+}
+
 func (s source) picks(e *eventstore.ResolvedEvent) bool {
-	if s.noLinks && e.Link != nil {
+	isRawLink := e.All && e.Original().Type == "$>"
+	isLink := e.Link != nil || isRawLink
+	if s.noLinks && isLink {
 		return false
 	}
 	judged := printedEvent(e) // so that a stream such as $ce-account keeps its events
@@ -92,6 +100,9 @@ func (s source) events(
 ) iter.Seq2[eventstore.ResolvedEvent, error] {
 	if !s.where.IsZero() {
 		opts = append(opts, s.where)
+	}
+	if s.dropsLinks() {
+		opts = append(opts, eventstore.RawLinks())
 	}
 	if s.local.IsZero() && !s.noLinks && !s.noSystem {
 		if count > 0 {

@@ -56,7 +56,7 @@ func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) erro
 		return err
 	}
 	source := l.source(l.Stream)
-	cfg := subscription.Config{Stream: source.stream, From: from.Checkpoint, Where: source.where, Borrowed: true}
+	cfg := subscription.Config{Stream: source.stream, From: from.Checkpoint, Where: source.where, RawLinks: source.dropsLinks(), Borrowed: true}
 	s, err := subscription.Open(history.WithTrail(ctx, &history.Trail{Point: from}), c, cfg)
 	if err != nil {
 		return err
