@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -21,12 +20,11 @@ func withReaderOfAll(t *testing.T, test func(t *testing.T, srv *eventstoretest.S
 	synctest.Test(t, func(t *testing.T) {
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
 		root := srv.Client(t)
-		require.NoError(t, srv.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "reader", FullName: "Reader", Password: "secret-1"}))
-		acl := eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"reader"}}}
+		acl := eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"ops"}}}
 		_, err := root.SetMetadata(t.Context(), eventstore.AllStreams, eventstore.Any, acl)
 		require.NoError(t, err)
 		appendTo(t, root, "$secret", "a")
-		test(t, srv, root, srv.Client(t, eventstore.WithCredentials("reader", "secret-1")))
+		test(t, srv, root, srv.Client(t, eventstore.WithCredentials("ops", "changeit")))
 	})
 }
 

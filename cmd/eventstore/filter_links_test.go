@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -16,18 +15,15 @@ func TestALinkThatIsSkippedCannotFailARead(t *testing.T) {
 	s, err := server.Start(server.Config{Dialect: server.Dialect41()})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
-	users, err := admin.New(strings.Replace(s.HTTPURL(), "http://", "http://admin:changeit@", 1))
-	require.NoError(t, err)
-	require.NoError(t, users.CreateUser(t.Context(), admin.NewUser{Login: "reader", FullName: "Reader", Password: "secret-1"}))
 	root, err := eventstore.Connect(t.Context(), s.AdminURL())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, root.Close()) }()
-	_, err = root.SetMetadata(t.Context(), eventstore.AllStreams, eventstore.Any, eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"reader"}}})
+	_, err = root.SetMetadata(t.Context(), eventstore.AllStreams, eventstore.Any, eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"ops"}}})
 	require.NoError(t, err)
 	_, err = root.Append(t.Context(), "a-1", eventstore.Any, []eventstore.EventData{eventstore.JSONEvent("red", 1), {Type: "$>", Data: []byte("0@$secret")}})
 	require.NoError(t, err)
 
-	asReader := "--connect=" + strings.Replace(s.AdminURL(), "admin:changeit", "reader:secret-1", 1)
+	asReader := "--connect=" + strings.Replace(s.AdminURL(), "admin:changeit", "ops:changeit", 1)
 	for _, flag := range []string{"--no-links", "--no-system"} {
 		require.Equal(t, []string{"0 1"}, data(t, succeed(t, "", "read", "$all", "--filter-stream", "a-", flag, asReader)), flag)
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -16,13 +15,10 @@ import (
 // readerOfAll returns a client of a user who may read $all, but not the stream $secret.
 func (w *world) readerOfAll(t *testing.T, opts ...es.Option) *es.Client {
 	t.Helper()
-	users, err := admin.New("http://admin:changeit@"+w.httpAddr(), es.WithDialer(w.network.Dial))
-	require.NoError(t, err)
-	require.NoError(t, users.CreateUser(t.Context(), admin.NewUser{Login: "reader", FullName: "Reader", Password: "secret-1"}))
-	_, err = w.writer.SetMetadata(t.Context(), es.AllStreams, es.Any, es.StreamMetadata{ACL: &es.ACL{Read: []string{"reader"}}})
+	_, err := w.writer.SetMetadata(t.Context(), es.AllStreams, es.Any, es.StreamMetadata{ACL: &es.ACL{Read: []string{"ops"}}})
 	require.NoError(t, err)
 	w.write(t, "$secret", 1, 1)
-	return w.far(t, w.AdminURL(), append(opts, es.WithCredentials("reader", "secret-1"))...)
+	return w.far(t, w.AdminURL(), append(opts, es.WithCredentials("ops", "changeit"))...)
 }
 
 func (w *world) link(t *testing.T, stream string, targets ...string) {
