@@ -20,11 +20,10 @@ import (
 //
 // Prefer prefixes, which are faster than regular expressions. Regular expressions have .NET syntax and semantics, as on
 // the server: \w, \d, \s and \b are Unicode-aware, and $ also matches before a final newline. Where the client filters,
-// it translates the pattern for package regexp, and a call fails with [ErrArgument] if there is no translation. So only
-// a server can apply these:
+// it matches in linear time, and a call fails with [ErrArgument] if the pattern does not allow that. So only a server can
+// apply these:
 //   - lookaheads, lookbehinds, backreferences, atomic groups and conditionals
-//   - class subtractions such as [a-z-[aeiou]], and escapes such as \cJ and \142
-//   - more than 1,000 repetitions, and $ both with and without (?m)
+//   - more than 1,000 repetitions
 //
 // A pattern that only Go accepts, such as (?P<name>x), is applied by the client with Go semantics. .NET misreads POSIX
 // classes such as [[:alpha:]], so servers get their ranges instead.

@@ -69,6 +69,10 @@ func (h historyCheck) compareRecord(ctx context.Context, m recordMark) (verdict 
 		read = h.readAll
 	}
 	page, err := read(ctx, m.At, opts)
+	if m.Target != uuid.Nil && errors.Is(err, ErrAccessDenied) {
+		// A live link arrives with its target even if the user may not read that. The link's own ID must do then.
+		page, err = read(ctx, m.At, h.options(RawLinks()))
+	}
 	number, isNumber := m.At.Number()
 	switch {
 	case errors.Is(err, ErrHistoryChanged):

@@ -33,7 +33,6 @@ type pageReader struct {
 	before        *Position           // the read began after this position, but returns only the events before it
 	keep          func(Position) bool // selects the events of the current page that are returned. nil: all
 	serverFilter  *pb.Filter          // nil without a filter, and when the server cannot apply it
-	category      *struct{}           // always nil
 	clientFilters bool                // the current page may have events that the filter does not select
 	isSeeking     bool                // the filter has left out all events that the current page has examined
 	first         ResolvedEvent       // the first event of a filtered page, until the caller has it

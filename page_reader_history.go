@@ -47,11 +47,11 @@ func (r *pageReader) read(ctx context.Context, left int64) error {
 	}
 }
 
-// reliesOnConnection reports whether the next page builds on earlier replies: the read has returned events, its filter has left
-// out some, or it skips what a node has indexed.
+// reliesOnConnection reports whether the next page builds on earlier replies: the read has returned events, or its filter has
+// left out some.
 func (r *pageReader) reliesOnConnection() bool {
 	hasSearched := r.options.filter != nil && r.next != r.trail.resume
-	return !r.trail.mark.IsZero() || hasSearched || r.category != nil
+	return !r.trail.mark.IsZero() || hasSearched
 }
 
 // dropPage forgets the rest of the current page, and makes the next one begin at from.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -71,4 +72,31 @@ func TestWaitForALinkBesideADeniedOne(t *testing.T) {
 		close(open)
 		require.NoError(t, errors.Join(waitBriefly(t, l, "favorites", 0), stop()))
 	})
+}
+
+// A live link arrives with its target, and can be the record with which a later run checks its checkpoint.
+func TestACheckpointAtADeniedLink(t *testing.T) {
+	t.Setenv(string(testenv.GRPC), "") // newer servers do not send the link
+	for _, isLive := range []bool{false, true} {
+		withReaderOfAll(t, func(t *testing.T, _ *eventstoretest.Server, root, user *eventstore.Client) {
+			var got named
+			l, err := listener.New(user, onAll(eventstore.Category("account")), got.handle)
+			require.NoError(t, err)
+			if !isLive {
+				linkTo(t, root, "links", "0@$secret")
+			}
+			stop := start(t, l)
+			if isLive {
+				linkTo(t, root, "links", "0@$secret")
+			}
+			time.Sleep(time.Minute)
+			require.Equal(t, endOfLog(t, root), l.Status().Checkpoint)
+			require.NoError(t, stop())
+
+			appendTo(t, root, "account-1", "a")
+			stop = start(t, l)
+			require.NoError(t, errors.Join(catchUpWithin(t, l, time.Second), stop()))
+			require.Equal(t, []string{"0@account-1"}, got.get())
+		})
+	}
 }

@@ -195,7 +195,6 @@ func connect(s *settings, newSink func(sinkBase) (sink, error)) *Listener {
 	}
 	l.leases = &leaseHolder{settings: s, tracker: l.tracker, problems: problems, work: l.follower, use: l.sinks.use}
 	l.prober = &prober{finder: finder{settings: s}, tracker: l.tracker, heldLog: l.heldLog, report: l.tracker.report}
-	l.waiting.finder = &l.prober.finder
 	return l
 }
 

@@ -57,12 +57,6 @@ func TestASearchThatIsCutShortKeepsItsProgress(t *testing.T) {
 				require.NoError(t, start(t, stuckAt(t, c, cfg, nil))())
 				buryDeeply(t, c)
 
-				slowDownPages(srv, 150*time.Millisecond)
-				for stream, number := range map[string]int64{"account-1": 0, "other-1": 29_999} {
-					l := stuckAt(t, c, cfg, nil)
-					require.NoError(t, repeatBriefly(t, func(ctx context.Context) error { return l.WaitFor(ctx, stream, number) }), stream)
-				}
-
 				slowDownPages(srv, 400*time.Millisecond)
 				l := stuckAt(t, c, cfg, nil)
 				require.NoError(t, repeatBriefly(t, func(ctx context.Context) error { return l.Check(ctx, 0) }))
@@ -70,17 +64,4 @@ func TestASearchThatIsCutShortKeepsItsProgress(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestWaitForDoesNotSkipAnUnhandledEventAmongOthers(t *testing.T) {
-	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		l := stuckAt(t, c, onAll(eventstore.EventTypePrefix("a")), nil)
-		appendTo(t, c, "account-1", "a")
-		require.NoError(t, start(t, l)())
-		bury(t, c)
-		appendTo(t, c, "account-1", "a")
-		bury(t, c)
-		require.ErrorIs(t, waitBriefly(t, l, "account-1", 1), context.DeadlineExceeded)
-		require.ErrorIs(t, waitBriefly(t, l, "other-1", 17_999), context.DeadlineExceeded)
-	})
 }

@@ -176,7 +176,7 @@ func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 	if len(s.seen) == 0 {
 		return nil
 	}
-	isPlace := isPassed || s.read >= maxSearch
+	isPlace := isPassed || s.read >= 2*maxSearch
 	if !isPlace {
 		var err error
 		isPlace, err = s.isDelivered(e)
@@ -207,7 +207,6 @@ func (s *search) see(name eventName, e *eventstore.ResolvedEvent) {
 func (s *search) foundAt(place eventstore.Checkpoint) {
 	for _, w := range s.seen {
 		w.found(place, s.end)
-		w.isFarBack = s.read >= maxSearch
 	}
 	s.seen = nil
 }
@@ -225,7 +224,6 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 			if original != nil {
 				age = original.Created.Sub(w.created)
 			}
-			isEarlier := age > 0 || e.All && age == 0 // the log has the event, whereas its link may be yet to come
 			switch {
 			case w.created.IsZero(): // the event was removed
 				if s.read < maxSearch && ordering.After(placeOf(e), w.place) {
@@ -236,8 +234,7 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 				// A later event would not do for a listener of an index, whose checkpoint passes no other events of the log.
 				w.record = eventstore.AtPosition(w.position)
 				w.found(w.record, s.end)
-				w.isFarBack = true
-			case age > clockSlack && isPassed, isEarlier && s.read >= maxSearch:
+			case age > clockSlack && isPassed, age > 0 && s.read >= maxSearch:
 				s.seen = append(s.seen, w)
 			case written.Before(w.created), !ordering.After(placeOf(e), w.place):
 				w.place = s.end

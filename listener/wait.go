@@ -79,8 +79,8 @@ var (
 // Each call reads its event and searches the followed stream for it, backward from the end. It rereads the event every
 // 5 s, and once more at the end unless the listener remembers it. Concurrent calls share the search and the checkpoint
 // reads. If the event is not among the last 4,096, WaitFor may wait for a later event instead, which it identifies by
-// timestamp, so the clocks of a cluster must agree. If the listener filters out thousands of consecutive events, WaitFor
-// searches them once, as [Listener.CatchUp] does.
+// timestamp, so the clocks of a cluster must agree. If the listener filters out thousands of consecutive events, the
+// wait can take 30 s, because that is how often the checkpoint advances past them.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
 	if err := l.waitInUnits(ctx, stream, number); err != nil {
 		return fmt.Errorf("listener %q: wait for event %d@%s: %w", l.cfg.Name, number, stream, err)
@@ -102,7 +102,6 @@ type waiting struct {
 	recent   *recent
 	failures *failureLog
 	heldLog  *heldLog
-	finder   *finder
 	isInside func(context.Context) bool // the context is that of the handler
 
 	mu      sync.Mutex // wake locks it during an update, so progress must not be called while it is locked

@@ -33,9 +33,8 @@ type waiter struct {
 	done     chan error // the goroutine of the waiters sends the result, once and without waiting
 
 	// If isFound, the wait is over when the checkpoint is after place. Otherwise the event is not before place.
-	place     eventstore.Checkpoint
-	isFound   bool
-	isFarBack bool // the search has read thousands of events, so place may be later than necessary
+	place   eventstore.Checkpoint
+	isFound bool
 
 	record     eventstore.Checkpoint // at the event or its link in the followed stream; Start if the search has not read it
 	doubtUntil time.Time             // when the wait ends, because the event or its link seems to be removed; zero otherwise
@@ -209,14 +208,14 @@ func (g *waiting) serveWaiters(ctx context.Context, ws *waiters) {
 func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoint, error) {
 	now := g.progress.snapshot()
 	at, mark := now.status.Checkpoint, now.doubtfulMark(g.client.Transport().Connection())
-	note, point := now.held.note, history.Point{Checkpoint: at, Mark: now.mark}
+	note := now.held.note
 	if !now.isSubscribed && len(list) > 0 {
 		own, err := g.ids.loadOwn(ctx, g.cfg.Store)
 		if err != nil {
 			return eventstore.Start, err
 		}
 		at, note = splitNote(own.Checkpoint)
-		mark, point = own.Mark, history.Point{Checkpoint: at, Mark: own.Mark}
+		mark = own.Mark
 	}
 	if at.IsEnd() { // the listener has not begun yet
 		at = eventstore.Start
@@ -230,35 +229,7 @@ func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoi
 	}
 	searchErr := findPlaces(ctx, g.settings, list, at)
 	g.recallDoubtful(list)
-	if searchErr == nil {
-		searchErr = g.skipOthers(ctx, list, point)
-	}
 	return at, cmp.Or(searchErr, g.checkWithinStream(ctx, list, at, mark))
-}
-
-// skipOthers moves the place of a waiter back to the checkpoint if the handler gets no event between the two. The checkpoint
-// passes such events only every 30 s, and never while no instance runs. The finder remembers how far it has got, so calls with
-// short deadlines get through any number of them.
-func (g *waiting) skipOthers(ctx context.Context, list []*waiter, at history.Point) error {
-	list = slices.DeleteFunc(slices.Clone(list), func(w *waiter) bool { return !w.isFarBack || w.isPassedBy(at.Checkpoint) })
-	isKnown := !at.Checkpoint.IsEnd() && !g.index().IsUserDefined() // only the server knows what such an index will get
-	if len(list) == 0 || !g.picks() || !isKnown {
-		return nil
-	}
-	found, err := g.finder.find(ctx, &readModel{at: at})
-	if err != nil {
-		return err
-	}
-	handledUntil := found.end
-	if found.next != nil && !found.isUnderived {
-		handledUntil = placeOf(found.next)
-	}
-	for _, w := range list {
-		if ordering.After(handledUntil, w.place) {
-			w.place = at.Mark.At // Start if there is no mark
-		}
-	}
-	return nil
 }
 
 // finishWaiters gives their results to the waiters that have one after a look.

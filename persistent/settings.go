@@ -93,7 +93,7 @@ type Settings struct {
 	// ExtraStatistics makes the server measure the processing time of messages.
 	ExtraStatistics bool
 	// Where makes the server filter a group on [eventstore.AllStreams]. Only Create accepts a filter, which implies
-	// RawLinks. Indexes and [eventstore.Category] are rejected, because servers do not support groups on an index.
+	// RawLinks. Indexes and [eventstore.Category] are rejected, because servers cannot apply them to a group.
 	//
 	// Deprecated: use [Config.Where], because a group with a server-side filter can lose events. The server advances its
 	// checkpoint past events that it has not delivered yet, and skips them after a restart, an election or an Update.

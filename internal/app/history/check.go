@@ -64,6 +64,9 @@ func (s Stream) CheckPosition(ctx context.Context, from eventstore.Checkpoint) e
 // markBefore reads the last record before a checkpoint. The mark is zero if there is none.
 func (s Stream) markBefore(ctx context.Context, at eventstore.Checkpoint) (Mark, error) {
 	opts := s.options(eventstore.Backward(), eventstore.Limit(1))
+	if s.isAll() { // the record may be a link whose target the user may not read
+		opts = append(opts, eventstore.RawLinks())
+	}
 	number, isNumber := at.Number()
 	switch p, isPosition := at.Position(); {
 	case isPosition && at.Exclusive():
