@@ -25,7 +25,9 @@ func (s *Subscription) Ack(_ context.Context, m ...*Message) error {
 			s.window.remove(m)
 			s.acks = append(s.acks, m.id)
 			s.stats.Acked++
-			s.sizing.failures = 0
+			if !s.earlier.hasFailed(m) {
+				s.sizing.outcomes.addSuccess()
+			}
 			s.earlier.noteAck(m, s.sizing.size)
 		}
 	}

@@ -23,10 +23,15 @@ type Config struct {
 	// in memory. The worker uses a smaller window while its handlers cannot finish that many in time.
 	//
 	// By default the window starts at 10, and Run grows it up to 8,192 messages or about 4 MiB while handlers are idle.
-	// It does not grow beyond the number of handlers if the group is pinned, and not at all with fewer than 3 retries.
+	// It does not grow beyond the number of handlers if the group is pinned or the worker cannot read its strategy, and
+	// not at all with fewer than 3 retries.
+	//
+	// While most messages fail, the default window returns to 10, so that an outage or a rate limit parks few of them. In
+	// exchange, a hundred bad messages in a row delay the good ones by minutes. Failures do not shrink a Window that you set.
 	//
 	// To change its window, a worker lets its handlers finish, leaves the group and joins again. That costs each message in the
 	// window a retry, so it grows at most MaxRetries-2 times in a row. Only this worker still keeps the delay of a failed one.
+	// With Recv, the window changes only at a moment when you have answered all messages.
 	Window int
 	// AckEvery is the number of acks that are sent in one batch, capped at Window and at 2,000. A smaller batch is sent
 	// after AckAfter, when the window changes or blocks Recv, on Close, and when Run returns. Default: half of Window.
@@ -45,7 +50,7 @@ type Config struct {
 	// messages are parked too early. Servers older than 4.1 do not report [Message.Retries], so they park the message
 	// themselves.
 	//
-	// By default Run asks the server for the setting when a handler fails. Any user may do that over gRPC, but only
+	// By default the worker asks the server for the setting when it needs it. Any user may do that over gRPC, but only
 	// administrators over TCP.
 	MaxRetries int
 	// StallAfter is how long a stall must last before [NoticeNotJoined] or [NoticeWindowFull] is reported. Default:

@@ -150,7 +150,9 @@ func (s *Subscription) joined(x *transport.Exchange, m *pb.PersistentSubscriptio
 	if !s.wasJoined || took < z.roundTrip {
 		z.roundTrip = took
 	}
-	if s.wasJoined && !isResized {
+	if isResized {
+		s.stats.Resizes++
+	} else if s.wasJoined {
 		kind = NoticeRejoined
 		s.stats.Rejoins++
 	}
@@ -288,6 +290,7 @@ func (s *Subscription) decodePending(ctx context.Context, x *transport.Exchange)
 	s.pending = s.pending[n:]
 	s.deadJoins = 0
 	s.retries.Received()
+	s.warnOfExtraRetries(ctx, slab)
 	s.mu.Lock()
 	defer s.unlock()
 	if len(s.ready) > 0 { // from returnToRecv, or held back by a resize

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -56,16 +58,43 @@ func (s *Subscription) isLastRetry(retries int, g *groupconfig.Group) bool {
 	return g != nil && retries >= g.MaxRetries
 }
 
+// warnOfExtraRetries names the messages that have arrived with more retries than the group allows. Over gRPC a server counts
+// a lost worker as a retry but does not park for it, so a message that kills its worker comes back for ever. Parking by that
+// count would take the good messages of the same window along. The caller must not hold mu.
+func (s *Subscription) warnOfExtraRetries(ctx context.Context, arrived []Message) {
+	if !slices.ContainsFunc(arrived, func(m Message) bool { return m.Retries > 0 }) {
+		return
+	}
+	if s.cfg.MaxRetries == 0 && s.client.Transport().GRPC() {
+		s.needSettings(ctx) // now, because the process may not survive the first handler
+	}
+	g := s.settings.last.Load()
+	for i := range arrived {
+		m := &arrived[i]
+		if s.isLastRetry(m.Retries-1, g) {
+			s.loggerOf(m).WarnContext(ctx, "a message has more retries than MaxRetries", slog.Int("retries", m.Retries),
+				slog.String("why", "workers have left or crashed while they had it; if they keep crashing, "+
+					"set Config.Window to 1 to see which message causes it, and park that one"))
+		}
+	}
+}
+
 // settingsCache has the settings of the group, as they were last read.
 type settingsCache struct {
 	last  atomic.Pointer[groupconfig.Group] // nil if they are not known
 	given *groupconfig.Group                // by CreateAndJoin, for a user who may not read them; otherwise nil
 
-	wanted chan struct{} // gets one value, once there are enough messages for the size of the window to matter
+	// rejoins is the subscription's Stats.Rejoins when they were read. An Update drops all workers, so the settings may
+	// be outdated after a rejoin.
+	rejoins      atomic.Int64
+	isUnreadable atomic.Bool // the last attempt to read them has failed
+
+	// wanted tells Run to read them, once there are enough messages for the size of the window to matter. One value
+	// stands for any number of requests.
+	wanted chan struct{}
 
 	lock    chan struct{} // holds a value while they are read, and guards what follows
 	expires time.Time
-	rejoins int64 // of the subscription, when they were read
 }
 
 // groupSettings returns the settings of the group, or nil if they cannot be read. It reads them again after a second, and
@@ -80,14 +109,36 @@ func (s *Subscription) groupSettings(ctx context.Context) *groupconfig.Group {
 	case <-ctx.Done():
 		return nil
 	}
-	if rejoins := s.Stats().Rejoins; rejoins != c.rejoins || !time.Now().Before(c.expires) {
+	rejoins := s.Stats().Rejoins
+	if rejoins != c.rejoins.Load() || !time.Now().Before(c.expires) {
 		g, err := groupconfig.Current(ctx, s.client, s.stream, s.group, s.opts...)
-		if c.rejoins, c.expires = rejoins, time.Now().Add(settingsMaxAge); errors.Is(err, eventstore.ErrAccessDenied) {
+		c.expires = time.Now().Add(settingsMaxAge)
+		if errors.Is(err, eventstore.ErrAccessDenied) {
 			g, c.expires = c.given, time.Now().Add(deniedMaxAge)
 		}
 		c.last.Store(g)
+		c.rejoins.Store(rejoins)
+		c.isUnreadable.Store(g == nil)
 	}
 	return c.last.Load()
+}
+
+// currentSettings returns the settings that were read since the last rejoin, or nil. The caller holds mu.
+func (s *Subscription) currentSettings() *groupconfig.Group {
+	if s.settings.rejoins.Load() != s.stats.Rejoins {
+		return nil
+	}
+	return s.settings.last.Load()
+}
+
+// needSettings reads the settings unless the current ones are known. The caller must not hold mu.
+func (s *Subscription) needSettings(ctx context.Context) {
+	s.mu.Lock()
+	isKnown := s.currentSettings() != nil
+	s.mu.Unlock()
+	if !isKnown {
+		s.groupSettings(ctx)
+	}
 }
 
 // lookupContext returns the context of a request that the program has not asked for, and that a worker can do without.
@@ -112,6 +163,11 @@ type failure struct {
 	due     time.Duration // the end of the delay, since the epoch
 }
 
+func (e *earlier) hasFailed(m *Message) bool {
+	_, isKnown := e.failed[m.id]
+	return isKnown
+}
+
 func (e *earlier) noteAck(m *Message, window int) {
 	if len(e.acked) >= max(len(e.ackedBefore), min(window, largestWindow)) { // an earlier window may have been larger
 		e.acked, e.ackedBefore = e.ackedBefore, e.acked
@@ -127,8 +183,8 @@ func (s *Subscription) noteFailures(all []*Message, due time.Duration) {
 		maps.DeleteFunc(s.earlier.failed, func(_ uuid.UUID, f failure) bool { return f.due < time.Since(s.epoch) })
 	}
 	for _, m := range all {
-		if m.Retries == 0 {
-			s.sizing.failures++
+		if !s.earlier.hasFailed(m) {
+			s.sizing.outcomes.addFailure(time.Since(s.epoch))
 		}
 		s.earlier.failed[m.id] = failure{m.Retries + 1, due}
 	}
@@ -151,7 +207,10 @@ func (s *Subscription) admit(m *Message, f failure) bool {
 			s.startAckTimer()
 			return false
 		}
-		m.Retries = max(m.Retries, f.retries)
+		// An old server has counted from 1 again since the resize, so its count stays too low for all later attempts.
+		if f.retries > 0 {
+			m.Retries = max(m.Retries, s.earlier.failed[m.id].retries)
+		}
 	}
 	s.window.add(m, s.sizing.size)
 	m.answered = m.taken < f.due

@@ -91,7 +91,8 @@ func (s *Subscription) addHandlers(n int) {
 	z := &s.sizing
 	z.running += n
 	size := min(z.running, s.firstSize())
-	if size > z.size && z.resize == nil && s.exchange != nil && s.hasSpareRetry() {
+	mayGrow := s.hasSpareRetry() && !z.outcomes.forbidGrowth(time.Since(s.epoch))
+	if size > z.size && z.resize == nil && s.exchange != nil && mayGrow {
 		z.resize = &resize{size: size}
 	}
 }
@@ -114,9 +115,12 @@ func (s *Subscription) watch(ctx context.Context) {
 		select {
 		case <-ticker.C:
 			s.reportFullWindow()
+			s.mu.Lock()
+			s.askForSettings() // the last attempt to read them may have failed
+			s.mu.Unlock()
 		case <-s.settings.wanted:
-			s.groupSettings(ctx)
-			if s.cfg.Where.IsZero() { // Join has not done it
+			s.needSettings(ctx)
+			if !s.hasRecordedWhere.Load() { // Join does it only for a worker with a filter
 				s.recordWhere(ctx, false)
 			}
 		case <-ctx.Done():

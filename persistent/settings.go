@@ -68,10 +68,10 @@ type Settings struct {
 	// MaxRetries is how many times a message is redelivered before it is parked. With 0, the first failure parks it.
 	// Default: 10.
 	//
-	// Use at least 1. Since 20.10.2, servers count a lost connection as a failure of every message in flight on it,
-	// even if no handler has seen the message, so with 0 a crashing worker parks messages. These servers also stop at
-	// the first message that they park for this reason, and redeliver the connection's other messages only after
-	// MessageTimeout. Close never parks a message, but uses up one retry of each message in flight.
+	// Use at least 1. Since 20.10.2, a lost connection or Close uses up one retry of every message in flight, even if no
+	// handler has seen it. Only a lost TCP connection also parks: the server stops at the first message that has no retries
+	// left, and redelivers the connection's other messages only after MessageTimeout. Over gRPC a message that crashes its
+	// worker is redelivered for ever, and the worker logs a warning when it arrives with more than MaxRetries retries.
 	MaxRetries int
 	// Buffer is the number of events that the server holds for the group, besides those in flight. Default: 500.
 	Buffer int

@@ -16,16 +16,17 @@ import (
 //   - The next message has waited for a quarter of its timeout. It is not handled, and the window shrinks to the handlers.
 //   - Handlers are idle although the window is in use. It grows to cover the round trip and the messages that wait for a
 //     retry, but not beyond what the handlers finish in an eighth of the timeout.
-//   - The window is far above its limit, because messages have become large or all of them fail.
+//   - Most messages fail. The window returns to defaultWindow; see outcomes.go.
+//   - The window is far above its limit, because messages have become large.
 //
 // The callers of the methods in this file hold mu.
 
 const (
 	largestWindow   = 8192    // a server sorts the messages of a worker that leaves in quadratic time
 	windowBytes     = 4 << 20 // a server closes a TCP connection when 10 MiB wait to be sent
-	outageWindow    = 128     // while all messages fail, a larger window only parks more of them
 	keptRetries     = 2       // of a message, which a window does not use to grow
 	measurementTime = 100 * time.Millisecond
+	failingPatience = time.Minute // with a long timeout, one long job must not stop all other handlers
 )
 
 // sizing has the size of the window, and the measurements from which it follows. Times are since the epoch.
@@ -34,13 +35,13 @@ type sizing struct {
 	resize *resize // from the decision until the next confirmation; otherwise nil
 	advice error   // which unlock logs
 
-	arrived   int           // messages, up to defaultWindow
+	arrived   int           // messages since the last loss, up to defaultWindow
 	running   int           // handlers of Run
 	mostTaken int           // the most messages that callers of Recv have had at once
 	roundTrip time.Duration // of the fastest join
 	handling  average       // nanoseconds for a message
 	bytes     average       // of a message
-	failures  int           // of first deliveries, since the last ack
+	outcomes  outcomes      // of the last messages
 	resizes   int           // in a row, each of which may have used a retry of the same message
 	calmAt    time.Duration // when that row ends
 
@@ -49,7 +50,8 @@ type sizing struct {
 	finished    int
 }
 
-// resize is a change of the window. No message is delivered meanwhile.
+// resize is a change of the window. No message is delivered meanwhile. Only Run has patience, because a caller of Recv may
+// answer its messages only after it has received more.
 type resize struct {
 	size     int
 	patience time.Duration // it is given up if a handler has had its message for longer
@@ -96,10 +98,21 @@ func (s *Subscription) timeout() time.Duration {
 func (s *Subscription) noteArrivals(n, bytes int) {
 	z := &s.sizing
 	z.bytes.add(float64(bytes/n), slabSize)
-	if z.arrived < defaultWindow && z.arrived+n >= defaultWindow && s.settings.last.Load() == nil {
-		s.settings.wanted <- struct{}{}
+	if z.arrived < defaultWindow {
+		z.arrived = min(z.arrived+n, defaultWindow)
+		s.askForSettings()
 	}
-	z.arrived = min(z.arrived+n, defaultWindow)
+}
+
+// askForSettings lets Run learn the settings of the group, if there are enough messages for the size of the window to matter.
+func (s *Subscription) askForSettings() {
+	if s.sizing.arrived < defaultWindow {
+		return
+	}
+	select {
+	case s.settings.wanted <- struct{}{}:
+	default:
+	}
 }
 
 // hasSpareRetry reports whether a message can still fail keptRetries times after one more resize.
@@ -120,8 +133,10 @@ func (s *Subscription) checkWait(waited time.Duration) {
 		return // the caller of Recv has paused for another reason
 	}
 	z.resize = &resize{size: min(z.handlers(), z.size), isLate: true}
-	if z.running > 0 && z.meanTime() < 3*longest {
-		z.resize.patience = 3 * longest
+	if z.running > 0 {
+		// If the worker gave up sooner, its handlers would go on with messages that expire in their hands, or have expired
+		// already, and the server would give the whole window to other workers as well.
+		z.resize.patience = s.timeout()
 	}
 }
 
@@ -155,6 +170,11 @@ func (s *Subscription) decideSize(elapsed time.Duration) {
 	isStarved := isIdle && isUsed && 2*wanted >= 3*z.size
 	switch {
 	case z.resize != nil:
+	case z.outcomes.mostlyFail() && s.cfg.Window == 0 && z.size > defaultWindow:
+		z.resize = &resize{size: defaultWindow}
+		if z.running > 0 {
+			z.resize.patience = failingPatience
+		}
 	case z.size > 2*limit, isStarved && 2*size >= 3*z.size:
 		z.resize = &resize{size: size}
 		if z.running > 0 {
@@ -169,21 +189,28 @@ func (s *Subscription) decideSize(elapsed time.Duration) {
 
 // sizeLimit returns the largest window, and what the user can do if that is too small.
 func (s *Subscription) sizeLimit() (limit int, advice string) {
-	z, first, g := &s.sizing, s.firstSize(), s.settings.last.Load()
+	z, first, g := &s.sizing, s.firstSize(), s.currentSettings()
 	switch {
 	case s.cfg.Window > 0:
-		return first, "increase Config.Window, or leave it 0"
+		limit, advice = first, "increase Config.Window, or leave it 0"
 	case z.running == 0: // the caller of Recv may rely on the window to limit its goroutines
-		return first, "set Config.Window, or use Run"
-	case g != nil && strings.HasPrefix(g.Strategy, string(StrategyPinned)):
+		limit, advice = first, "set Config.Window, or use Run"
+	case g == nil && !s.settings.isUnreadable.Load(): // the group may be pinned, and the answer is on its way
+		limit = max(first, z.size)
+	case g == nil:
+		limit, advice = max(first, z.size), "set Config.Window, or use CreateAndJoin, because the worker could not read the group's strategy"
+	case strings.HasPrefix(g.Strategy, string(StrategyPinned)):
 		limit, advice = first, "set Config.Window, because a worker that changes its window would move streams between pinned workers"
-	case z.failures >= min(z.size/2, outageWindow):
-		limit = max(first, outageWindow)
 	default:
 		limit, advice = max(first, min(largestWindow, windowBytes/max(int(z.bytes.mean), 1))), "set Config.Window, or run more workers"
 	}
-	if limit > z.size && !s.hasSpareRetry() {
+	isAutomatic := s.cfg.Window == 0 && z.running > 0
+	switch {
+	case 2*limit < 3*z.size: // too small a step to grow
+	case isAutomatic && !s.hasSpareRetry():
 		return max(z.size, defaultWindow), "set Config.Window, because the group has too few retries for a worker to change its window"
+	case z.outcomes.forbidGrowth(time.Since(s.epoch)):
+		return max(z.size, min(limit, defaultWindow)), ""
 	}
 	return limit, advice
 }
@@ -196,17 +223,30 @@ func (s *Subscription) continueResize() {
 	if r == nil || r.hasLeft || s.exchange == nil {
 		return
 	}
-	oldest := s.window.messages.First()
-	for oldest != nil && oldest.answered {
-		oldest = oldest.inWindow.Next()
-	}
+	now := time.Since(s.epoch)
+	oldest := s.oldestAwaited(now)
 	switch {
-	case oldest != nil && time.Since(s.epoch)-oldest.taken >= r.patience:
+	case oldest != nil && now-oldest.taken >= r.patience:
 		s.sizing.resize = nil
 	case oldest == nil && s.sendAcks() == nil:
 		r.hasLeft = s.exchange.Err() == nil
 		_ = s.exchange.Close()
 	}
+}
+
+// oldestAwaited returns the oldest message for whose handler the resize waits, or nil.
+func (s *Subscription) oldestAwaited(now time.Duration) *Message {
+	z := &s.sizing
+	isShrinking := z.running > 0 && z.resize.size < z.size
+	for m := s.window.messages.First(); m != nil; m = m.inWindow.Next() {
+		// A handler that hangs must not keep the window of Run from shrinking. After the timeout the server has redelivered
+		// its message anyway, so that leaving costs only the late ack.
+		isAbandoned := isShrinking && now-m.taken >= s.timeout()
+		if !m.answered && !isAbandoned {
+			return m
+		}
+	}
+	return nil
 }
 
 // hasLeftToResize reports whether the subscription has closed its exchange itself, and has not joined again yet.
@@ -217,7 +257,7 @@ func (s *Subscription) setNextSize() {
 	z := &s.sizing
 	if !z.hasLeftToResize() {
 		z.size, z.resize = min(z.size, s.firstSize()), nil // a large window may have cost the connection
-		s.earlier = newEarlier()
+		z.arrived, s.earlier = 0, newEarlier()
 		return
 	}
 	s.earlier.carried = maps.Clone(s.earlier.failed)

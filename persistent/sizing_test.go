@@ -219,7 +219,8 @@ func TestChangingHandlerTimesRepeatNothing(t *testing.T) {
 	}
 }
 
-// The server forgets the number of retries at each change of the window.
+// The server forgets the number of retries at each change of the window. The slow message causes such changes, which
+// also hit the other bad messages between their attempts.
 func TestASlowBadMessageIsParkedOnAnOldServer(t *testing.T) {
 	inWorlds(t, []setup{tcp41}, func(t *testing.T, w *world) {
 		o := w.work(load{events: 1500, handlers: 1, roundTrip: 20 * time.Millisecond, isBad: onePercent, takes: func(n int64) time.Duration {
@@ -228,16 +229,42 @@ func TestASlowBadMessageIsParkedOnAnOldServer(t *testing.T) {
 			}
 			return time.Millisecond
 		}})
-		attempts := slices.DeleteFunc(o.calls, func(c call) bool { return c.number != 337 })
-		require.LessOrEqual(t, len(attempts), 1+persistent.DefaultSettings().MaxRetries)
+		attempts := map[int64]int{}
+		for _, c := range o.calls {
+			attempts[c.number]++
+			require.LessOrEqual(t, attempts[c.number], 1+persistent.DefaultSettings().MaxRetries, "event %d", c.number)
+		}
 	})
 }
 
-func TestARunOfBadMessagesDoesNotStopTheGoodOnes(t *testing.T) {
-	for _, delay := range []time.Duration{0, 20 * time.Second} {
+func TestRetriesCountOnAfterAResizeOnAnOldServer(t *testing.T) {
+	inWorlds(t, []setup{tcp41}, func(t *testing.T, w *world) {
+		w.fill(1, 0)
+		sub, err := persistent.CreateAndJoin(t.Context(), w.far(20*time.Millisecond, nil), persistent.Config{Stream: stream, Group: group}, persistent.DefaultSettings())
+		require.NoError(t, err)
+		var retries []int
+		w.runFor(sub, 5*time.Minute, 1, func(m *persistent.Message) error {
+			if m.Event.Number > 0 {
+				return nil
+			}
+			retries = append(retries, m.Retries)
+			if len(retries) == 6 {
+				w.fill(200, 0) // the window grows
+			}
+			return errors.New("broken")
+		})
+		require.Positive(t, sub.Stats().Resizes)
+		require.Equal(t, []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10}, retries)
+	})
+}
+
+// The run looks like an outage, so the default window takes ten messages at a time through their retries.
+func TestARunOfBadMessagesDelaysTheGoodOnesUnlessWindowIsSet(t *testing.T) {
+	for window, longest := range map[int]time.Duration{0: 15 * time.Minute, 128: 5 * time.Second} {
 		inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
-			o := w.work(load{events: 300, handlers: 2, takes: always(time.Millisecond), isBad: func(n int64) bool { return n < 100 }, cfg: persistent.Config{RetryDelay: delay}})
-			require.Less(t, o.took, 5*time.Second)
+			o := w.work(load{events: 300, handlers: 2, takes: always(time.Millisecond), isBad: func(n int64) bool { return n < 100 }, cfg: persistent.Config{Window: window}})
+			require.Less(t, o.took, longest)
+			require.LessOrEqual(t, o.mostHeld, max(window, 10))
 		})
 	}
 }

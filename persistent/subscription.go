@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -60,6 +61,8 @@ type Subscription struct {
 	cfg      Config
 	epoch    time.Time // when it was created
 	settings settingsCache
+
+	hasRecordedWhere atomic.Bool // or has tried to
 
 	recvLock chan struct{} // a lock with room for one value; guards the fields up to pending
 
@@ -127,6 +130,7 @@ type Stats struct {
 	Acked     int64
 	Nacked    int64
 	Stale     int64 // acks and nacks that failed with ErrStale, or were still unsent when the connection was lost
+	Resizes   int64 // times that the worker left and joined to change its window; not included in Rejoins
 }
 
 // Join joins an existing group, blocking until the server confirms or ctx is done. It does not retry after

@@ -94,6 +94,7 @@ func (t target) warnIfFiltered(ctx context.Context) {
 // recordWhere stores the filter of this worker, and warns if the worker before it had another one. A worker without a
 // filter stores nothing unless it replaces one. isNew says that the group was just created.
 func (s *Subscription) recordWhere(ctx context.Context, isNew bool) {
+	s.hasRecordedWhere.Store(true)
 	ctx, cancel := lookupContext(ctx)
 	defer cancel()
 	own := describeWhere(&s.cfg.Where)
