@@ -111,7 +111,10 @@ func withDefaults(ctx context.Context, w *world, handlers int, h func(*persisten
 		w.t.Error(err)
 		return
 	}
-	assert.NoError(w.t, sub.Run(ctx, handlers, func(_ context.Context, m *persistent.Message) error { return h(m) }))
+	err = sub.Run(ctx, handlers, func(_ context.Context, m *persistent.Message) error { return h(m) })
+	if err != nil {
+		w.t.Error(err)
+	}
 	_ = sub.Close() //nolint:contextcheck // Close takes none. It fails after a crash.
 }
 

@@ -264,7 +264,7 @@ func TestARunOfBadMessagesDelaysTheGoodOnesUnlessWindowIsSet(t *testing.T) {
 		inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
 			o := w.work(load{events: 300, handlers: 2, takes: always(time.Millisecond), isBad: func(n int64) bool { return n < 100 }, cfg: persistent.Config{Window: window}})
 			require.Less(t, o.took, longest)
-			require.LessOrEqual(t, o.mostHeld, max(window, 10))
+			require.Equal(t, window == 0, o.took > 5*time.Minute)
 		})
 	}
 }
