@@ -90,3 +90,23 @@ func TestHandlersParkAtTheLastRetry(t *testing.T) {
 		})
 	}
 }
+
+// The reason outlasts the erasure of personal data.
+func TestTheReasonOfAParkedMessageQuotesNoValue(t *testing.T) {
+	inWorlds(t, []setup{grpc261}, func(t *testing.T, w *world) {
+		w.add(stream)
+		settings := persistent.DefaultSettings()
+		settings.MaxRetries = 0
+		sub, err := persistent.CreateAndJoin(t.Context(), w.client, persistent.Config{Stream: stream, Group: group}, settings)
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.NoError(t, sub.Run(ctx, 1, func(context.Context, *persistent.Message) error {
+			return errors.New(`add: ERROR: date/time field value out of range: "23.07.1984" (SQLSTATE 22008)`)
+		}))
+		require.NoError(t, sub.Close())
+		reasons := strings.Join(w.parkedReasons(stream), "")
+		require.Contains(t, reasons, "add: the database refused a value with SQLSTATE 22008")
+		require.NotContains(t, reasons, "1984")
+	})
+}

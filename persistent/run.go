@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/causation"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/base/redact"
 )
 
 // NackError is an error that a handler of Run or RunEvents returns to choose what the server does with the message.
@@ -162,8 +163,8 @@ func (s *Subscription) ackOrNack(ctx context.Context, m *Message, err error) {
 		s.returnToRecv(m)
 	case nack == nil:
 		failed := Notice{Kind: NoticeFailed, Err: err, Message: m}
-		s.logProblem(failed) // first, because the nack logs only the text of err, and not the stack of a panic
-		s.retryOrPark(ctx, m, s.cfg.RetryDelay, err.Error())
+		s.logProblem(failed) // first, because the nack logs only the stored text of err, and not the stack of a panic
+		s.retryOrPark(ctx, m, s.cfg.RetryDelay, redact.Error(err))
 		s.notify(failed)
 	case nack.action() == ActionRetry && nack.Delay > 0:
 		s.retryOrPark(ctx, m, nack.Delay, nack.Reason)

@@ -117,6 +117,7 @@ var table = []row{
 			".", "messages", "internal/client/transport", "internal/base/pause", "internal/protocol/index",
 			"internal/app/groupconfig", "internal/app/bookkeeping", "internal/app/filters", "internal/app/invoke", "internal/app/causation",
 			"internal/app/eventcopy", "internal/app/resubscribe", "internal/base/throttle", "internal/base/linked", "internal/protocol/tcpext",
+			"internal/base/redact",
 		},
 		tests: []string{"listener", "admin", "cluster"}, // an example uses one handler for a listener and a worker
 	},
