@@ -217,8 +217,9 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 		saveErr = nil // the next run begins there
 	}
 	cause := context.Cause(deliveryCtx)
+	beginsAgain := errors.Is(cause, errCheckpointMoved) || errors.Is(cause, errGiveWay) || errors.Is(cause, errNoLease)
 	switch {
-	case errors.Is(cause, errCheckpointMoved) && ctx.Err() == nil, errors.Is(cause, errGiveWay) && ctx.Err() == nil:
+	case beginsAgain && ctx.Err() == nil:
 		err = cmp.Or(err, cause)
 	case errors.As(cause, new(pastEndError)):
 		err = cause

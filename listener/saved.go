@@ -104,12 +104,13 @@ func (s *lastSaved) check(ctx context.Context) error {
 	return moved
 }
 
-// watch repeats check, so that an idle listener notices it too. It returns errCheckpointMoved, or nil when ctx ends. Saves
+// watch repeats check, so that an idle listener notices it too. It returns errCheckpointMoved, or nil when ctx ends. If the
+// store has lost the lease as well, it returns errNoLease, because an idle partition does not renew and would never find out. Saves
 // and renewals report other errors of the store.
 func (s *lastSaved) watch(ctx context.Context, every time.Duration) error {
 	for pause.For(ctx, every) == nil {
 		err := invoke.Handler(func() error { return s.check(ctx) })
-		if errors.Is(err, errCheckpointMoved) {
+		if errors.Is(err, errCheckpointMoved) || errors.Is(err, errNoLease) {
 			return err
 		}
 	}

@@ -2,6 +2,7 @@ package listener_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -83,6 +84,34 @@ func TestAnIdleOwnerNoticesAnOlderCheckpoint(t *testing.T) {
 		require.NoError(t, stop())
 		require.Equal(t, []int64{0, 1, 2, 3, 2, 3}, got.numbers)
 	})
+}
+
+// A restored database has an older checkpoint and another token. The partition is idle, so it does not renew its lease.
+func TestAnIdlePartitionNoticesARestoreThatTookItsLease(t *testing.T) {
+	for kind := range kinds {
+		withTeam(t, kind, func(t *testing.T, m *team) {
+			const partition = "l/partition-0"
+			db := newLeasedTxStore()
+			m.cfg.Store, m.cfg.Partitions = db, 1
+			l, _ := m.start("a")
+			time.Sleep(time.Minute)
+			backup, err := db.Load(t.Context(), partition)
+			require.NoError(t, err)
+			m.round()
+			m.requireCaughtUp(l)
+			time.Sleep(2 * time.Minute)
+
+			lease, err := db.Acquire(t.Context(), partition, "restored", time.Minute)
+			require.NoError(t, err)
+			require.NoError(t, errors.Join(lease.Save(t.Context(), partition, backup), lease.Release(t.Context())))
+			m.mu.Lock()
+			clear(m.next)
+			m.mu.Unlock()
+
+			time.Sleep(20 * time.Second)
+			require.Empty(t, m.behind(), kind)
+		})
+	}
 }
 
 func TestListenersDoNotShareTheDefaultName(t *testing.T) {
