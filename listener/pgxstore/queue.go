@@ -54,8 +54,8 @@ type statement = pgconn.StatementDescription
 
 var (
 	errRowsOpen = errors.New("the connection is busy: close the rows or batch results of the last call first")
-	errReadLate = errors.New("each time that the transaction runs, it queues a new statement while rows are open: " +
-		"pass what changes as arguments, or close the rows first")
+	errReadLate = errors.New("too many different statements were queued while rows were open, with arguments that cannot be copied: " +
+		"close the rows first, or keep the texts of the statements constant")
 )
 
 func (q *queue) isBusy() bool { return q.pipeline == nil && q.conn.PgConn().IsBusy() }
@@ -93,15 +93,20 @@ func (q *queue) rewrite(text string, args []any) (string, []any, error) {
 	return rewriter.RewriteQuery(q.ctx, q.conn, text, args[1:])
 }
 
-// delay keeps a statement until the handler has closed its rows. It encodes the arguments now, because the handler may
-// change them afterwards.
+// delay keeps a statement until the handler has closed its rows. The handler may change the arguments before that, so delay
+// copies them, or encodes them now if they cannot be copied.
 //
-// That needs the types of the parameters, and the busy connection cannot ask for them. So at its first use a statement is
-// encoded too late, and may get wrong values. That transaction only serves to learn the types: it is rolled back and
-// repeated.
+// Encoding needs the types of the parameters, and the busy connection cannot ask for them. So at its first use such a
+// statement is encoded too late, and may get wrong values. That transaction only serves to learn the types: it is rolled
+// back and repeated.
 func (q *queue) delay(text string, args []any) error {
+	copies, isCopied := snapshot(args)
+	if isCopied {
+		q.delayed = append(q.delayed, func() error { return q.encode(text, copies) })
+		return nil
+	}
 	types := q.typesOf(text)
-	if len(args) > 0 && len(types) == 0 {
+	if len(types) == 0 {
 		q.delayed = append(q.delayed, func() error {
 			err := q.encode(text, args)
 			if len(q.typesOf(text)) > 0 { // otherwise the statement is wrong, and a repetition would fail too

@@ -25,9 +25,12 @@ var _ pgx.Tx = (*Tx)(nil)
 //
 // The arguments are values or [pgx.NamedArgs], which Queue encodes as pgx does by default. It stores the values that they
 // have during the call, so you may reuse a buffer. A store's first use of a statement with arguments takes one round trip,
-// to learn their types, and so does the first after a migration has changed them. If rows of a query are open at that
-// time, the transaction is then rolled back and the handler is called again. A pgx tracer does not see queued statements.
-// For COPY, use [Tx.CopyFrom].
+// to learn their types, and so does the first after a migration has changed them. A pgx tracer does not see queued
+// statements. For COPY, use [Tx.CopyFrom].
+//
+// That round trip has to wait while rows of a query are open, so Queue copies the arguments. If one is a map or has nested
+// pointers or slices, the transaction is instead rolled back after the statement's first use, and the handler is called
+// again. It fails if it still meets such new statements in its tenth run, as it does if their texts change on every call.
 func (tx *Tx) Queue(sql string, args ...any) { tx.queue.add(sql, args) }
 
 // Exec executes a statement and waits for its result. Prefer [Tx.Queue] if you do not need it.

@@ -387,14 +387,33 @@ func TestQueueStoresTheValuesOfItsCallWhileRowsAreOpen(t *testing.T) {
 	}
 }
 
+// A trace comment makes each statement new. Ordinary arguments need no repetition, so that does not matter.
+func TestQueueCopiesOrdinaryArgumentsWhileRowsAreOpen(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, viaQueue)
+	calls := 0
+	require.NoError(t, f.inPgxTx(func(tx *pgxstore.Tx) {
+		calls++
+		var n int64
+		var note []byte
+		rows, _ := tx.Query(t.Context(), `SELECT generate_series(1, 3)`)
+		_, err := pgx.ForEachRow(rows, []any{&n}, func() error {
+			note = fmt.Append(note[:0], n)
+			tx.Queue(`INSERT INTO effects (n, note) VALUES ($1, $2) -- `+rand.Text(), &n, note)
+			return nil
+		})
+		require.NoError(t, err)
+	}))
+	require.Equal(t, 1, calls)
+	require.Equal(t, []int64{1, 2, 3}, f.numbers(f.db, `SELECT n FROM effects WHERE n = note::int ORDER BY seq`))
+}
+
 func TestWrongStatementsFailWhileRowsAreOpen(t *testing.T) {
 	t.Parallel()
 	for says, queue := range map[string]func(*pgxstore.Tx){
-		"syntax error":          func(tx *pgxstore.Tx) { tx.Queue(`INSER $1`, 1) },
-		"failed to encode args": func(tx *pgxstore.Tx) { tx.Queue(addEffect, true) },
-		"queues a new statement": func(tx *pgxstore.Tx) {
-			tx.Queue(addEffect+" -- "+rand.Text(), 1)
-		},
+		"syntax error":                  func(tx *pgxstore.Tx) { tx.Queue(`INSER $1`, counter{new(int64)}) },
+		"failed to encode args":         func(tx *pgxstore.Tx) { tx.Queue(addEffect, map[int]int{}) },
+		"too many different statements": func(tx *pgxstore.Tx) { tx.Queue(addEffect+" -- "+rand.Text(), counter{new(int64)}) },
 	} {
 		t.Run(says, func(t *testing.T) {
 			t.Parallel()

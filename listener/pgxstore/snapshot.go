@@ -1,0 +1,53 @@
+package pgxstore
+
+import (
+	"reflect"
+	"time"
+)
+
+// snapshot returns copies of arguments that share no memory with them. It can copy plain values, pointers to them and
+// slices of them, and reports whether all arguments are such.
+func snapshot(args []any) (copies []any, ok bool) {
+	copies = make([]any, len(args))
+	for i, arg := range args {
+		v := reflect.ValueOf(arg)
+		isReference := v.Kind() == reflect.Pointer || v.Kind() == reflect.Slice
+		switch {
+		case arg == nil, isPlain(v.Type()):
+			copies[i] = arg
+		case !isReference, !isPlain(v.Type().Elem()):
+			return nil, false
+		case v.IsNil():
+			copies[i] = arg
+		case v.Kind() == reflect.Slice:
+			copies[i] = reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, v.Len()), v).Interface()
+		default:
+			pointer := reflect.New(v.Type().Elem())
+			pointer.Elem().Set(v.Elem())
+			copies[i] = pointer.Convert(v.Type()).Interface()
+		}
+	}
+	return copies, true
+}
+
+// isPlain reports whether an assignment copies everything about a value that can change.
+func isPlain(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface, reflect.Func, reflect.Chan, reflect.UnsafePointer:
+		return false
+	case reflect.Array:
+		return isPlain(t.Elem())
+	case reflect.Struct:
+		if t == reflect.TypeFor[time.Time]() { // its location never changes
+			return true
+		}
+		for i := range t.NumField() {
+			if !isPlain(t.Field(i).Type) {
+				return false
+			}
+		}
+		return true
+	default:
+		return true
+	}
+}
