@@ -14,14 +14,19 @@ import (
 // leftOut ends a text that was cut.
 const leftOut = " [see the log for the value]"
 
-// beforeValue matches the words after which a message of pgx or of encoding/json quotes a value.
-var beforeValue = regexp.MustCompile(`failed to encode args\[\d+\]|unable to encode|parsing time|trying to unmarshal`)
+// beforeValue matches the words after which a message quotes a value.
+var beforeValue = regexp.MustCompile(strings.Join([]string{
+	`failed to encode args\[\d+\]`, `unable to encode`, `can't scan into dest\[\d+\]`, // pgx
+	`converting driver\.Value type`,       // database/sql
+	`parsing time`, `trying to unmarshal`, // encoding/json
+	`in tsquery`, `in tsvector`, // PostgreSQL counts these as syntax errors
+}, "|"))
 
 // jsonNumber matches a number that does not fit into its field, in a message of encoding/json.
 var jsonNumber = regexp.MustCompile(`(cannot unmarshal number) \S+ into Go `)
 
-// Error returns the text of err without the messages that are known to quote values: PostgreSQL's data exceptions, pgx's
-// encoding errors, and some errors of encoding/json. It drops everything after such a message too, because a value can
+// Error returns the text of err without the messages that are known to quote values: PostgreSQL's data exceptions, the
+// encoding and scanning errors of its drivers, and some errors of encoding/json. It drops everything after such a message too, because a value can
 // contain any character, so that its end cannot be found. What a handler has written before it stays.
 func Error(err error) string {
 	text := withoutDataException(err)
@@ -33,8 +38,11 @@ func Error(err error) string {
 	return text[:found[1]] + leftOut
 }
 
-// dataException matches the end of pgx's text for an error of class 22.
-var dataException = regexp.MustCompile(`\(SQLSTATE (22\w{3})\)`)
+// These match the text of an error of class 22. Their groups are the text before it, and its code.
+var (
+	dataExceptionOfPgx = regexp.MustCompile(`(?s)^(?:(.*?)ERROR: )?.*?\(SQLSTATE (22\w{3})\)`) // another language has another word
+	dataExceptionOfPq  = regexp.MustCompile(`(?s)^(.*?)pq: .*?\((22\w{3})\)`)
+)
 
 // withoutDataException replaces the message of a data exception by its code, table and column.
 func withoutDataException(err error) string {
@@ -50,15 +58,14 @@ func withoutDataException(err error) string {
 			return before + describe(sent.SQLState(), fields)
 		}
 	}
-	found := dataException.FindStringSubmatchIndex(text) // the handler has not wrapped the error
-	if found == nil {
-		return text
+	// The handler has not wrapped the error.
+	for _, pattern := range []*regexp.Regexp{dataExceptionOfPgx, dataExceptionOfPq} {
+		found := pattern.FindStringSubmatch(text)
+		if found != nil {
+			return found[1] + describe(found[2], sqlerr.Fields{})
+		}
 	}
-	before, _, isEnglish := strings.Cut(text[:found[0]], "ERROR: ")
-	if !isEnglish {
-		before = ""
-	}
-	return before + describe(text[found[2]:found[3]], sqlerr.Fields{})
+	return text
 }
 
 func describe(state string, fields sqlerr.Fields) string {
