@@ -44,13 +44,17 @@
 // It stays until the server's TCP keepalive ends it if the role may not read pg_stat_activity or call pg_terminate_backend,
 // or if no instance needs that lease, as in a replay or the Reset of a listener with partitions.
 //
-// A connection to a read-only server is given up at once, and one that has gone silent after about LeaseTTL. During a
-// transaction the store needs a spare connection to notice that. Without one it keeps waiting, while a standby can take over.
+// A connection to a read-only server is given up at once, and one that has gone silent after about LeaseTTL. If all idle
+// connections have gone silent, each costs up to a third of that, so keep few of them. During a transaction the store
+// needs a spare connection to notice silence. Without one it keeps waiting, while a standby can take over.
 //
 // A crash or a failover can lose the rows that a handler of [listener.New] has written since the last save. So the first
 // save after either, or after a restart, gives up the lease, and the listener continues at the stored checkpoint. So does
-// the first after pg_stat_reset_shared, because the store recognizes a crash by the reset of the server's statistics. Rows
-// in an UNLOGGED table are lost for good.
+// the first after pg_stat_reset_shared, because the store recognizes a crash by the reset of the server's statistics. It
+// cannot if EXECUTE on pg_stat_get_bgwriter_stat_reset_time was revoked. Rows in an UNLOGGED table are lost for good.
+//
+// After a migration has changed the type of a column, restart the process. The statements that pgx has prepared keep the
+// old type, and can store 2.75 as 2 without an error.
 //
 // # Errors that never count against an event
 //

@@ -18,6 +18,17 @@ func Open[T any](ctx context.Context, db Database[T], name string) (*Store[T], e
 	if err := s.find(ctx, quoted); err != nil {
 		return nil, fmt.Errorf("table %s does not exist or has the wrong columns; create it with CreateTable: %w", name, err)
 	}
+	if db.IsSQLite() {
+		return s, nil
+	}
+	var mayIdentify bool
+	err = s.read(ctx, s.sql.mayIdentify, nil, &mayIdentify)
+	if err != nil {
+		return nil, fmt.Errorf("read the permissions of the role: %w", err)
+	}
+	if !mayIdentify { // every role may by default
+		s.sql.server = s.sql.startTime
+	}
 	return s, nil
 }
 

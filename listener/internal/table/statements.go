@@ -19,10 +19,12 @@ type statements struct {
 	lock          string // reads and locks a row, with the same limit
 
 	// Only for PostgreSQL:
-	server     string // reads a text that changes whenever the database may have lost commits
-	mayDelete  string // reads whether the role may delete rows
-	isLocked   string // reads whether another transaction has locked a row, with the limit of lock
-	endStalled string // ends that transaction if it is stalled, and reads whether it was
+	server      string // reads a text that changes whenever the database may have lost commits
+	startTime   string // reads a part of that, which a crash of one process leaves unchanged
+	mayIdentify string // reads whether the role may run server
+	mayDelete   string // reads whether the role may delete rows
+	isLocked    string // reads whether another transaction has locked a row, with the limit of lock
+	endStalled  string // ends that transaction if it is stalled, and reads whether it was
 
 	// These follow lock:
 	save, saveWithID string // they also renew the lease with a given token
@@ -89,8 +91,10 @@ func newStatements(quoted string, isSQLite bool) statements {
 		// from its log and keeps its start time, but it discards its statistics and notes when it did so.
 		server: in(`SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ',
 			extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()))`),
-		mayDelete: in(`SELECT has_table_privilege(?::text, 'DELETE')`),
-		isLocked:  in(`SELECT NOT EXISTS (SELECT 1` + named + ` FOR UPDATE SKIP LOCKED) AND EXISTS (SELECT 1` + named + `), {idle limit}`),
+		startTime:   in(`SELECT extract(epoch FROM pg_postmaster_start_time())::text`),
+		mayIdentify: in(`SELECT has_function_privilege(to_regproc('pg_stat_get_bgwriter_stat_reset_time')::oid, 'EXECUTE') IS TRUE`),
+		mayDelete:   in(`SELECT has_table_privilege(?::text, 'DELETE')`),
+		isLocked:    in(`SELECT NOT EXISTS (SELECT 1` + named + ` FOR UPDATE SKIP LOCKED) AND EXISTS (SELECT 1` + named + `), {idle limit}`),
 		endStalled: in(`SELECT count(*) FILTER (WHERE CASE
 			WHEN state = 'active' AND wait_event_type = 'Client' AND state_change < clock_timestamp() - ?::bigint * interval '1 ms'
 			THEN pg_terminate_backend(pid) ELSE false END) > 0

@@ -12,12 +12,12 @@ import (
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
-// The role may not delete checkpoints, nor list or end sessions. The test has its own server, because PUBLIC loses rights.
+// The role may not delete checkpoints, list or end sessions, or read statistics. The test has its own server, because PUBLIC loses rights.
 func TestSelectInsertAndUpdateAreEnough(t *testing.T) {
 	t.Parallel()
 	server := pg.Run(t)
 	admin := database{sqlstore.Postgres, "pgx", server.Source("postgres")}.open(t)
-	_, err := admin.ExecContext(t.Context(), `REVOKE EXECUTE ON FUNCTION pg_terminate_backend FROM PUBLIC;
+	_, err := admin.ExecContext(t.Context(), `REVOKE EXECUTE ON FUNCTION pg_terminate_backend, pg_stat_get_bgwriter_stat_reset_time FROM PUBLIC;
 		REVOKE SELECT ON pg_stat_activity, pg_stat_bgwriter, pg_locks FROM PUBLIC`)
 	require.NoError(t, err)
 	for name, test := range map[string]func(*fixture){
