@@ -2,8 +2,10 @@ package eventsrc_test
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"net"
+	"regexp"
 	"slices"
 	"sync"
 	"testing"
@@ -135,8 +137,10 @@ func TestTheBankFindsPlantedBugs(t *testing.T) {
 			return nil
 		},
 	} {
+		// The bank reports only its first finding. Depending on the schedule, that can be another symptom of the same bug.
 		var found error
-		for seed := uint64(0); found == nil && seed < 50; seed++ {
+		isExpected := regexp.MustCompile(finding).MatchString
+		for seed := uint64(0); !isExpected(fmt.Sprint(found)) && seed < 50; seed++ {
 			synctest.Test(t, func(t *testing.T) {
 				storage := &brokenStorage{eventsrc.Memory().(eventsrc.MultiAppender), bug}
 				_, found = bank.Run(t.Context(), bank.Config{Seed: seed, Processes: []eventsrc.Storage{storage, storage}, Calls: 30, Slow: time.Millisecond})
