@@ -82,7 +82,7 @@ func TestAMatchIsLimited(t *testing.T) {
 	for pattern, text := range map[string]string{
 		`^(?!(a+)+$)`:     strings.Repeat("a", 64) + "!", // by time, which is no failed lookahead
 		`^(?=(?:ab|c)*$)`: strings.Repeat("ab", 100_000), // by memory
-		`(?:.?){1000}b\W`: strings.Repeat("ab", 10_000),  // too long even in linear time
+		`(?:.?){1000}b\W`: strings.Repeat("ab", 500_000), // too long even in linear time
 	} {
 		t.Run(pattern, func(t *testing.T) {
 			t.Parallel()
