@@ -281,10 +281,14 @@ func (q *queue) flushAndLook(look func(result any) error) error {
 	}
 	if q.err == nil {
 		q.fail(q.send(0, look))
-	} else {
+	} else if !q.conn.IsClosed() {
 		_ = q.pipeline.Sync() // Close needs it
 	}
-	q.fail(q.pipeline.Close())
+	// After a failed read or write, pgx hands the connection to a goroutine that says goodbye to the server. The pipeline
+	// does not know that, and would use the same buffers.
+	if !q.conn.IsClosed() {
+		q.fail(q.pipeline.Close())
+	}
 	q.pipeline = nil
 	return q.err
 }
@@ -333,7 +337,7 @@ func (q *queue) close() {
 	q.delayed = nil
 	q.fail(pgx.ErrTxClosed)
 	_ = q.flush()
-	if q.conn.PgConn().TxStatus() != 'I' {
+	if !q.conn.IsClosed() && q.conn.PgConn().TxStatus() != 'I' {
 		_, _ = q.conn.Exec(q.ctx, `ROLLBACK`) // if it fails, the pool closes the connection
 	}
 }

@@ -429,3 +429,24 @@ func TestWrongStatementsFailWhileRowsAreOpen(t *testing.T) {
 		})
 	}
 }
+
+// When a read fails, pgx closes the connection in a goroutine that still uses it. The race detector notices if the store
+// touches it afterwards.
+func TestTheStoreLeavesAClosedConnectionAlone(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, viaQueue)
+	store := f.open("").plain().(*pgxstore.Store)
+	for range 3 {
+		ctx, cancel := context.WithCancel(t.Context())
+		err := store.InTx(ctx, checkpoint, func(tx *pgxstore.Tx, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			tx.Queue(`SELECT pg_sleep(0.1)`)
+			time.AfterFunc(20*time.Millisecond, cancel)
+			tx.Queue(addEffect+` -- `+rand.Text(), 1) // waits for the types
+			<-ctx.Done()
+			time.Sleep(100 * time.Millisecond) // so that the goroutine comes first
+			return eventstore.After(0), nil
+		})
+		require.ErrorIs(t, err, context.Canceled)
+	}
+	require.Empty(t, f.effects())
+}
