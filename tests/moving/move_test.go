@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -256,9 +257,19 @@ func (r *run) awaitRound(p *process) error {
 	})
 }
 
+// awaitLastWrites waits until the target has stored what a killed command has sent. The last request may still be in the
+// relay, or in the node's queue of writes, which a refused append has to pass too.
+func (r *run) awaitLastWrites() {
+	r.t.Helper()
+	require.Eventually(r.t, func() bool { return r.to.serving.Load() == 0 }, patience, time.Millisecond)
+	_, err := r.target.tcp.AppendOne(r.t.Context(), "never_written", eventstore.StreamExists, newEvent())
+	require.ErrorIs(r.t, err, eventstore.ErrWrongExpectedVersion)
+}
+
 // dryRun returns the error of a dry run. It fails the test if that has written an event.
 func (r *run) dryRun() error {
 	r.t.Helper()
+	r.awaitLastWrites()
 	end, before := r.target.end(), r.to.traffic.Load()
 	err := r.write("--dry-run").wait()
 	r.planning = r.to.traffic.Load() - before

@@ -26,6 +26,7 @@ type relay struct {
 	addr     string
 	traffic  atomic.Int64 // bytes towards the node. A large event counts as maxWeight
 	trap     atomic.Pointer[trap]
+	serving  atomic.Int64 // connections
 
 	mu    sync.Mutex
 	conns map[net.Conn]bool
@@ -95,6 +96,8 @@ func (r *relay) cut() {
 }
 
 func (r *relay) serve(ctx context.Context, client net.Conn, dialer faultnet.Dialer) {
+	r.serving.Add(1)
+	defer r.serving.Add(-1)
 	defer func() { _ = client.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = client.Close() })()
 	server, err := dialer.Dial(ctx, "tcp", "")
