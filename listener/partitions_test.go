@@ -485,7 +485,7 @@ func TestAnIdleInstanceWritesNoMoreWithPartitions(t *testing.T) {
 			l, _ := m.start("a", partitions(n))
 			m.round()
 			m.requireCaughtUp(l)
-			time.Sleep(5 * time.Second)
+			time.Sleep(2 * time.Minute) // each partition may still save once, and renews its lease until it has been idle for a while
 			from, err := m.client.LastEvent(t.Context(), eventstore.AllStreams)
 			require.NoError(t, err)
 			time.Sleep(testenv.ByLane(5*time.Minute, 30*time.Minute))
