@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
@@ -94,16 +94,15 @@ const pingTime = time.Second
 // closeSilent closes the idle connections that do not answer. When a server disappears without a word, its connections
 // all go silent together, and trying them one after the other could take minutes.
 func (d *database) closeSilent(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pingTime)
+	ctx = context.WithoutCancel(ctx) // Each must reach every connection, or one would never be released
+	limited, cancel := context.WithTimeout(ctx, pingTime)
 	defer cancel()
-	var pings sync.WaitGroup
-	for _, conn := range d.pool.AcquireAllIdle(ctx) {
-		pings.Go(func() {
-			_ = conn.Ping(ctx) // pgx closes the connection if the time runs out
-			release(conn)
-		})
-	}
-	pings.Wait()
+	idle := d.pool.AcquireAllIdle(limited)
+	_ = parallel.Each(ctx, len(idle), idle, func(_ context.Context, conn *pgxpool.Conn) error {
+		_ = conn.Ping(limited) // pgx closes the connection if the time runs out
+		release(conn)
+		return nil
+	})
 }
 
 // release returns a connection to its pool, or removes it from there if it is closed.

@@ -151,7 +151,9 @@ var table = []row{
 		".", "listener", "listener/internal/txcontext", "internal/base/pause", "internal/base/sqltx", "internal/base/sqlerr",
 	}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx"}},
-	{pkg: "listener/pgxstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx", "internal/base/sqlerr"}},
+	{pkg: "listener/pgxstore", imports: []string{
+		".", "listener", "listener/internal/table", "internal/base/sqltx", "internal/base/sqlerr", "internal/base/parallel",
+	}},
 	// events as Go values
 	{
 		pkg: "typed", imports: []string{".", "listener", "internal/base/quickjson", "internal/base/erasure", "internal/base/jsonshape", "internal/app/causation"},
