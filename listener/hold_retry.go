@@ -136,15 +136,16 @@ func (r *run) noteFailedRetry(ctx context.Context, e heldEvent, failure error) e
 	if isOutage || h.hasFailed[e.Key] {
 		return nil
 	}
-	if errorText(failure) != failure.Error() { // the record lacks the values that the error quotes
+	stored := errorText(failure)
+	if stored != failure.Error() { // the record lacks the values that the error quotes
 		r.cfg.Logger.WarnContext(ctx, "a held event has failed again", slog.String("listener", r.cfg.Name),
 			slog.String("event", e.Target), slog.Any("err", failure))
 	}
-	if e.Error == errorText(failure) {
+	if e.Error == stored {
 		h.hasFailed[e.Key] = true
 		return nil
 	}
-	e.Attempts, e.Error = e.Attempts+1, errorText(failure)
+	e.Attempts, e.Error = e.Attempts+1, stored
 	next, err := h.record(ctx, e)
 	if err == nil {
 		err = r.changeHeld(ctx, &heldChange{after: r.point.Checkpoint, to: r.point, set: always(next)})
