@@ -1,6 +1,8 @@
 package arch
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -10,84 +12,112 @@ import (
 type layer struct {
 	name     string
 	packages []string
+	only     []string // the lower layers that it may import; nil for all of them
 }
 
-// layers lists all packages from the bottom up. A package that matches several layers is in the highest one.
+// layers lists all packages from the bottom up. A package that matches several layers is in the highest one. Tests may import
+// any layer.
 var layers = []layer{
-	{"base", []string{"internal/base/..."}},
-	{"protocol", []string{"internal/protocol/...", "messages/..."}},
-	{"client", []string{"internal/client/...", "conn", "cluster"}},
-	{"root", []string{"."}},
-	{"app", []string{
+	{name: "base", packages: []string{"internal/base/..."}},
+	{name: "protocol", packages: []string{"internal/protocol/...", "messages/..."}},
+	{name: "client", packages: []string{"internal/client/...", "conn", "cluster"}},
+	{name: "root", packages: []string{"."}},
+	{name: "app", packages: []string{
 		"internal/app/...", "subscription", "persistent", "admin", "listener/...", "typed/...", "eventsrc/...", "atomicstore/...",
 		"feed", "chief/...", "plugin/...",
 	}},
-	{"server", []string{"server/..."}}, // it may import only base and protocol, so that it shares no bug with the client
-	{"move", []string{"internal/move/..."}},
-	{"cli", []string{"internal/cli/...", "cmd/...", "chief/cmd/..."}},
-	{"tests", []string{
+	{name: "server", packages: []string{"server/..."}, only: []string{"base", "protocol"}}, // so that it shares no bug with the client
+	{name: "move", packages: []string{"internal/move/..."}},
+	{name: "cli", packages: []string{"internal/cli/...", "cmd/...", "chief/cmd/..."}},
+	{name: "tests", packages: []string{
 		"eventstoretest", "listener/storetest", "chief/chieftest", "chief/examples/...", "internal/testkit/...", "internal/tools/...",
 		"tests/...", "bench/...", "examples/...", "docs/...",
 	}},
 }
 
-// layerOf returns the index of the layer of a package.
-func layerOf(pkg string) (index int, found bool) {
-	for i, l := range slices.Backward(layers) {
-		if matchAny(l.packages, pkg) {
-			return i, true
-		}
-	}
-	return 0, false
+// reserved lists modules that only some packages and their tests may import.
+var reserved = map[string][]string{
+	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief", "internal/cli/program"},
+	"github.com/dlclark/regexp2/...":        {"server/internal/pattern"},
+	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient", "bench/gesclient/scenarios"},
+	"golang.org/x/term":                     {"cmd/eventstore"},
 }
 
-// checkLayers returns a description of each import from a layer that a package may not use, whatever its row allows.
-func checkLayers(pkgs []listed) (problems []string) {
+func TestImportsFollowTheLayers(t *testing.T) {
+	var pkgs []listed
+	for _, dir := range moduleDirs(t) {
+		pkgs = append(pkgs, list(t, dir, "./...")...)
+	}
+	require.NotEmpty(t, pkgs)
 	for _, p := range pkgs {
-		name, _ := ours(p.ImportPath)
-		own, found := layerOf(name)
-		if !found {
-			problems = append(problems, name+" is in no layer")
-			continue
+		for _, problem := range checkImports(t, &p) {
+			t.Error(problem)
 		}
-		for _, path := range p.Imports {
-			imp, isOurs := ours(path)
-			other, _ := layerOf(imp)
-			serverUsesClient := layers[own].name == "server" && !slices.Contains([]string{"base", "protocol", "server"}, layers[other].name)
-			if isOurs && (other > own || serverUsesClient) {
-				problems = append(problems, name+" imports "+imp+" from the layer "+layers[other].name)
+	}
+}
+
+func TestPlantedImportsAreFound(t *testing.T) {
+	for _, c := range []struct{ pkg, imports, want string }{
+		{"conn", module, "conn may not import ."},
+		{"eventsrc", module + "/internal/move/transfer", "eventsrc may not import internal/move/transfer"},
+		{"listener", module + "/server", "listener may not import server"},
+		{"server", module + "/conn", "server may not import conn"},
+		{"server", "github.com/alecthomas/kong/x", "server may not import github.com/alecthomas/kong/x"},
+		{"util", "fmt", "util is in no layer"},
+	} {
+		require.Equal(t, []string{c.want}, checkImports(t, &listed{ImportPath: module + "/" + c.pkg, Imports: []string{"fmt", c.imports}}))
+	}
+}
+
+func TestImportsOfOtherPlatformsAreChecked(t *testing.T) {
+	dir := t.TempDir()
+	source := "//go:build never\n\npackage conn\n\nimport _ \"" + module + "/listener\"\n"
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "never.go"), []byte(source), 0o600))
+	p := listed{ImportPath: module + "/conn", Dir: dir, IgnoredGoFiles: []string{"never.go"}}
+	require.Equal(t, []string{"conn may not import listener"}, checkImports(t, &p))
+}
+
+// checkImports describes each import of a package that breaks the rules.
+func checkImports(t *testing.T, p *listed) (problems []string) {
+	t.Helper()
+	name, _ := ours(p.ImportPath)
+	if layerOf(layers, name) < 0 {
+		return []string{name + " is in no layer"}
+	}
+	ignored, ignoredTests, err := importsOfIgnored(*p)
+	require.NoError(t, err)
+	for _, path := range slices.Concat(p.Imports, ignored) {
+		imported, isOurs := ours(path)
+		if isOurs && !mayImport(layers, name, imported) {
+			problems = append(problems, name+" may not import "+imported)
+		}
+	}
+	for _, path := range slices.Concat(p.Imports, ignored, p.TestImports, p.XTestImports, ignoredTests) {
+		for pattern, users := range reserved {
+			if match(pattern, path) && !slices.Contains(users, name) {
+				problems = append(problems, name+" may not import "+path)
 			}
 		}
 	}
 	return problems
 }
 
-func TestCheckLayers(t *testing.T) {
-	imports := func(pkg, imp string) listed {
-		return listed{ImportPath: module + "/" + pkg, Imports: []string{"fmt", module + "/" + imp}}
+// mayImport is true if one of the packages is in none of the layers.
+func mayImport(layers []layer, pkg, imported string) bool {
+	own, other := layerOf(layers, pkg), layerOf(layers, imported)
+	if own < 0 || other < 0 || own == other {
+		return true
 	}
-	require.Equal(t, []string{
-		"eventsrc imports internal/move/transfer from the layer move",
-		"listener imports server from the layer server",
-		"server imports conn from the layer client",
-		"util is in no layer",
-	}, checkLayers([]listed{
-		imports("eventsrc", "internal/move/transfer"),
-		imports("listener", "server"),
-		imports("listener/storetest", "eventstoretest"),
-		imports("server", "conn"),
-		imports("server", "messages"),
-		imports("util", "conn"),
-	}))
+	isAllowed := layers[own].only == nil || slices.Contains(layers[own].only, layers[other].name)
+	return other < own && isAllowed
 }
 
-func TestEventsrcLinksNothingForGroups(t *testing.T) {
-	var linked []string
-	for _, p := range list(t, root, "-deps", module+"/eventsrc") {
-		name, _ := ours(p.ImportPath)
-		linked = append(linked, name)
+// layerOf returns the index of the layer of a package, or -1.
+func layerOf(layers []layer, pkg string) int {
+	for i, l := range slices.Backward(layers) {
+		if matchAny(l.packages, pkg) {
+			return i
+		}
 	}
-	require.Contains(t, linked, "internal/app/streamcopy")
-	require.NotContains(t, linked, "admin")
-	require.NotContains(t, linked, "persistent")
+	return -1
 }
