@@ -1,5 +1,6 @@
-// Package checkpoints defines the format in which listener.StreamStore stores checkpoints, and in which listeners report.
-// Package health reads it too.
+// Package checkpoints defines the formats that listeners store: the State and the Seat that a checkpoint encodes, and the Record
+// of a listener.StreamStore or a report. Packages health and transfer read them too. No other package parses or builds the suffix
+// of a checkpoint.
 package checkpoints
 
 import (

@@ -6,9 +6,6 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// A listener with partitions adds a tag to each checkpoint that it stores, as in "after 5 with epoch 1".
-const tagWord = " with "
-
 // SplitTag returns a stored checkpoint without its tag, and the tag, which may be empty.
 func SplitTag(stored eventstore.Checkpoint) (at eventstore.Checkpoint, tag string) {
 	rest, tag, hasTag := strings.Cut(stored.String(), tagWord)

@@ -148,9 +148,9 @@ func (k *check) readStream(ctx context.Context, stream string) (stored, error) {
 		l.isLeased = l.isLeased || r.TTL > 0
 	}
 	if l.Checkpoint != nil && !l.isReport() {
-		_, tag := checkpoints.SplitTag(*l.Checkpoint)
+		state, notState := checkpoints.Decode(*l.Checkpoint) // the seat of an instance is no state
 		switch {
-		case tag == "":
+		case notState == nil && !state.IsPartitioned():
 		case l.Listener != nil && slices.Contains(k.Listeners, stream): // a listener with partitions always reports
 			return k.readStream(ctx, checkpoints.ReportPrefix+l.Listener.Name)
 		default:

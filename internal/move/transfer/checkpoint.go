@@ -34,15 +34,16 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	if err != nil {
 		return c, fmt.Errorf("a checkpoint must be the number or position of the last handled event, such as 41 or C:100/P:100, got %.50q", text)
 	}
-	if _, tag := checkpoints.SplitTag(c); tag != "" {
+	state, err := checkpoints.Decode(c)
+	if state.IsPartitioned() {
 		return c, fmt.Errorf("the checkpoint %q is from a listener with partitions, and does not show how far all of them are; "+
 			"let the listener catch up, and translate the last event of the source instead (see docs/how-to/move-data.md)", text)
 	}
-	if strings.Contains(text, " held ") {
+	if state.Held.IsSet {
 		return c, fmt.Errorf("the listener of the checkpoint %q holds events, which it would lose; "+
 			"let it handle them first, or rebuild its read model on the target", text)
 	}
-	return c, nil
+	return c, err
 }
 
 // checkKind fails for a position in a single stream, and for an event number in $all.

@@ -425,6 +425,7 @@ func TestACheckpointThatHidesTheProgressOfAListenerIsRefused(t *testing.T) {
 		"start with partitions 2 epochs 1-1":                          "listener with partitions",
 		"C:9/P:9 with epoch 3":                                        "listener with partitions",
 		"after 5 held 2 with epoch 3":                                 "listener with partitions",
+		"after 5 with key 7":                                          "is not a valid checkpoint",
 		"after 5 held 2":                                              "holds events",
 	} {
 		_, err := transfer.ParseCheckpoint(text)

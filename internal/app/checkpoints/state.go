@@ -1,0 +1,164 @@
+package checkpoints
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// ErrInvalid means that a store has something else in the place of a checkpoint. Its text follows the name of that thing.
+var ErrInvalid = errors.New("is not a valid checkpoint")
+
+// State is what a listener stores under one name. It is encoded as one checkpoint with a suffix, because a store commits only
+// one value together with the handler's rows:
+//
+//	after 5
+//	after 5 held 17-3-40
+//	after 5 held 17 with epoch 2
+//	after 5 with partitions 8 epochs 2-3 (in use: do not clear), reset 1
+//
+// Release 2c300d75 ignores text after "with" that it does not know, and trusts the position. So never put anything there that it
+// must not overlook.
+type State struct {
+	At     eventstore.Checkpoint // without a suffix
+	Held   HeldRef
+	Epoch  int    // of a partition; 0 for any other state
+	Layout Layout // of a listener that is split into partitions
+	Round  int    // of a reset that has not finished; only with a Layout
+}
+
+// HeldRef names the events that a listener holds. The zero value says that it holds none.
+type HeldRef struct {
+	IsSet  bool
+	Record int64 // the number of the record that lists them
+	// Count events of that record are no longer held: the one at Index, and the next ones of its key. Both are 0 if all still are.
+	Index, Count int
+}
+
+// Layout says how many partitions a listener has, and which of their epochs count. It is zero without partitions.
+type Layout struct{ Partitions, First, Last int }
+
+const (
+	heldWord = " held "
+	tagWord  = " with "
+
+	epochTag = "epoch %d"
+	// Releases without partitions quote the checkpoint in an error that advises to clear it.
+	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
+	roundTag  = ", reset %d" // follows layoutTag
+)
+
+// Encode returns the checkpoint that a store gets.
+func (s State) Encode() eventstore.Checkpoint {
+	suffix := ""
+	if s.Held.IsSet {
+		suffix = heldWord + s.Held.String()
+	}
+	switch {
+	case s.Layout.IsSplit():
+		suffix += tagWord + fmt.Sprintf(layoutTag, s.Layout.Partitions, s.Layout.First, s.Layout.Last)
+		if s.Round != 0 {
+			suffix += fmt.Sprintf(roundTag, s.Round)
+		}
+	case s.Epoch != 0:
+		suffix += tagWord + fmt.Sprintf(epochTag, s.Epoch)
+	}
+	return withSuffix(s.At, suffix)
+}
+
+// Decode accepts only what Encode writes. Its error matches ErrInvalid, and comes with the parts that it has understood, so
+// that a reset can replace the state. Nothing else may rely on those.
+func Decode(stored eventstore.Checkpoint) (State, error) {
+	at, held, tag := cutSuffix(stored)
+	if at == stored {
+		return State{At: at}, nil
+	}
+	s := State{At: at, Held: parseHeld(held), Epoch: parseEpoch(tag)}
+	s.Layout, s.Round = parseLayout(tag)
+	if s.Encode() != stored {
+		return s, fmt.Errorf("%q %w for this release; if a later one has written it, run that one, and otherwise rebuild the read model",
+			stored, ErrInvalid)
+	}
+	return s, nil
+}
+
+// WithoutSuffix returns only the position of a checkpoint that may come from a store.
+func WithoutSuffix(stored eventstore.Checkpoint) eventstore.Checkpoint {
+	at, _, _ := cutSuffix(stored)
+	return at
+}
+
+// IsPartitioned reports whether the state is that of a partition, or of a listener that has partitions.
+func (s State) IsPartitioned() bool { return s.Epoch != 0 || s.Layout.IsSplit() }
+
+// String returns the text after "held", such as "17-3-40", or "" if nothing is held.
+func (r HeldRef) String() string {
+	switch {
+	case !r.IsSet:
+		return ""
+	case r.Count == 0:
+		return fmt.Sprint(r.Record)
+	case r.Count == 1:
+		return fmt.Sprintf("%d-%d", r.Record, r.Index)
+	}
+	return fmt.Sprintf("%d-%d-%d", r.Record, r.Index, r.Count)
+}
+
+// IsSplit reports whether the listener has partitions.
+func (in Layout) IsSplit() bool { return in.Partitions != 0 }
+
+// Admits reports whether a run that began in this layout may replace a stored state.
+func (in Layout) Admits(stored State) bool {
+	if !in.IsSplit() {
+		return !stored.IsPartitioned()
+	}
+	return in.First <= stored.Epoch && stored.Epoch <= in.Last
+}
+
+// The next three functions ignore what follows the text that they expect, and return zero for any other. Decode notices both,
+// because the result is then encoded differently.
+
+func parseHeld(text string) HeldRef {
+	r := HeldRef{IsSet: true}
+	numbers, _ := fmt.Sscanf(text, "%d-%d-%d", &r.Record, &r.Index, &r.Count)
+	if numbers == 2 {
+		r.Count = 1
+	}
+	lacksCount := numbers == 3 && r.Count < 1
+	if numbers == 0 || lacksCount || r.Record < 0 || r.Index < 0 {
+		return HeldRef{}
+	}
+	return r
+}
+
+func parseEpoch(tag string) (epoch int) {
+	_, _ = fmt.Sscanf(tag, epochTag, &epoch)
+	return max(epoch, 0)
+}
+
+func parseLayout(tag string) (in Layout, round int) {
+	_, _ = fmt.Sscanf(tag, layoutTag+roundTag, &in.Partitions, &in.First, &in.Last, &round)
+	if in.Partitions < 1 || in.First < 1 || in.Last < in.First {
+		return Layout{}, 0
+	}
+	return in, max(round, 0)
+}
+
+// cutSuffix returns the position, the text after "held" and the text after "with".
+func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, tag string) {
+	rest, tag, _ := strings.Cut(stored.String(), tagWord)
+	position, held, _ := strings.Cut(rest, heldWord)
+	at = stored
+	_ = at.UnmarshalText([]byte(position)) // it fails only for a negative position, which cannot have a suffix
+	return at, held, tag
+}
+
+// withSuffix requires a suffix that Checkpoint.UnmarshalText accepts.
+func withSuffix(at eventstore.Checkpoint, suffix string) eventstore.Checkpoint {
+	if suffix != "" {
+		_ = at.UnmarshalText([]byte(at.String() + suffix))
+	}
+	return at
+}
