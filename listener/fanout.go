@@ -16,6 +16,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -148,7 +151,8 @@ func (f *Fanout) Run(ctx context.Context) error {
 	}
 	cause := f.wrap(ErrStopped)
 	defer func() { f.end(cause) }() // also if OnNotice panics
-	if err := unlessEnded(ctx, whileOpen(ctx, f.client, f.run)); err != nil {
+	err := timing.UnlessEnded(ctx, timing.WhileOpen(ctx, f.client, f.run))
+	if err != nil {
 		cause = f.wrap(err)
 		if due, _ := f.failures.Due(); due { // a program may call Run again at once
 			logEnd(f.client.Logger(), cause)
@@ -190,7 +194,7 @@ func (f *Fanout) run(ctx context.Context) error {
 	var reminder throttle.Reminder
 	for {
 		err := f.follow(ctx, trail)
-		if !mayPass(err) || trail.Checkpoint.IsEnd() || ctx.Err() != nil {
+		if !errkind.MayPass(err) || trail.Checkpoint.IsEnd() || ctx.Err() != nil {
 			return err
 		}
 		if due, since := reminder.Due(); due {
@@ -227,7 +231,8 @@ func (f *Fanout) follow(ctx context.Context, trail *history.Trail) error {
 	}
 	f.useSubscription(sub.Subscription, isFirst)
 	for {
-		if err := f.deliverFor(ctx, sub.Subscription, saveOthersAfter); err != nil {
+		err := f.deliverFor(ctx, sub.Subscription, timing.PassOthers)
+		if err != nil {
 			return err
 		}
 		f.advance(sub.Point(ctx))
@@ -318,9 +323,9 @@ func (f *Fanout) deliver(ctx context.Context, e *eventstore.ResolvedEvent) error
 	f.mu.Lock()
 	f.point = history.After(e)
 	f.events++
-	f.offer(f.consumersOf(e), e, sizeOf(e)) // they have asked for the stream, also if it is one of links
+	f.offer(f.consumersOf(e), e, eventinfo.Size(e)) // they have asked for the stream, also if it is one of links
 	filters.Unresolve(&f.cfg.Where, e)
-	f.offer(f.consumers[""], e, sizeOf(e))
+	f.offer(f.consumers[""], e, eventinfo.Size(e))
 	f.mu.Unlock()
 	if f.waiting.Load() == 0 {
 		return nil
@@ -331,9 +336,9 @@ func (f *Fanout) deliver(ctx context.Context, e *eventstore.ResolvedEvent) error
 // waitForRoom waits until all consumers have room, and logs when that takes long.
 func (f *Fanout) waitForRoom(ctx context.Context) error {
 	if f.blocked == nil {
-		f.blocked = time.NewTimer(hangTime)
+		f.blocked = time.NewTimer(timing.Hang)
 	}
-	f.blocked.Reset(hangTime)
+	f.blocked.Reset(timing.Hang)
 	defer f.blocked.Stop()
 	for f.waiting.Load() > 0 {
 		select {
@@ -343,7 +348,7 @@ func (f *Fanout) waitForRoom(ctx context.Context) error {
 				f.client.Logger().WarnContext(ctx, "fan-out is blocked by a consumer that is not receiving",
 					slog.String("stream", f.cfg.Stream), slog.Int64("consumers", f.waiting.Load()), slog.Time("since", since))
 			}
-			f.blocked.Reset(hangTime)
+			f.blocked.Reset(timing.Hang)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -354,7 +359,7 @@ func (f *Fanout) waitForRoom(ctx context.Context) error {
 
 // consumersOf returns the consumers that want only the stream of e. f.mu must be locked.
 func (f *Fanout) consumersOf(e *eventstore.ResolvedEvent) []*Consumer {
-	stream := streamOf(*e)
+	stream := eventinfo.Stream(*e)
 	if e.All {
 		stream = e.Original().Stream
 	}

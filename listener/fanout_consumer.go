@@ -8,13 +8,15 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
 var (
 	// ErrStopped ends the consumers of a fan-out when the context of its Run is done.
 	ErrStopped = errors.New("the fan-out was stopped")
 	// ErrSlow ends a consumer with OverflowDetach when its buffer is full.
-	ErrSlow = errors.New("the consumer was too slow")
+	ErrSlow = errkind.ErrSlow
 	// ErrDetached is returned by Recv after Close.
 	ErrDetached = errors.New("the consumer was closed")
 )
@@ -66,7 +68,7 @@ type GapError struct {
 
 // Error returns the number of lost events and both checkpoints.
 func (e *GapError) Error() string {
-	return fmt.Sprintf("lost %s between %q and %q", count(e.Dropped, "event"), e.From, e.Until)
+	return fmt.Sprintf("lost %s between %q and %q", eventinfo.Count(e.Dropped, "event"), e.From, e.Until)
 }
 
 // Consumer receives the events of a [Fanout] through its own buffer. Only one goroutine at a time may call Ready, Recv
@@ -331,7 +333,7 @@ func (c *Consumer) pop() eventstore.ResolvedEvent {
 		c.head = 0
 	}
 	c.stats.Buffered--
-	c.stats.Bytes -= sizeOf(&e)
+	c.stats.Bytes -= eventinfo.Size(&e)
 	return e
 }
 
@@ -349,7 +351,8 @@ func (c *Consumer) takeNext() (e eventstore.ResolvedEvent, ok bool, err error) {
 		c.checkpoint = e.Checkpoint()
 		c.stats.Delivered++
 		if c.blocksRun {
-			if size := sizeOf(&c.overflow); c.fits(size) {
+			size := eventinfo.Size(&c.overflow)
+			if c.fits(size) {
 				c.push(&c.overflow, size)
 				c.unblockRun()
 			}
@@ -360,16 +363,4 @@ func (c *Consumer) takeNext() (e eventstore.ResolvedEvent, ok bool, err error) {
 	}
 	c.isWaiting = true
 	return e, false, nil
-}
-
-// sizeOf returns how many bytes of a buffer an event uses.
-func sizeOf(e *eventstore.ResolvedEvent) int {
-	size := 0
-	if e.Event != nil {
-		size += len(e.Event.Data) + len(e.Event.Metadata)
-	}
-	if e.Link != nil {
-		size += len(e.Link.Data) + len(e.Link.Metadata)
-	}
-	return size
 }

@@ -1,9 +1,15 @@
 package listener
 
 import (
+	"context"
 	"fmt"
+	"iter"
+	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
 )
 
 // Policy decides what a listener does with an event when its handler fails. See [Config.OnFailure].
@@ -65,29 +71,93 @@ func RetryThenPark(n int, stream string) Policy {
 	return Policy{attempts: max(n, 1), action: park, stream: stream}
 }
 
-// PanicError is the error of a handler that panicked.
-type PanicError = eventstore.PanicError
+// meaningFor returns what the policy means for the listener with this name.
+func (p Policy) meaningFor(name string) settings.Policy {
+	stream := p.stream
+	if p.action == skip || p.action == hold {
+		stream = SkippedStream(name)
+	}
+	return settings.Policy{Attempts: p.attempts, Stream: stream, Holds: p.action == hold}
+}
 
-// HandlerError is returned by [Listener.Run] when the handler fails on the last attempt that [Config.OnFailure] allows.
-type HandlerError struct {
+// SkippedStream returns the name of the stream in which the named listener records the events that [RetryThenSkip] has
+// skipped. [Failures] also finds the keys of [RetryThenHold] under this name.
+func SkippedStream(name string) string { return skipped.StreamOf(name) }
+
+// Failure describes an event that a listener has skipped or parked, or the first event of a key that it holds.
+type Failure struct {
+	// Event holds the failed event, with the failure record as its Link. Event.Event is nil if the event can no longer
+	// be read.
+	Event    eventstore.ResolvedEvent
+	Listener string // Config.Name of the listener
 	Stream   string // with Number, the event as the listener received it, which is the link if there was one
 	Number   int64
-	Attempts int
-	Err      error
+	Attempts int    // handler calls, including those made by ReplayFailed
+	Error    string // error message of the last call
+	Key      string // the held key
+	Held     int    // how many events of that key are held; 0 for an event that was skipped or parked
 }
 
-// Error describes the event, the number of attempts and the handler's error.
-func (e *HandlerError) Error() string {
-	return fmt.Sprintf("handle event %d@%s (%s): %v", e.Number, e.Stream, count(e.Attempts, "attempt"), e.Err)
-}
-
-// count returns a number with its noun: "1 attempt", "2 attempts".
-func count[T int | int64](n T, noun string) string {
-	if n != 1 {
-		noun += "s"
+// Failures returns an iterator over the events that a listener has given up on. Pass the stream that you gave to
+// [RetryThenPark], or [SkippedStream] for [RetryThenSkip] and [RetryThenHold]. Skipped and parked events come first, oldest
+// first, followed by the held keys. A stream that does not exist has no failures.
+//
+// An event leaves the list when [Listener.ReplayFailed] or a retry has handled it, and when the listener starts at an earlier
+// checkpoint, as in a rebuild.
+func Failures(
+	ctx context.Context, c *eventstore.Client, stream string, opts ...eventstore.ReadOption,
+) iter.Seq2[Failure, error] {
+	return func(yield func(Failure, error) bool) {
+		for r, err := range skipped.Records(ctx, c, stream, opts) {
+			if err != nil {
+				yield(Failure{}, err)
+				return
+			}
+			if !r.IsVoid && !yield(Failure(r.Failure), nil) {
+				return
+			}
+		}
+		if !strings.HasPrefix(stream, SkippedStream("")) {
+			return
+		}
+		for f, err := range held.Failures(ctx, c, stream, opts) {
+			if !yield(Failure(f), err) {
+				return
+			}
+		}
 	}
-	return fmt.Sprintf("%d %s", n, noun)
 }
 
-// Unwrap returns the handler's error.
-func (e *HandlerError) Unwrap() error { return e.Err }
+// ReplayFailed passes the events that the listener has skipped or parked to its handler again, and returns how many
+// were handled. It requires [RetryThenSkip], [RetryThenPark] or [RetryThenHold]. The handler receives the failed event as
+// ResolvedEvent.Event and the failure record as ResolvedEvent.Link.
+//
+// ReplayFailed processes the events that [Failures] lists when it starts, and removes them by truncating the failure
+// stream. An event that fails again is recorded anew at the end of the stream, with its attempts added up. If the
+// stream is shared, the first record of another listener and everything after it is kept, but neither listed nor
+// replayed again.
+//
+// The listener is paused during the replay, and does not have to be running. ReplayFailed does not take the lease, so
+// call it in only one instance. It keeps its own checkpoint in the listener's store, under the listener's name followed
+// by "/failed", so that events are replayed at least once, and with NewTx exactly once. The exception is an event that one
+// instance handles while another, which has no lease or has just lost it, is recording it. [RetryThenHold] has no such case.
+//
+// A replay comes out of order, after any later events of the same key. ReplayFailed logs a warning if the event's stream has
+// later events, and always if Config.Key is set. [RetryThenHold] keeps the order and needs no replay.
+//
+// A listener that starts before a recorded event, as after a rebuild or a crash, makes the record void, because it gets the
+// event again. It notes that under the key "voidFailures" in the metadata of the failure stream, so keep that key. If you
+// restore the store to a time between a skip and its replay or a reset, the event is lost, because its record is gone.
+func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
+	if l.cfg.OnFailure.Stream == "" {
+		return 0, invalid(l.cfg.Name, "ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")
+	}
+	err = l.pauses.While(ctx, func(ctx context.Context) (err error) {
+		handled, err = l.head.Replay(ctx)
+		return err
+	})
+	if err != nil {
+		return handled, fmt.Errorf("listener %q: replay: %w", l.cfg.Name, err)
+	}
+	return handled, nil
+}

@@ -1,9 +1,14 @@
 package listener
 
 import (
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
 )
 
 // State is what a listener is currently doing, as reported by [Listener.Status]. It changes as follows:
@@ -46,9 +51,7 @@ const (
 )
 
 // String returns the name of the constant in lowercase and without its prefix, such as "idle".
-func (s State) String() string {
-	return [...]string{"idle", "following", "retrying", "paused", "stopped", "waiting"}[s]
-}
+func (s State) String() string { return progress.State(s).String() }
 
 // Status is a snapshot of a listener's state and counters.
 type Status struct {
@@ -92,8 +95,32 @@ type Status struct {
 	Held  *Held // what RetryThenHold has set aside; nil if there is nothing
 }
 
-// Name returns the listener's name; see [Config.Name].
-func (l *Listener) Name() string { return l.cfg.Name }
+// Held describes the events that [RetryThenHold] has set aside. Do not modify it.
+type Held struct {
+	Keys   []HeldKey // oldest first
+	Events int       // of all keys
+}
+
+// HeldKey is a key whose events wait because the handler fails for the first of them.
+type HeldKey struct {
+	Key    string    // a key of more than 200 bytes is shortened and given a checksum
+	Event  string    // the first event, such as "3@order-7"
+	Events int       // including the first
+	Since  time.Time // when the first event was written
+	Error  string    // of the first event as it is stored, from its first failure since the listener started
+}
+
+// String lists the keys with their errors.
+func (h *Held) String() string {
+	if h == nil {
+		return "nothing"
+	}
+	var keys []string
+	for _, k := range h.Keys {
+		keys = append(keys, fmt.Sprintf("%q (%s from %s): %s", k.Key, eventinfo.Count(k.Events, "event"), k.Event, k.Error))
+	}
+	return strings.Join(keys, "; ")
+}
 
 // Status returns a snapshot of the listener's state and counters.
 //
@@ -103,41 +130,23 @@ func (l *Listener) Name() string { return l.cfg.Name }
 //
 // With [Config.Partitions], these fields and Checkpoint are those of the slowest partition, wherever it runs, and Held has the keys
 // of all. The counters, the state and the problem are those of this instance's partitions. Lag is -1 unless it runs all of them.
-func (l *Listener) Status() Status {
-	if l.parts != nil {
-		s, _ := l.partitionsStatus()
-		return s
+func (l *Listener) Status() Status { return statusOf(l.view.Activity().Status) }
+
+func statusOf(s progress.Status) Status {
+	return Status{
+		State: State(s.State), Since: s.Since, Checkpoint: s.Checkpoint, Handled: s.Handled, GivenUp: s.GivenUp, Failures: s.Failures,
+		Lag: s.Lag, Behind: s.Behind, Progress: s.Progress, Remaining: s.Remaining, Heard: s.Heard, Rate: s.Rate,
+		LastError: s.LastError, Problem: s.Problem, ProblemSince: s.ProblemSince, Next: s.Next, Stuck: s.Stuck, Held: heldOf(s.Held),
 	}
-	l.prober.refresh()
-	return l.tracker.report()
 }
 
-// rate counts the handled events of each of the last seconds.
-type rate struct {
-	began   time.Time // when the listener first subscribed
-	seconds [10]struct{ number, events int64 }
-}
-
-func (r *rate) add(events int) {
-	number := int64(time.Since(r.began) / time.Second)
-	s := &r.seconds[number%int64(len(r.seconds))]
-	if s.number != number {
-		s.number, s.events = number, 0
+func heldOf(set *held.Set) *Held {
+	if set.Len() == 0 {
+		return nil
 	}
-	s.events += int64(events)
-}
-
-func (r *rate) perSecond() float64 {
-	now := time.Since(r.began)
-	first := max(0, int64(now/time.Second)+1-int64(len(r.seconds)))
-	var events int64
-	for _, s := range r.seconds {
-		if s.number >= first {
-			events += s.events
-		}
+	h := &Held{Events: set.Len()}
+	for _, key := range set.Keys() {
+		h.Keys = append(h.Keys, HeldKey(key))
 	}
-	if events == 0 || now == 0 {
-		return 0
-	}
-	return float64(events) / (now.Seconds() - float64(first))
+	return h
 }

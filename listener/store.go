@@ -2,18 +2,12 @@ package listener
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/states"
 )
-
-// ErrNoCheckpoint means that the store has no checkpoint with the given name.
-var ErrNoCheckpoint = errors.New("no checkpoint")
-
-// errNotCheckpoint says that something else is stored in the place of a checkpoint.
-var errNotCheckpoint = errors.New("is not a valid checkpoint")
 
 // Store keeps checkpoints by name. Its methods must be safe for concurrent use. A listener never passes an empty name.
 //
@@ -41,6 +35,21 @@ type Remover interface {
 	// Remove deletes the checkpoint, so that Load returns [ErrNoCheckpoint]. It returns nil if there is none.
 	Remove(ctx context.Context, name string) error
 }
+
+// CheckpointID returns the ID that a [Store] should keep with a checkpoint, so that listeners can detect a restored
+// backup across restarts. Call it with the context passed to Save. In InTx, call it after do has returned; if do
+// left the checkpoint unchanged, keep the stored ID. Acquire, Renew and Release keep it too.
+//
+// The ID identifies the history before the checkpoint, and is a single line of at most 255 ASCII characters. Store it
+// atomically with the checkpoint, and pass it to [ReportCheckpointID] in Load. It is empty if the listener does not
+// know it or the caller is not a listener, in which case you must remove the stored ID.
+//
+// All stores in this module do this. A store that wraps one of them only has to pass the context on.
+func CheckpointID(ctx context.Context) string { return states.IDToSave(ctx) }
+
+// ReportCheckpointID passes the ID that was stored with a checkpoint to the listener. A [Store] calls it from Load,
+// with the context that Load received. See [CheckpointID].
+func ReportCheckpointID(ctx context.Context, id string) { states.ReportID(ctx, id) }
 
 // MemoryStore returns a store that keeps checkpoints in memory, so that they are lost when the process exits.
 func MemoryStore() Store { return &memoryStore{at: make(map[string]storedCheckpoint)} }

@@ -15,6 +15,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/lease"
+	"github.com/goeventstore/eventstore/listener/internal/report"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
 // StreamStore returns a store that keeps each checkpoint as the last event of its own stream, named prefix followed by
@@ -85,10 +88,10 @@ func (s *streamStore) readLast(ctx context.Context, stream string) (storedRecord
 	r := storedRecord{version: eventstore.ExpectedVersion(e.Event.Number)}
 	if e.Event.Type != checkpoints.Type {
 		return r, fmt.Errorf("event %d@%s %w: it has type %q; delete the stream to start over",
-			e.Event.Number, stream, errNotCheckpoint, e.Event.Type)
+			e.Event.Number, stream, checkpoints.ErrInvalid, e.Event.Type)
 	}
 	if err := json.Unmarshal(e.Event.Data, &r.record); err != nil {
-		return r, fmt.Errorf("event %d@%s %w; delete the stream to start over: %w", e.Event.Number, stream, errNotCheckpoint, err)
+		return r, fmt.Errorf("event %d@%s %w; delete the stream to start over: %w", e.Event.Number, stream, checkpoints.ErrInvalid, err)
 	}
 	return r, nil
 }
@@ -117,7 +120,7 @@ func (s *streamStore) uncoverLast(ctx context.Context, stream string) (eventstor
 // appendRecord stores next after the record seen, and replaces seen. If another record was stored since, it returns
 // ErrWrongExpectedVersion.
 func (s *streamStore) appendRecord(ctx context.Context, stream string, seen *storedRecord, next record) error {
-	next = withListener(ctx, strings.TrimPrefix(stream, s.prefix), seen.record, next)
+	next.Listener = report.Describe(ctx, strings.TrimPrefix(stream, s.prefix), &seen.record, &next, lease.HasFailed(ctx))
 	written, err := s.client.Append(ctx, stream, seen.version, []eventstore.EventData{eventstore.JSONEvent(checkpoints.Type, next)})
 	if err != nil {
 		return err
@@ -281,7 +284,8 @@ func newStreamLease(s *streamStore, name, stream string, acquired storedRecord) 
 
 // updateRecord replaces the last record if it belongs to this lease.
 func (l *streamLease) updateRecord(ctx context.Context, to func(record) record) error {
-	if err := waitFor(ctx, l.lock); err != nil {
+	err := timing.Await(ctx, l.lock)
+	if err != nil {
 		return err
 	}
 	defer func() { l.lock <- struct{}{} }()
@@ -315,7 +319,8 @@ func (l *streamLease) Load(ctx context.Context, name string) (eventstore.Checkpo
 	if err != nil {
 		return eventstore.Checkpoint{}, err
 	}
-	if err := waitFor(ctx, l.lock); err != nil {
+	err = timing.Await(ctx, l.lock)
+	if err != nil {
 		return eventstore.Checkpoint{}, err
 	}
 	defer func() { l.lock <- struct{}{} }()

@@ -4,10 +4,11 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"slices"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/causation"
+	"github.com/goeventstore/eventstore/listener/internal/report"
+	"github.com/goeventstore/eventstore/listener/internal/runner"
+	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
 // TxHandler handles one event in a transaction of the store, which it must not commit or roll back. What it writes in
@@ -61,17 +62,7 @@ func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]
 	if h == nil {
 		return nil, cfg.invalid("the handler is nil")
 	}
-	return newTx(c, cfg, s, func(ctx context.Context, tx T, events []eventstore.ResolvedEvent, calls *calls, isDue func() bool) (int, error) {
-		for i, e := range events {
-			if i > 0 && isDue() {
-				return i, nil
-			}
-			if err := calls.doFor(&e, func() error { return h(causation.HandlerContext(ctx, e), tx, e) }); err != nil {
-				return i, err
-			}
-		}
-		return len(events), nil
-	})
+	return newTx(c, cfg, s, runner.ForTxEvents(h))
 }
 
 // NewTxBatch is like [NewTx], but calls h once for all events of a transaction, for COPY or statements with many rows.
@@ -80,16 +71,10 @@ func NewTxBatch[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxBatch
 	if h == nil {
 		return nil, cfg.invalid("the handler is nil")
 	}
-	return newTx(c, cfg, s, func(ctx context.Context, tx T, events []eventstore.ResolvedEvent, calls *calls, _ func() bool) (int, error) {
-		batch := slices.Clone(events) // the checkpoint must not depend on whether h sorts it
-		if err := calls.doFor(&events[0], func() error { return h(ctx, tx, batch) }); err != nil {
-			return 0, err
-		}
-		return len(events), nil
-	})
+	return newTx(c, cfg, s, runner.ForTxBatches(h))
 }
 
-func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], work txWork[T]) (*Listener, error) {
+func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h runner.Handler) (*Listener, error) {
 	switch {
 	case cfg.Store != nil:
 		return nil, cfg.invalid("Store must be nil: NewTx saves checkpoints in its own store")
@@ -99,15 +84,60 @@ func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], work txWork[T]
 		return nil, cfg.invalid("Parallel must not be set: only New supports it")
 	}
 	cfg.Store = s
-	l, err := makeListener(c, cfg, func(base sinkBase) (sink, error) {
-		store, ok := base.store.(TxStore[T])
-		if !ok {
-			return nil, fmt.Errorf("lease type %T does not implement TxStore[%v]", base.store, reflect.TypeFor[T]())
-		}
-		return &txSink[T]{sinkBase: base, tx: store, work: work}, nil
-	})
-	if err == nil {
-		l.prober.isTx = true
+	return newListener(c, cfg, h, true)
+}
+
+// AfterCommit registers a function to be called once the handler's transaction is committed, for example to invalidate a
+// cache. Pass the context of a [NewTx] or [NewTxBatch] handler, before the handler returns. With any other context, f is
+// called immediately.
+//
+// The functions are called in order, before [Listener.WaitFor] returns for their events and before the next transaction,
+// and never after a rollback of the whole transaction. A panic is logged. If the reply to a commit is lost, they are called
+// when the next transaction shows that it took effect. They are not called if the process crashes, stops or loses its
+// lease before that, so use a table in the transaction for work that must not be lost.
+func AfterCommit(ctx context.Context, f func()) { runner.AfterCommit(ctx, f) }
+
+// Reset starts a read model over. In one transaction, it calls deleteData to delete the model's data and moves the checkpoint back to
+// [Config.From]. The listener must come from [NewTx] or [NewTxBatch], and need not be running:
+//
+//	err := listener.Reset(ctx, l, func(ctx context.Context, tx *pgxstore.Tx) error {
+//		_, err := tx.Exec(ctx, "TRUNCATE orders")
+//		return err
+//	})
+//
+// The active instance commits nothing from its old checkpoint afterwards. It starts over at once, or after about a second if it is
+// idle in another process, and forgets its held and skipped events. Queries see a partial read model until it has caught up;
+// see [Listener.CatchUp]. Within that second, its WaitFor still confirms the events from before.
+//
+// Reset stops all partitions first and then removes them, so the next run may have another [Config.Partitions]. If its process
+// crashes in between, they wait until Reset is called again.
+//
+// In PostgreSQL the transaction is aborted if it sends nothing for [Config.LeaseTTL], so that a failed machine cannot keep the
+// tables locked. A statement may take longer.
+//
+// Reset can be repeated after any error. A handler must not call it, and no patch or replay may be running in another process.
+func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.Context, tx T) error) error {
+	store, ok := l.cfg.Store.(TxStore[T])
+	switch {
+	case !ok:
+		return invalid(l.cfg.Name, "Reset requires NewTx or NewTxBatch with transactions of type %v; otherwise delete the data and call Store.Save",
+			reflect.TypeFor[T]())
+	case deleteData == nil:
+		return invalid(l.cfg.Name, "Reset requires a function that deletes the data")
 	}
-	return l, err
+	from := l.cfg.From
+	err := l.pauses.While(ctx, func(ctx context.Context) (err error) {
+		if from.IsEnd() {
+			from, err = l.cfg.EndOf(ctx, l.cfg.Stream)
+			if err != nil {
+				return err
+			}
+		}
+		return states.Reset(ctx, l.keeper, store, from, func(tx T) error { return deleteData(ctx, tx) })
+	})
+	if err != nil {
+		return fmt.Errorf("listener %q: reset: %w", l.cfg.Name, err)
+	}
+	report.AfterReset(ctx, l.view, from)
+	return nil
 }

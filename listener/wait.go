@@ -2,32 +2,10 @@ package listener
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/app/filters"
-	"github.com/goeventstore/eventstore/internal/app/history"
-	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/protocol/index"
-	"github.com/goeventstore/eventstore/messages/pb"
-)
-
-// Errors returned by [Listener.WaitFor].
-var (
-	// ErrNotFollowed means that the listener never receives the event.
-	ErrNotFollowed = errors.New("the listener does not follow this event")
-	// ErrGivenUp means that the listener has skipped or parked the event, so the read model does not reflect it.
-	ErrGivenUp = errors.New("the listener has given up on an event")
-	// ErrHeld comes with the error of a wait or a check if only events that [RetryThenHold] has set aside are missing.
-	ErrHeld = errors.New("the listener holds events back")
-	// ErrUnconfirmed means that the listener may or may not have handled the event, because the server has removed the
-	// event, its link, or records of skipped and parked events. Waiting longer rarely helps.
-	ErrUnconfirmed = errors.New("cannot tell whether the listener has handled the event")
 )
 
 // WaitFor blocks until the listener has handled the events of stream up to and including number, so that a query of the
@@ -82,217 +60,56 @@ var (
 // timestamp, so the clocks of a cluster must agree. If the listener filters out thousands of consecutive events, the
 // wait can take 30 s, because that is how often the checkpoint advances past them.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
-	if err := l.waitInUnits(ctx, stream, number); err != nil {
+	var err error
+	if l.pauses.IsInside(ctx) {
+		err = fmt.Errorf("%w: a handler cannot call WaitFor on its own listener", eventstore.ErrArgument)
+	} else {
+		err = l.waits.WaitFor(ctx, stream, number)
+	}
+	if err != nil {
 		return fmt.Errorf("listener %q: wait for event %d@%s: %w", l.cfg.Name, number, stream, err)
 	}
 	return nil
 }
 
-// observed is what WaitFor can see of the work of a listener.
-type observed interface {
-	snapshot() snapshot
-	report() Status
+// CatchUp blocks until every event that was stored before the call has been handled, by this instance or another. Use it
+// for a startup probe, before switching to a rebuilt read model, and in tests. It does not wait for later events, so it
+// also returns under constant writes. It works in every state, and in a listener that never runs. Skipped and parked
+// events count as handled, and so do those before Config.From. Held events do not: if only they are missing, the error
+// matches [ErrHeld].
+//
+// Give ctx a deadline, because CatchUp keeps waiting while no instance makes progress, or the store or the server is
+// unavailable. The error then matches that of ctx, and names the oldest unhandled event and what this instance knows
+// about the cause. CatchUp returns early if a retry cannot help: for example if access is denied, the checkpoint
+// predates a restore ([ErrBeyondEnd], [eventstore.ErrHistoryChanged]), or Run has failed and the store has no leases. A
+// handler must not call CatchUp on its own listener.
+//
+// If very many events that the handler does not get follow the checkpoint, one call may be too short to search them all. The
+// next call continues where it has stopped.
+//
+// With a $ce- or $et- stream or an index, CatchUp also waits for events that the server has not linked or indexed yet.
+// There are these limits:
+//
+//   - Finding events without a link requires read access to $all. Without it, the listener logs one warning and counts
+//     only the links that exist. $by_category must have its default settings, and the stream must have at least one
+//     link left unless it never had any. The link that it writes for a soft
+//     delete counts only once it exists.
+//   - The server does not tell how far a user-defined index has got. CatchUp assumes that it is as far as the built-in
+//     indexes, which is not true while the server is building it. Each poll also makes the server sort that index.
+//   - A client that reads from a follower misses the events that the follower does not have yet.
+func (l *Listener) CatchUp(ctx context.Context) error {
+	if l.pauses.IsInside(ctx) {
+		return invalid(l.cfg.Name, "a handler cannot call CatchUp on its own listener")
+	}
+	return l.view.CatchUp(ctx)
 }
 
-// waiting answers the calls of WaitFor. It only observes the listener, which calls wake after each update of its status.
-type waiting struct {
-	*settings
-	progress observed
-	ids      *checkpointIDs
-	recent   *recent
-	failures *failureLog
-	heldLog  *heldLog
-	isInside func(context.Context) bool // the context is that of the handler
-
-	mu      sync.Mutex // wake locks it during an update, so progress must not be called while it is locked
-	waiters *waiters   // nil when nobody is in WaitFor
-}
-
-// waitInUnits waits in the partitions that can get events of the stream. With the default key that is one, unless they are links.
-func (l *Listener) waitInUnits(ctx context.Context, stream string, number int64) error {
-	if err := l.waiting.checkArguments(ctx, stream, number); err != nil {
-		return err
-	}
-	if number == -1 {
-		return nil
-	}
-	name := eventName{stream, number}
-	if l.parts != nil && l.hasDefaultKey {
-		isLink, err := l.parts[partitionOf(storedKey(stream), len(l.parts))].waiting.waitForEvent(ctx, name)
-		if err != nil || !isLink {
-			return err
-		}
-	}
-	units := l.units()
-	return inEach(ctx, len(units), func(ctx context.Context, i int) error {
-		_, err := units[i].waiting.waitForEvent(ctx, name)
-		return err
-	})
-}
-
-func (g *waiting) checkArguments(ctx context.Context, stream string, number int64) error {
-	switch {
-	case stream == "" || stream == eventstore.AllStreams:
-		return fmt.Errorf("%w: name the stream to which the event was appended", eventstore.ErrArgument)
-	case number < -1:
-		return fmt.Errorf("%w: the number must be at least -1", eventstore.ErrArgument)
-	case g.isInside(ctx):
-		return fmt.Errorf("%w: a handler cannot call WaitFor on its own listener", eventstore.ErrArgument)
-	}
-	if err := filters.CheckPattern(g.filter); err != nil {
-		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
-	}
-	return g.checkFollows(stream)
-}
-
-func (g *waiting) waitForEvent(ctx context.Context, name eventName) (isLink bool, _ error) {
-	for {
-		w, err := g.newWaiter(ctx, name)
-		if err != nil {
-			return false, err
-		}
-		err = g.await(ctx, w)
-		hasChanged := false
-		if err == nil && w.mayBeHeld {
-			hasChanged, err = g.awaitRelease(ctx, w)
-		}
-		switch {
-		case err == nil && hasChanged: // a reset or a restore ends the hold too, so it looks at the checkpoint again
-		case err == nil:
-			return w.isLink, g.confirm(ctx, w)
-		case errors.Is(err, errDoubtful):
-			err := g.checkNotGivenUp(ctx, w, false)
-			if errors.Is(err, ErrGivenUp) {
-				return false, err
-			}
-			return false, g.unconfirmed(w.removed)
-		case !errors.Is(err, errRemoved):
-			return false, err
-		}
-	}
-}
-
-// awaitRelease waits while the event, or an earlier one of its stream, is held. It reports whether it has waited, or the
-// checkpoint has moved back before the event.
-func (g *waiting) awaitRelease(ctx context.Context, w *waiter) (hasChanged bool, err error) {
-	var reason error
-	for polls := pause.Doubling(firstPoll, lastPoll); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
-		now := g.progress.snapshot()
-		at, set := history.Point{Checkpoint: now.status.Checkpoint}, now.held
-		if !now.isSubscribed {
-			at, set, err = g.heldLog.stored(bookkeeping.Mark(ctx))
-		}
-		switch {
-		case isFinal(err):
-			return false, err
-		case err != nil && ctx.Err() == nil:
-			reason, err = err, nil
-		case err == nil:
-			reason = set.holdsUpTo(w.event)
-			if reason == nil {
-				return hasChanged || at.Checkpoint.IsEnd() || !w.isOver(at.Checkpoint), nil
-			}
-		}
-		hasChanged = true
-	}
-	if reason == nil {
-		return false, ctx.Err()
-	}
-	return false, fmt.Errorf("%w; %w", ctx.Err(), reason)
-}
-
-// newWaiter reads an event, and checks that the listener gets it.
-func (g *waiting) newWaiter(ctx context.Context, name eventName) (*waiter, error) {
-	w := &waiter{event: name, done: make(chan error, 1)}
-	if name.stream == g.cfg.Stream && !g.picks() {
-		w.record = eventstore.At(name.number)
-		w.found(w.record, eventstore.After(name.number))
-	}
-	written, err := g.readWritten(ctx, name)
-	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
-		w.removed, w.doubtUntil = err, time.Now()
-		if g.progress.snapshot().isSubscribed { // the listener may have received it before
-			w.doubtUntil = w.doubtUntil.Add(doubtTimeout)
-		}
-		return w, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	event := written.Original()
-	wanted, ok := strings.CutPrefix(g.cfg.Stream, "$et-")
-	if ok && name.stream != g.cfg.Stream && event.Type != wanted {
-		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, g.cfg.Stream, event.Type)
-	}
-	followsCategory := g.cfg.Stream == eventstore.AllStreams && filters.CategoriesOf(g.filter) != nil
-	likeIndex := g.index().Name != "" || followsCategory
-	if likeIndex && !g.filter.Match(event) {
-		return nil, fmt.Errorf("%w: Config.Where excludes its type %q", ErrNotFollowed, event.Type)
-	}
-	w.created, w.position, w.isLink = event.Created, written.Position, event.Type == linkTo
-	return w, nil
-}
-
-// confirm returns nil if the listener has handled an event that its checkpoint has passed.
-func (g *waiting) confirm(ctx context.Context, w *waiter) error {
-	e, isKnown := g.recent.recall(w)
-	if isKnown && w.created.IsZero() {
-		w.created = time.Unix(0, e.created)
-	}
-	isHandled := isKnown && e.givenUpAt == 0
-	err := g.checkNotGivenUp(ctx, w, isHandled)
-	if err != nil || isHandled {
-		return err
-	}
-	return g.checkNotRemoved(ctx, w)
-}
-
-// checkFollows returns ErrNotFollowed if the name of a stream shows that the listener gets none of its events.
-func (g *waiting) checkFollows(stream string) error {
-	followed := g.cfg.Stream
-	category, isCategory := strings.CutPrefix(followed, "$ce-")
-	switch {
-	case stream == followed && strings.HasPrefix(stream, "$"):
-		return nil // Where applies to the targets of its links
-	case stream == followed, followed == eventstore.AllStreams, strings.HasPrefix(followed, "$et-"):
-	case isCategory && strings.HasPrefix(stream, category+"-"):
-	default:
-		return fmt.Errorf("%w: it follows %q", ErrNotFollowed, followed)
-	}
-	if g.filter == nil || stream == followed {
-		return nil
-	}
-	m, err := g.filter.Message()
-	anyEvent := &eventstore.Event{Stream: stream, Type: index.EventType(index.Of(m))}
-	if err == nil && m.GetContext() == pb.Filter_StreamId && !g.filter.Match(anyEvent) {
-		err = fmt.Errorf("%w: Config.Where excludes its stream", ErrNotFollowed)
-	}
-	return err
-}
-
-// readWritten reads an event that was written. If it was removed since, the error is errDeleted. A follower of a cluster
-// may not have the event yet, so it reads again for a while.
-func (g *waiting) readWritten(ctx context.Context, name eventName) (*eventstore.ResolvedEvent, error) {
-	opts := []eventstore.ReadOption{eventstore.Options(g.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward()}
-	waits := pause.Doubling(firstPoll, lastPoll)
-	for began := time.Now(); ; {
-		page, err := g.client.ReadPage(ctx, name.stream, eventstore.At(name.number), 1, opts...)
-		switch {
-		case err != nil && !errors.Is(err, eventstore.ErrStreamNotFound):
-			return nil, err
-		case len(page.Events) > 0 && page.Events[0].Original().Number == name.number:
-			return &page.Events[0], nil
-		case page.Last >= name.number:
-			// After an append to a deleted stream, the server needs a moment to restore the stream.
-			_, isKnown := g.recent.recall(&waiter{event: name})
-			if err == nil || isKnown || time.Since(began) >= restoreTimeout {
-				return nil, errDeleted
-			}
-		case time.Since(began) >= pastEndTimeout:
-			return nil, fmt.Errorf("%w: after %v the stream still has only %s", eventstore.ErrEventNotFound, pastEndTimeout, count(page.Last+1, "event"))
-		}
-		if err := pause.For(ctx, waits.NextBackOff()); err != nil {
-			return nil, fmt.Errorf("the server does not have the event: %w", err)
-		}
-	}
+// Check returns nil if no unhandled event is older than maxBehind. Otherwise its error names the oldest one, like that of
+// [Listener.CatchUp], whose rules and limits apply. It also fails if it cannot read the checkpoint or the events, so give
+// ctx a deadline. Ages include any skew between this machine's clock and the server's.
+//
+// Check is cheap enough for a probe every second: it makes a few small reads, and does not search the same events twice.
+// An instance that is not handling events sees the stored checkpoint, so maxBehind should exceed [Config.SaveAfter].
+func (l *Listener) Check(ctx context.Context, maxBehind time.Duration) error {
+	return l.view.Check(ctx, maxBehind)
 }

@@ -1,0 +1,252 @@
+package listener
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// Config configures a [Listener]. Only Stream is required.
+type Config struct {
+	// Name is the name of the checkpoint in the store, so each read model needs its own. Default: Stream. On a store without
+	// leases, Run refuses to share that default with another listener that is running in this process.
+	Name string
+	// Stream is the stream to follow. Use [eventstore.AllStreams] to follow all streams; the package documentation
+	// compares the choices.
+	Stream string
+	// Where filters the events, for example with eventstore.Category("account"). The server applies the filter on
+	// $all, and the client on a single stream; see [subscription.Config]. Default: all events.
+	Where eventstore.Filter
+	// Pick filters events in the client, for conditions that Where cannot express. Events for which it returns false
+	// only advance the checkpoint. Pick must not block, and must be safe for concurrent use because WaitFor calls it
+	// too. A panic in it ends Run. Default: all events.
+	Pick func(eventstore.ResolvedEvent) bool
+	// Fanout supplies the live events, so that many listeners in a process can share one subscription. It must have the
+	// same Stream and Where, and you must run it. The listener reads stored events itself, and live ones too while the
+	// fan-out is not running. By default each listener has its own subscription.
+	Fanout *Fanout
+	// From is where the listener starts if the store has no checkpoint. End delivers only new events. Default: Start.
+	From eventstore.Checkpoint
+	// Store holds the checkpoint. It must be nil for NewTx, which takes its store as an argument. Default:
+	// [MemoryStore], so that every process starts at From.
+	Store Store
+	// PageSize is the number of stored events requested per read, from 1 to [eventstore.MaxPageSize]. By default it
+	// starts at 500, grows during a fast catch-up, and shrinks if the events are large.
+	PageSize int
+	// SaveEvery is the number of events handled between checkpoint saves. It is also the maximum number of events in a
+	// batch or a transaction. Default: 100, but a listener that is catching up saves at most once per second, unless
+	// SaveAfter is shorter, and transactions grow; see [NewTx].
+	SaveEvery int
+	// SaveAfter is the maximum time between handling an event and saving the checkpoint, although a handler call that
+	// is still running can delay the save. With NewBatch it is how long the listener waits for more events.
+	// Default: 1 s.
+	SaveAfter time.Duration
+	// Owner is the display name under which this instance holds its lease. Default: the host name, the process ID and a
+	// random suffix.
+	Owner string
+	// ReclaimLease lets a new listener immediately take over a lease that is held under its own Owner, which avoids
+	// waiting for LeaseTTL after a crash. Owner must then be a name that survives a restart and is unique among running
+	// instances, such as the name of a pod in a StatefulSet.
+	//
+	// If the old instance is in fact still running, it can no longer save a checkpoint or commit a NewTx transaction,
+	// but its handler may continue until the next save or renewal, for up to a third of LeaseTTL. It then stands by,
+	// because a Listener reclaims only the first lease that it acquires.
+	ReclaimLease bool
+	// LeaseTTL is how long a lease lasts without renewal, after which another instance can take over. It applies only
+	// if Store is a [Leaser]. Default: 15 s.
+	LeaseTTL time.Duration
+	// OnFailure decides what happens when the handler fails. Default: [RetryForever].
+	OnFailure Policy
+	// Backoff returns the delays between retries of the handler or the store. If it yields backoff.Stop, the retry
+	// limit of OnFailure counts as reached, while retries that have no limit continue with the default delays. Default:
+	// 100 ms, doubling up to 30 s.
+	Backoff func() backoff.BackOff
+	// OnCaughtUp is called once all stored events have been handled, and again whenever the listener catches up after
+	// falling behind or reconnecting.
+	OnCaughtUp func(ctx context.Context)
+	// OnNotice is called with the subscription's notices, each after all events before it have been handled.
+	OnNotice func(subscription.Notice)
+	// Report makes the listener write its state to the stream "listener_report-" followed by Name, so that "eventstore
+	// status" and the web UI show it whatever its Store is. Name must then be unique on the server. The active instance
+	// reports at most every 2 s, and not while it is idle. A failure to report is only logged. No listener on $all
+	// receives reports as events.
+	Report bool
+	// Logger receives the listener's log messages. Default: the client's logger.
+	Logger *slog.Logger
+	// CallOptions apply to every request that the listener makes.
+	CallOptions []eventstore.CallOption
+
+	// Parallel is the number of events that are handled concurrently, at most 10000. Events with the same Key are
+	// handled one at a time and in order, and the checkpoint never passes an unhandled event. Up to 64 times Parallel
+	// events are held in memory, and may be redelivered after a crash. Only New supports it. Default: 1.
+	Parallel int
+	// Partitions divides the events by Key into this many partitions, at most 256. Each has its own checkpoint and lease, and they
+	// are handled concurrently. Instances that share a [Leaser] share the partitions evenly. The listener continues at its
+	// checkpoint, but afterwards neither the number nor Key may change. See "Partitions" in the package documentation.
+	// Default: none.
+	Partitions int
+	// Key returns the ordering key of an event, for Parallel, Partitions and [RetryThenHold]. It must be safe for concurrent use.
+	// If it panics, the listener cannot pass the event. Default: the event's stream, or for a link the stream of its target.
+	Key func(eventstore.ResolvedEvent) string
+
+	// OnInit is called when Run starts, before the checkpoint is loaded. With a [Leaser] it is called each time this
+	// instance acquires the lease. An error or a panic ends Run, except that OnInit is retried after
+	// [ErrStoreUnavailable].
+	OnInit func(ctx context.Context) error
+
+	// Filter is the pointer form of Where. At most one of the two may be set.
+	//
+	// Deprecated: use Where.
+	Filter *eventstore.Filter
+	// Call holds options that are applied before CallOptions.
+	//
+	// Deprecated: use CallOptions.
+	Call []eventstore.CallOption
+}
+
+const (
+	// maxParallel is the limit of Config.Parallel. With it, up to 640000 events are in memory.
+	maxParallel = 10000
+
+	defaultLeaseTTL = 15 * time.Second
+)
+
+// checked checks what all constructors have in common. In its result, Where and Filter agree, and CallOptions includes Call.
+func (cfg Config) checked(c *eventstore.Client) (Config, error) {
+	err := cfg.checkValues(c)
+	if err != nil {
+		return cfg, err
+	}
+	cfg.Filter, err = filters.FromConfig(cfg.Stream, cfg.Where, cfg.Filter)
+	if err != nil {
+		return cfg, fmt.Errorf("listener %q: %w", cfg.name(), err)
+	}
+	if cfg.Filter != nil {
+		cfg.Where = *cfg.Filter
+	}
+	if cfg.Fanout != nil && !cfg.Fanout.follows(cfg.Stream, cfg.Where) {
+		return cfg, cfg.invalid("Fanout must follow %q with the same Where", cfg.Stream)
+	}
+	cfg.CallOptions = slices.Concat(cfg.Call, cfg.CallOptions)
+	return cfg, nil
+}
+
+func (cfg Config) checkValues(c *eventstore.Client) error {
+	switch {
+	case cfg.ReclaimLease && cfg.Owner == "":
+		return cfg.invalid("ReclaimLease requires an Owner that stays the same after a restart")
+	case c == nil:
+		return cfg.invalid("the client is nil")
+	case cfg.Stream == "":
+		return cfg.invalid("Stream is empty")
+	case cfg.PageSize < 0 || cfg.PageSize > eventstore.MaxPageSize:
+		return cfg.invalid("PageSize must be between 1 and %d, got %d", eventstore.MaxPageSize, cfg.PageSize)
+	case cfg.SaveEvery < 0:
+		return cfg.invalid("SaveEvery must not be negative, got %d", cfg.SaveEvery)
+	case cfg.SaveAfter < 0:
+		return cfg.invalid("SaveAfter must not be negative, got %v", cfg.SaveAfter)
+	case cfg.LeaseTTL != 0 && cfg.LeaseTTL < 10*time.Millisecond:
+		return cfg.invalid("LeaseTTL must be at least 10ms, got %v", cfg.LeaseTTL)
+	case cfg.Parallel < 0:
+		return cfg.invalid("Parallel must not be negative, got %d", cfg.Parallel)
+	case cfg.Parallel > maxParallel:
+		return cfg.invalid("Parallel must be at most %d, got %d", maxParallel, cfg.Parallel)
+	case cfg.Partitions < 0 || cfg.Partitions > settings.MaxPartitions:
+		return cfg.invalid("Partitions must be between 0 and %d, got %d", settings.MaxPartitions, cfg.Partitions)
+	case cfg.OnFailure.action == park && cfg.OnFailure.stream == "":
+		return cfg.invalid("RetryThenPark requires a stream name")
+	case cfg.OnFailure.meaningFor(cfg.name()).Stream == cfg.Stream:
+		return cfg.invalid("OnFailure would store failed events in %q, which the listener follows; use another stream", cfg.Stream)
+	}
+	return nil
+}
+
+// settings applies the defaults to a checked Config.
+func (cfg Config) settings(c *eventstore.Client, isTx bool) *settings.Settings {
+	key, newBackoff := cfg.Key, cfg.Backoff
+	if key == nil {
+		key = eventinfo.Stream
+	}
+	if newBackoff == nil {
+		newBackoff = defaultBackoff
+	}
+	_, isStreamStore := cfg.Store.(*streamStore)
+	mustReport := isStreamStore && cfg.Partitions > 0 // no single checkpoint can describe the listener
+
+	return &settings.Settings{
+		Client: c,
+
+		Name:        cfg.name(),
+		Stream:      cfg.Stream,
+		Where:       cfg.Where,
+		Filter:      cfg.Filter,
+		Pick:        cfg.Pick,
+		Key:         key,
+		From:        checkpoints.WithoutSuffix(cfg.From),
+		PageSize:    cfg.PageSize,
+		CallOptions: cfg.CallOptions,
+
+		Store:        cfg.Store,
+		IsTx:         isTx,
+		SaveEvery:    cmp.Or(cfg.SaveEvery, settings.DefaultSaveEvery),
+		SaveAfter:    cmp.Or(cfg.SaveAfter, time.Second),
+		Owner:        cmp.Or(cfg.Owner, defaultOwner()),
+		ReclaimLease: cfg.ReclaimLease,
+		LeaseTTL:     cmp.Or(cfg.LeaseTTL, defaultLeaseTTL),
+
+		Parallel:   cfg.Parallel,
+		Partitions: cfg.Partitions,
+		OnFailure:  cfg.OnFailure.meaningFor(cfg.name()),
+		Backoff:    newBackoff,
+
+		OnInit:     cfg.OnInit,
+		OnCaughtUp: cfg.OnCaughtUp,
+		OnNotice:   cfg.OnNotice,
+		Report:     cfg.Report || mustReport,
+		Logger:     cmp.Or(cfg.Logger, c.Logger()),
+
+		HasDefaultName:      cfg.Name == "",
+		HasDefaultSaveEvery: cfg.SaveEvery == 0,
+		HasDefaultKey:       cfg.Key == nil,
+
+		Acquire:        acquireFrom(cfg.Store),
+		Subscribe:      subscribeThrough(c, cfg.Fanout),
+		HandlerError:   newHandlerError,
+		BeyondEndError: newBeyondEndError,
+	}
+}
+
+func (cfg Config) name() string { return cmp.Or(cfg.Name, cfg.Stream) }
+
+func (cfg Config) invalid(format string, args ...any) error {
+	return invalid(cfg.name(), format, args...)
+}
+
+func invalid(name, format string, args ...any) error {
+	return fmt.Errorf("listener %q: %w: %s", name, eventstore.ErrArgument, fmt.Sprintf(format, args...))
+}
+
+func defaultBackoff() backoff.BackOff {
+	return pause.Doubling(100*time.Millisecond, 30*time.Second)
+}
+
+// defaultOwner returns the default of Config.Owner.
+func defaultOwner() string {
+	host, _ := os.Hostname()
+	return fmt.Sprintf("%s-%d-%s", cmp.Or(host, "unknown"), os.Getpid(), uuid.NewString()[:8])
+}

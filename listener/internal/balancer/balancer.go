@@ -1,0 +1,231 @@
+// Package balancer decides which partitions of a listener run in this process, and starts and ends their runners.
+//
+//   - It only advises. If two instances run the same partition, its lease and its epoch still let only one of them commit.
+//   - An instance acts only on what its own seat said before it read the others. So of two that decide at the same time, one sees
+//     the other.
+//   - While the store fails, the runners continue under their leases.
+package balancer
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
+	"github.com/goeventstore/eventstore/internal/app/shares"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/pausing"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/runner"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// Listener has the parts of a listener that Run needs.
+type Listener struct {
+	Settings   *settings.Settings
+	Keeper     *states.Keeper
+	Pauses     *pausing.Switch // of the whole listener, for which all instances pause
+	Head       *runner.Runner  // under Config.Name; it calls OnInit and splits the listener
+	Partitions []*runner.Runner
+	RunFanout  func(context.Context) error // supplies the partitions with live events; nil if the program does that
+}
+
+// head takes the place of a partition's number for Listener.Head.
+const head = -1
+
+// balancer is the state of one call of Run. Only the goroutine of Run calls its methods, apart from those that workers and helpers run.
+type balancer struct {
+	Listener
+	cfg     *settings.Settings
+	tracker *progress.Tracker // of the head, which stands for the whole listener
+	seats   *seats
+	workers *shares.Coordinator[int, checkpoints.Layout] // a worker ends when the layout changes
+	pages   *sharedpages.Cache
+
+	layout    checkpoints.Layout // as it was last read
+	share     []int              // the partitions that this instance should have
+	delivery  context.Context    //nolint:containedctx // ends when a pause begins, and is nil once all instances have paused
+	hasFailed bool               // the last step
+
+	hasStarted atomic.Bool // OnInit has returned
+	isOffered  []atomic.Bool
+	caughtUp   caughtUp
+}
+
+// Run runs this instance's share of the partitions until ctx ends or one of them fails.
+func Run(ctx context.Context, l Listener) error {
+	cfg := l.Settings
+	b := &balancer{
+		Listener: l, cfg: cfg, tracker: l.Head.Tracker(), seats: newSeats(cfg), workers: shares.NewCoordinator[int, checkpoints.Layout](),
+		pages: sharedpages.NewCache(cfg.Client, cfg.Stream, cfg.PageOptions()...), isOffered: make([]atomic.Bool, cfg.Partitions),
+		caughtUp: caughtUp{partitions: make([]bool, cfg.Partitions)},
+	}
+	b.pages.Route = b.route
+	b.hasStarted.Store(cfg.OnInit == nil)
+	b.tracker.SetCrew(progress.Crew{})
+	defer b.seats.leave(bookkeeping.Mark(ctx))
+	defer b.endDelivery(ctx)
+	return b.workers.Run(ctx, b.step, 0, b.runFanout, b.pages.Run)
+}
+
+// step implements shares.Step.
+func (b *balancer) step(ctx context.Context) (time.Duration, <-chan struct{}, error) {
+	changed := b.tracker.Snapshot().Changed
+	wait, err := b.coordinate(ctx)
+	switch {
+	case ctx.Err() != nil:
+	case errkind.IsFinal(err):
+		return 0, nil, err
+	case err != nil:
+		b.seats.restartClocks()
+		b.tracker.NoteProblem(problems.StoreFails, err)
+	case b.hasFailed:
+		b.tracker.Problems().Solved(problems.StoreFails)
+		b.tracker.SetError(nil)
+	}
+	b.hasFailed = err != nil
+	return wait, changed, nil //nolint:nilerr // the next step tries again
+}
+
+// coordinate reads the store, starts and ends workers, and writes the own seat. It returns how long the next step can wait.
+func (b *balancer) coordinate(ctx context.Context) (wait time.Duration, _ error) {
+	wait = min(b.cfg.LeaseTTL/10, timing.ResetCheck)
+	b.resumeIfAsked(ctx)
+	asking, cancel := context.WithTimeout(bookkeeping.Mark(ctx), b.cfg.LeaseTTL/2)
+	defer cancel()
+	wasSplitting := b.workers.IsRunning(head)
+	whole, err := b.Keeper.LoadWhole(asking)
+	if err == nil {
+		err = b.seats.read(asking)
+	}
+	if err != nil {
+		return wait, err
+	}
+	b.layout = whole.Layout
+	b.share = b.seats.share()
+
+	switch {
+	case b.layout.IsSplit() && b.hasStarted.Load():
+		b.workers.Assign(ctx, head, checkpoints.Layout{}, nil)
+	case !wasSplitting: // otherwise it may have succeeded since the read
+		b.workers.Assign(ctx, head, checkpoints.Layout{Partitions: b.cfg.Partitions}, func() shares.Work { return b.newHeadWork(ctx) })
+	}
+	isPaused := b.pauses() || b.seats.others(func(other *seat) bool { return other.Pauses })
+	b.assign(ctx, isPaused)
+
+	// A pause is complete once the others could read the request, and all have answered that their workers have ended.
+	next := b.nextSeat(isPaused)
+	hasOthersWorking := b.seats.others(func(other *seat) bool { return !other.IsPaused })
+	if next.Pauses && b.seats.own.Pauses && next.IsPaused && !hasOthersWorking {
+		b.endDelivery(ctx)
+	}
+	b.publish(isPaused)
+
+	hasChanged, err := b.seats.write(asking, &next)
+	switch {
+	case hasChanged:
+		wait = 0
+	case slices.ContainsFunc(b.share, b.seats.isElsewhere), next.Pauses && b.delivery != nil:
+		wait /= 10
+	case !b.layout.IsSplit(): // another instance may be splitting it
+		wait /= 2
+	}
+	return wait, err
+}
+
+func (b *balancer) pauses() bool { return b.delivery == nil || b.delivery.Err() != nil }
+
+// resumeIfAsked also ends a pause that was never complete, for example because a handler hangs.
+func (b *balancer) resumeIfAsked(ctx context.Context) {
+	isPausing := b.delivery != nil && b.Pauses.IsPaused()
+	if !b.pauses() || isPausing {
+		return
+	}
+	delivery, _ := b.Pauses.TryDelivery(ctx)
+	if delivery != nil {
+		b.workers.EndAll() // they have paused themselves
+		b.delivery = delivery
+	}
+}
+
+func (b *balancer) endDelivery(ctx context.Context) {
+	if b.delivery != nil {
+		b.delivery = nil
+		b.Pauses.EndDelivery(ctx, nil, nil)
+	}
+}
+
+// assign starts and ends the workers of the partitions.
+func (b *balancer) assign(ctx context.Context, isPaused bool) {
+	for number := range b.Partitions { // before the first one starts, and catches up
+		if !b.workers.IsRunning(number) {
+			b.caughtUp.set(number, !slices.Contains(b.share, number))
+		}
+	}
+	own := &b.seats.own
+	for number := range b.Partitions {
+		isOwn, isElsewhere := slices.Contains(b.share, number), b.seats.isElsewhere(number)
+		isReturned := isOwn && slices.Contains(own.Offers, number) // there is no other instance
+		if isElsewhere || isReturned {
+			b.isOffered[number].Store(false)
+		}
+		mayStart := slices.Contains(own.Partitions, number) && !own.IsPaused && !isElsewhere
+		mayRun := b.workers.IsRunning(number) || (mayStart && !b.isOffered[number].Load())
+		var job checkpoints.Layout
+		if isOwn && mayRun && !isPaused {
+			job = b.layout
+		}
+		b.workers.Assign(ctx, number, job, func() shares.Work { return b.newPartitionWork(ctx, number) })
+	}
+}
+
+// nextSeat describes the workers for the other instances. Those with a problem come last in the claims, and so are given up
+// first, since a new instance may have the fix.
+func (b *balancer) nextSeat(isPaused bool) seat {
+	next := seat{ID: b.seats.own.ID, TTL: b.cfg.LeaseTTL.Milliseconds(), IsStarting: !b.hasStarted.Load(), Pauses: b.pauses(), IsPaused: isPaused}
+	var healthy, failing, leaving []int
+	for number, part := range b.Partitions {
+		isOwn, isRunning, status := slices.Contains(b.share, number), b.workers.IsRunning(number), part.Tracker().Status()
+		switch {
+		case b.isOffered[number].Load():
+			next.Offers = append(next.Offers, number)
+		case isOwn && status.Problem == "":
+			healthy = append(healthy, number)
+		case isOwn:
+			failing = append(failing, number)
+		case isRunning:
+			leaving = append(leaving, number)
+		default:
+			part.Tracker().Problems().ForgetAll()
+		}
+		next.Handled += status.Handled
+		next.IsPaused = next.IsPaused && !isRunning
+	}
+	next.Partitions = slices.Concat(healthy, failing, leaving)
+	next.HasProblem = b.cfg.Report && len(failing)+len(next.Offers) > 0
+	return next
+}
+
+// publish tells Status and the reports what this step has found.
+func (b *balancer) publish(isPaused bool) {
+	list, own := b.seats.taken()
+	reporter := max(0, slices.IndexFunc(list, func(other seat) bool { return other.HasProblem }))
+	var handled int64
+	for i := range list {
+		handled += list[i].Handled
+	}
+	b.tracker.SetCrew(progress.Crew{IsPaused: isPaused, Reports: reporter == own && b.layout.IsSplit(), Handled: handled})
+	state := progress.Following
+	if isPaused || len(b.share) == 0 || !b.layout.IsSplit() {
+		state = progress.Waiting
+	}
+	if !b.pauses() {
+		b.tracker.SetState(state)
+	}
+}

@@ -1,0 +1,106 @@
+// Package errkind has the errors that the parts of a listener pass to each other, and says what each kind means for a run:
+//
+//   - A store error is retried without limit, and never counts against an event.
+//   - A final error ends Run, because a retry would get the same answer.
+//   - ErrNoLease, ErrCheckpointMoved and ErrGiveWay end the present run. The next one begins at the stored state.
+//   - Any other error of a handler is a failure of its event, to which Config.OnFailure applies.
+package errkind
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// Package listener exports these errors, and documents them.
+var (
+	ErrNoCheckpoint     = errors.New("no checkpoint")
+	ErrFenced           = errors.New("the lease is lost")
+	ErrStoreUnavailable = errors.New("the store is not available")
+	ErrCommitRefused    = errors.New("the database has refused what the handler wrote")
+	ErrNotFollowed      = errors.New("the listener does not follow this event")
+	ErrGivenUp          = errors.New("the listener has given up on an event")
+	ErrHeld             = errors.New("the listener holds events back")
+	ErrUnconfirmed      = errors.New("cannot tell whether the listener has handled the event")
+	ErrSlow             = errors.New("the consumer was too slow")
+)
+
+// ErrNoLease ends the work of an instance that has lost its lease, or may have lost it. It is not the same as ErrFenced, because a
+// handler can return ErrFenced from another store.
+var ErrNoLease = errors.New("no lease")
+
+// ErrCheckpointMoved means that the store does not have the state that a run expects.
+var ErrCheckpointMoved = errors.New("a failover of the store or another process has moved the checkpoint")
+
+// ErrGiveWay ends the work under a lease, so that a standby can acquire it.
+var ErrGiveWay = errors.New("a standby may try")
+
+// ErrPartitions means that Config.Partitions differs from the stored number.
+var ErrPartitions = fmt.Errorf("%w: the number of partitions cannot change", eventstore.ErrArgument)
+
+type storeError struct{ err error }
+
+func (e storeError) Error() string { return e.err.Error() }
+func (e storeError) Unwrap() error { return e.err }
+
+// StoreError makes err a store error, whatever else it matches.
+func StoreError(err error) error { return storeError{err} }
+
+// FromStore gives an error of the listener's own store its kind. ErrFenced becomes ErrNoLease, a final error stays as it is, and any
+// other becomes a store error.
+func FromStore(err error) error {
+	switch {
+	case errors.Is(err, ErrFenced):
+		return fmt.Errorf("%w: %w", ErrNoLease, err)
+	case IsFinal(err):
+		return err
+	}
+	return storeError{err}
+}
+
+// IsStoreError reports whether err comes from StoreError or FromStore.
+func IsStoreError(err error) bool { return errors.As(err, new(storeError)) }
+
+// IsFinal reports whether an error of a store stays the same when the request is repeated.
+func IsFinal(err error) bool {
+	for _, target := range []error{
+		eventstore.ErrClosed, eventstore.ErrArgument, eventstore.ErrAccessDenied, eventstore.ErrReadOnly,
+		eventstore.ErrStreamDeleted, checkpoints.ErrInvalid,
+	} {
+		if errors.Is(err, target) {
+			return true
+		}
+	}
+	return false
+}
+
+// MayPass reports whether an error that has ended a subscription can end by itself. The subscription has dealt with
+// most of them, unless the client has a limit for attempts.
+func MayPass(err error) bool {
+	return eventstore.Retryable(err) || errors.Is(err, eventstore.ErrRetriesExhausted)
+}
+
+// IsMissing reports whether a read has failed because the server does not have the event.
+func IsMissing(err error) bool {
+	return errors.Is(err, eventstore.ErrEventNotFound) || errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrStreamDeleted)
+}
+
+// IsOtherHistory reports whether an error says that the checkpoint does not belong to the events of the server.
+func IsOtherHistory(err error) bool {
+	return errors.Is(err, subscription.ErrBeyondEnd) || errors.Is(err, eventstore.ErrHistoryChanged)
+}
+
+// Changed adds what to do to eventstore.ErrHistoryChanged. name is that of the checkpoint.
+func Changed(err error, name string) error {
+	if errors.Is(err, history.ErrStartedOver) {
+		return fmt.Errorf("%w; to handle no event twice, empty the read model, save eventstore.Start as %q with Store.Save, "+
+			"and run the listener again", err, name)
+	}
+	return fmt.Errorf("%w; the database was restored or replaced, or events were lost in a failover: correct the read model, "+
+		"save a checkpoint from before the change as %q with Store.Save, and run the listener again; "+
+		"after a copy to another server, save the result of \"eventstore translate\" instead", err, name)
+}

@@ -1,0 +1,142 @@
+package held
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// MaxChanges is the most changes that one record has.
+const MaxChanges = 100
+
+// Log has the records of a listener or a partition. Its methods are safe for concurrent use.
+type Log struct {
+	cfg     *settings.Settings
+	whole   records             // of the listener
+	records records             // of the partition, or else the same
+	last    atomic.Pointer[Set] // of the last record that a reference has named; nil before the first
+}
+
+// NewLog makes no request.
+func NewLog(cfg *settings.Settings) *Log {
+	whole := records{cfg.Client, skipped.StreamOf(cfg.Name) + streamSuffix, []eventstore.ReadOption{cfg.Call()}}
+	l := &Log{cfg: cfg, whole: whole, records: whole}
+	if cfg.IsPartition() {
+		l.records = whole.ofPartition(cfg.Partition())
+	}
+	return l
+}
+
+// Named returns the events that a stored reference names.
+func (l *Log) Named(ctx context.Context, ref checkpoints.HeldRef) (*Set, error) {
+	if !ref.IsSet {
+		return None, nil
+	}
+	set, err := l.listedBy(ctx, eventstore.At(ref.Record))
+	if err != nil {
+		return nil, err
+	}
+	if ref.Count > 0 && ref.Index < set.Len() {
+		set = set.Without(set.events[ref.Index].Key, ref.Count)
+	}
+	if set.Len() == 0 || set.ref != ref { // no listener stores such a reference
+		return nil, fmt.Errorf("\"held %v\" %w; rebuild the read model", ref, checkpoints.ErrInvalid)
+	}
+	return set, nil
+}
+
+// listedBy returns the events of a record. It waits for a follower of a cluster that does not have the record yet.
+func (l *Log) listedBy(ctx context.Context, record eventstore.Checkpoint) (*Set, error) {
+	known := cmp.Or(l.last.Load(), None)
+	if known.record == record {
+		return known, nil
+	}
+	waits := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
+	for began := time.Now(); ; {
+		set, _, err := l.records.read(ctx, record, known)
+		if err == nil {
+			l.last.Store(set)
+		}
+		if !errors.Is(err, ErrRecordMissing) || time.Since(began) >= timing.FollowerLag {
+			return set, err
+		}
+		if pause.For(ctx, waits.NextBackOff()) != nil {
+			return nil, pause.ContextError(ctx, err)
+		}
+	}
+}
+
+// Inherit records a partition's share of the events that the listener holds at its split, and returns the reference to it.
+func (l *Log) Inherit(ctx context.Context, whole *Set) (ref checkpoints.HeldRef, _ error) {
+	var own []Event
+	for _, e := range whole.events {
+		if l.cfg.PartitionOf(e.Key) == l.cfg.Partition() {
+			own = append(own, *e)
+		}
+	}
+	last := eventstore.Start
+	for changes := range slices.Chunk(own, MaxChanges) {
+		var err error
+		last, err = l.append(ctx, eventstore.Any, last, changes...)
+		if err != nil {
+			return ref, err
+		}
+		ref = refTo(last)
+	}
+	return ref, nil
+}
+
+// AskForTurn tells the instance that has the lease that a standby would like to try the held events. It appends a record without
+// changes, which Writer.IsAskedForTurn notices.
+func (l *Log) AskForTurn(ctx context.Context, stored checkpoints.HeldRef) error {
+	// If the server has lost the record that the state names, the new one could get its number and be taken for it.
+	set, err := l.Named(ctx, stored)
+	if err != nil || set.Len() == 0 {
+		return err
+	}
+	end, err := l.cfg.EndOf(ctx, l.records.stream)
+	last, hasRecords := end.Number()
+	if hasRecords {
+		_, err = l.append(ctx, eventstore.ExpectedVersion(last), eventstore.At(last))
+	}
+	return err
+}
+
+// notePartitions makes the last record of the whole listener lead Failures to the records of its partitions.
+func (l *Log) notePartitions(ctx context.Context) error {
+	last, _, err := l.whole.read(ctx, eventstore.End, None)
+	if err == nil && last.partitions == l.cfg.Partitions {
+		return nil
+	}
+	data := eventstore.JSONEvent(checkpoints.HeldType, record{Listener: l.cfg.Name, Partitions: l.cfg.Partitions})
+	_, err = l.cfg.Client.AppendOne(ctx, l.whole.stream, eventstore.Any, data, l.cfg.CallOptions...)
+	return err
+}
+
+// append stores a record, and returns the checkpoint at it.
+func (l *Log) append(
+	ctx context.Context, expected eventstore.ExpectedVersion, previous eventstore.Checkpoint, changes ...Event,
+) (eventstore.Checkpoint, error) {
+	data := eventstore.JSONEvent(checkpoints.HeldType, record{Listener: l.cfg.Name, Previous: previous, Changes: changes})
+	written, err := l.cfg.Client.AppendOne(ctx, l.records.stream, expected, data, l.cfg.CallOptions...)
+	at := eventstore.At(int64(written.Last))
+	if err == nil && !ordering.After(at, previous) {
+		err = fmt.Errorf("%w: %q has lost its record %v, so rebuild the read model", ErrRecordMissing, l.records.stream, previous)
+	}
+	if err != nil {
+		return at, fmt.Errorf("record the held events: %w", err)
+	}
+	return at, nil
+}

@@ -1,0 +1,130 @@
+package held
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+)
+
+// streamSuffix follows the name of the stream for skipped events.
+const streamSuffix = "/held"
+
+// ErrRecordMissing means that the server has lost a record that the stored state depends on.
+var ErrRecordMissing = fmt.Errorf("%w: the list of held events is incomplete", eventstore.ErrHistoryChanged)
+
+// record is the data of a record.
+type record struct {
+	Listener   string                `json:"listener"`
+	Previous   eventstore.Checkpoint `json:"previous,omitzero"` // Start if nothing was held before
+	Changes    []Event               `json:"changes,omitzero"`
+	Partitions int                   `json:"partitions,omitzero"` // each of which has its own stream of records
+}
+
+// records is a stream of records.
+type records struct {
+	client *eventstore.Client
+	stream string
+	opts   []eventstore.ReadOption
+}
+
+func (r records) ofPartition(number int) records {
+	r.stream = settings.InPartition(r.stream, number)
+	return r
+}
+
+// read returns the events that a record lists, or the last record for End. It reads no further back than the record of known.
+func (r records) read(ctx context.Context, wanted eventstore.Checkpoint, known *Set) (set *Set, listener string, _ error) {
+	var changes [][]Event // newest first
+	next := wanted        // in the chain of records
+	opts := append(slices.Clip(r.opts), eventstore.Backward(), eventstore.RawLinks(), eventstore.Limit(math.MaxInt))
+	for e, err := range r.client.ReadStream(ctx, r.stream, wanted, opts...) {
+		if errkind.IsMissing(err) {
+			break
+		}
+		if err != nil {
+			return nil, "", fmt.Errorf("read the held events: %w", err)
+		}
+		at := eventstore.At(e.Event.Number)
+		if wanted.IsEnd() {
+			wanted, next = at, at
+		}
+		if wanted == known.record {
+			return known, "", nil
+		}
+		if at != next || e.Event.Type != checkpoints.HeldType {
+			continue
+		}
+		var data record
+		err = json.Unmarshal(e.Event.Data, &data)
+		if err != nil {
+			continue
+		}
+		changes = append(changes, data.Changes)
+		next = data.Previous
+		if next.IsStart() {
+			known = None
+		}
+		if next == known.record {
+			slices.Reverse(changes)
+			set = known.with(slices.Concat(changes...)...)
+			set.record = wanted
+			set.ref = refTo(wanted)
+			set.partitions = data.Partitions
+			return set, data.Listener, nil
+		}
+	}
+	if wanted.IsEnd() {
+		return None, "", nil
+	}
+	return nil, "", fmt.Errorf("%w: %q has no record %v, so rebuild the read model", ErrRecordMissing, r.stream, next)
+}
+
+// Failures returns the first event of each held key, in all partitions. stream is the one for the listener's skipped events.
+func Failures(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption) iter.Seq2[skipped.Failure, error] {
+	return func(yield func(skipped.Failure, error) bool) {
+		records{c, stream + streamSuffix, opts}.failures(ctx, yield)
+	}
+}
+
+// failures passes the held keys of the last record to yield, and returns whether that wants more.
+func (r records) failures(ctx context.Context, yield func(skipped.Failure, error) bool) bool {
+	set, listener, err := r.read(ctx, eventstore.End, None)
+	if err != nil {
+		yield(skipped.Failure{}, err)
+		return false
+	}
+	for number := range min(set.partitions, settings.MaxPartitions) {
+		wantsMore := r.ofPartition(number).failures(ctx, yield)
+		if !wantsMore {
+			return false
+		}
+	}
+	for _, key := range set.keys {
+		first := set.events[set.first[key.Key]]
+		name, target := eventinfo.ParseName(first.Name), eventinfo.ParseName(first.Target)
+		e, err := r.client.ReadEvent(ctx, target.Stream, eventstore.At(target.Number), r.opts...)
+		if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) || target.Stream == "" {
+			err = nil
+		}
+		link := &eventstore.Event{Stream: r.stream, Number: set.ref.Record, Type: eventinfo.LinkType, Data: []byte(first.Target)}
+		f := skipped.Failure{
+			Event: eventstore.ResolvedEvent{Event: e.Event, Link: link}, Listener: listener, Stream: name.Stream, Number: name.Number,
+			Attempts: first.Attempts, Error: first.Error, Key: key.Key, Held: key.Events,
+		}
+		if !yield(f, err) || err != nil {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,85 @@
+package held
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/base/panics"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+)
+
+var errRemoved = errors.New("the server removed the event while it was held")
+
+// ReadAgain returns events of a set as the listener has received them, up to the first that cannot be read. If the server has
+// removed the very first, ReadAgain records it as skipped and returns none.
+func (w *Writer) ReadAgain(ctx context.Context, set *Set, wanted []Event) ([]eventstore.ResolvedEvent, error) {
+	events := make([]eventstore.ResolvedEvent, len(wanted))
+	errs := make([]error, len(wanted))
+	ends := make([]panics.Relay, len(wanted)) // reading calls the client's hooks
+	var reads sync.WaitGroup
+	for i := range wanted {
+		reads.Go(func() { ends[i].Run(func() { events[i], errs[i] = w.readOne(ctx, &wanted[i]) }) })
+	}
+	reads.Wait()
+	for i := range ends {
+		ends[i].Raise()
+	}
+	failed := slices.IndexFunc(errs, func(err error) bool { return err != nil })
+	switch {
+	case failed < 0:
+		return events, nil
+	case failed > 0:
+		return events[:failed], nil
+	}
+	err := errs[0]
+	if errkind.IsMissing(err) {
+		err = w.skipRemoved(ctx, set, &wanted[0])
+	}
+	if err != nil {
+		return nil, errkind.StoreError(fmt.Errorf("read the held event: %w", err))
+	}
+	return nil, nil
+}
+
+func (w *Writer) readOne(ctx context.Context, wanted *Event) (eventstore.ResolvedEvent, error) {
+	place := eventstore.At(eventinfo.ParseName(wanted.Name).Number)
+	position, isAll := wanted.At.Position()
+	if isAll {
+		place = eventstore.AtPosition(position)
+	}
+	e, err := w.cfg.Client.ReadEvent(ctx, w.cfg.Stream, place, w.cfg.Call())
+	if err == nil && e.Original().ID != wanted.ID {
+		err = eventstore.ErrEventNotFound
+	}
+	filters.Unresolve(w.cfg.Filter, &e)
+	return e, err
+}
+
+func (w *Writer) skipRemoved(ctx context.Context, set *Set, removed *Event) error {
+	// A follower of a cluster may only be behind. It is not if it has the record, which was written after the event.
+	_, err := w.cfg.Client.ReadEvent(ctx, w.log.records.stream, set.record, w.cfg.Call())
+	if err != nil {
+		return err
+	}
+	name, target := eventinfo.ParseName(removed.Name), eventinfo.ParseName(removed.Target)
+	lost := eventstore.ResolvedEvent{
+		Link:  &eventstore.Event{Stream: name.Stream, Number: name.Number},
+		Event: &eventstore.Event{Stream: target.Stream, Number: target.Number},
+	}
+	lost.Position, lost.All = removed.At.Position()
+	failures := skipped.NewLog(w.cfg)
+	_, err = failures.Add(ctx, lost, max(removed.Attempts, 1), errRemoved)
+	if err == nil {
+		w.cfg.Logger.WarnContext(ctx, "a listener gave up on an event", slog.String("listener", w.cfg.Name),
+			slog.String("event", removed.Name), slog.Any("err", errRemoved), slog.String("recorded_in", failures.Stream()))
+	}
+	return err
+}

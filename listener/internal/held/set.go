@@ -1,0 +1,207 @@
+// Package held keeps the events that listener.RetryThenHold sets aside: in memory as a Set, and on the server as records.
+//
+// Each change is a record that names the record it builds on. A record counts only if the stored state leads to it through its
+// checkpoints.HeldRef, which is committed with the handler's rows. So nothing depends on a record whose transaction failed, was
+// lost in a failover, or came from an instance without the lease.
+//
+//   - A Set never changes, and has its events in the order of the followed stream.
+//   - A record is stored before the reference to it. A release of events needs no record, and gets one only after its commit.
+//   - The last record lists the events of the stored state, apart from a change that is under way, because Failures reads it.
+package held
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+)
+
+// Event is an event that is held. In a record it can also be one that no longer is.
+type Event struct {
+	At         eventstore.Checkpoint `json:"at"` // after the event, in the followed stream
+	IsReleased bool                  `json:"released,omitzero"`
+	Key        string                `json:"key,omitzero"`
+	Name       string                `json:"name,omitzero"`   // of the event as the listener received it, such as "3@order-7"
+	Target     string                `json:"target,omitzero"` // differs from Name for a link
+	ID         uuid.UUID             `json:"id,omitzero"`     // of the event that Name names
+	Created    time.Time             `json:"created,omitzero"`
+	Attempts   int                   `json:"attempts,omitzero"` // 0 if it only waits for an earlier one
+	Error      string                `json:"error,omitzero"`
+}
+
+// NewEvent describes an event that waits for an earlier one. The key comes from settings.StoredKey.
+func NewEvent(e *eventstore.ResolvedEvent, key string) Event {
+	o := e.Original()
+	return Event{ // the names are copies, and so keep no page of events in memory
+		At: e.Checkpoint(), Key: strings.Clone(key), Name: eventinfo.Name{Stream: o.Stream, Number: o.Number}.String(),
+		Target: eventinfo.Target(e).String(), ID: o.ID, Created: o.Created,
+	}
+}
+
+// Failed returns a copy of the event after further failed attempts.
+func (e Event) Failed(attempts int, cause error) Event {
+	e.Attempts += attempts
+	e.Error = skipped.ErrorText(cause)
+	return e
+}
+
+// Err returns errkind.ErrHeld for the first event of a key.
+func (e Event) Err() error {
+	return fmt.Errorf("%w: key %q waits at %s: %s", errkind.ErrHeld, e.Key, e.Target, e.Error)
+}
+
+// Key is listener.HeldKey.
+type Key struct {
+	Key    string
+	Event  string
+	Events int
+	Since  time.Time
+	Error  string
+}
+
+// Set is the held events at one time.
+type Set struct {
+	events []*Event
+	first  map[string]int // the index of the first event of each key
+	keys   []Key          // oldest first
+
+	ref        checkpoints.HeldRef   // with which a state names them
+	record     eventstore.Checkpoint // at the record that lists them; Start if there is none
+	unrecorded []Event               // changes that the record lacks
+	partitions int                   // as the record says
+}
+
+// None is the empty set.
+var None = &Set{}
+
+// Union returns the events of all partitions. No state can name the result.
+func Union(sets []*Set) *Set {
+	var all []Event
+	for _, set := range sets {
+		for _, e := range set.events {
+			all = append(all, *e)
+		}
+	}
+	slices.SortFunc(all, func(a, b Event) int { return compare(a.At, b.At) }) // so that with only appends
+	return None.with(all...)
+}
+
+// Ref returns the reference that a state needs for these events.
+func (s *Set) Ref() checkpoints.HeldRef { return s.ref }
+
+// Len returns the number of events.
+func (s *Set) Len() int { return len(s.events) }
+
+// Keys returns the keys, oldest first. Do not modify the result.
+func (s *Set) Keys() []Key { return s.keys }
+
+// Oldest returns the first event of a set that is not empty.
+func (s *Set) Oldest() Event { return *s.events[0] }
+
+// Has reports whether a key is held.
+func (s *Set) Has(key string) bool {
+	_, isHeld := s.first[key]
+	return isHeld
+}
+
+// First returns the first events of a held key, up to n.
+func (s *Set) First(key string, n int) (events []Event) {
+	for _, e := range s.events[s.first[key]:] {
+		if e.Key == key && len(events) < n {
+			events = append(events, *e)
+		}
+	}
+	return events
+}
+
+// Blocks returns errkind.ErrHeld if an event is held, or an earlier one of its stream.
+func (s *Set) Blocks(name eventinfo.Name) error {
+	for _, e := range s.events {
+		for _, text := range []string{e.Name, e.Target} {
+			other := eventinfo.ParseName(text)
+			if other.Stream == name.Stream && other.Number <= name.Number {
+				return s.events[s.first[e.Key]].Err()
+			}
+		}
+	}
+	return nil
+}
+
+// Known returns the entry that the set has for an event, or else e. With Config.Parallel, a held event can be delivered again.
+func (s *Set) Known(e Event) Event {
+	i, isFound := s.find(e.At)
+	if isFound {
+		return *s.events[i]
+	}
+	return e
+}
+
+// Without returns the set without the first n events of a key. Its reference needs no new record, so a retry that fails writes
+// nothing. The record of s must list exactly its events.
+func (s *Set) Without(key string, n int) *Set {
+	var changes []Event
+	for _, e := range s.First(key, n) {
+		changes = append(changes, Event{At: e.At, IsReleased: true})
+	}
+	next := s.with(changes...)
+	next.record = s.record
+	next.unrecorded = changes
+	if next.Len() > 0 {
+		next.ref = refTo(s.record)
+		next.ref.Index = s.first[key]
+		next.ref.Count = n
+	}
+	return next
+}
+
+// refTo returns the reference to all events that a record lists.
+func refTo(record eventstore.Checkpoint) checkpoints.HeldRef {
+	return checkpoints.HeldRef{IsSet: true, Record: ordering.NextNumber(record)}
+}
+
+// with returns the set after some changes, without a record and a reference.
+func (s *Set) with(changes ...Event) *Set {
+	next := &Set{events: slices.Clone(s.events), first: make(map[string]int)}
+	for _, change := range changes {
+		i, isFound := next.find(change.At)
+		switch {
+		case isFound && change.IsReleased:
+			next.events = slices.Delete(next.events, i, i+1)
+		case isFound:
+			next.events[i] = &change
+		case !change.IsReleased:
+			next.events = slices.Insert(next.events, i, &change)
+		}
+	}
+	places := make(map[string]int) // in keys
+	for i, e := range next.events {
+		place, isKnown := places[e.Key]
+		if !isKnown {
+			place = len(places)
+			places[e.Key] = place
+			next.first[e.Key] = i
+			next.keys = append(next.keys, Key{Key: e.Key, Event: e.Target, Since: e.Created, Error: e.Error})
+		}
+		next.keys[place].Events++
+	}
+	return next
+}
+
+func (s *Set) find(at eventstore.Checkpoint) (index int, isFound bool) {
+	return slices.BinarySearchFunc(s.events, at, func(e *Event, at eventstore.Checkpoint) int { return compare(e.At, at) })
+}
+
+// compare compares two checkpoints of the followed stream.
+func compare(a, b eventstore.Checkpoint) int {
+	order, _ := a.Compare(b)
+	return order
+}

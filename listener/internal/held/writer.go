@@ -1,0 +1,121 @@
+package held
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// Writer adds the records of the instance that handles the events. One goroutine uses it at a time.
+type Writer struct {
+	cfg *settings.Settings
+	log *Log
+	end eventstore.Checkpoint // at the last record, unless another instance has written one
+}
+
+// NewWriter makes no request. Call Continue first.
+func NewWriter(log *Log) *Writer { return &Writer{cfg: log.cfg, log: log} }
+
+// Continue returns the events of the stored state when a run begins, and makes the last record list them.
+func (w *Writer) Continue(ctx context.Context, stored checkpoints.HeldRef) (*Set, error) {
+	w.log.last.Store(nil) // the server may have been restored
+	set, err := w.log.Named(ctx, stored)
+	if err != nil {
+		return nil, err
+	}
+	if !stored.IsSet && !w.cfg.OnFailure.Holds { // the listener may have no right to read the records
+		return set, nil
+	}
+	last, err := w.makeLast(ctx, set)
+	if err == nil && w.cfg.IsPartition() {
+		err = w.log.notePartitions(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return set.recordedAt(last), nil
+}
+
+// recordedAt returns the same events with the same reference, after a record has listed exactly them.
+func (s *Set) recordedAt(record eventstore.Checkpoint) *Set {
+	recorded := *s
+	recorded.record = record
+	recorded.unrecorded = nil
+	return &recorded
+}
+
+// makeLast appends a record unless the last one lists the events of the set. It returns the checkpoint at the last record.
+func (w *Writer) makeLast(ctx context.Context, set *Set) (eventstore.Checkpoint, error) {
+	known := set
+	if len(set.unrecorded) > 0 {
+		known = None
+	}
+	last, _, err := w.log.records.read(ctx, eventstore.End, known)
+	switch {
+	case errors.Is(err, ErrRecordMissing):
+	case err != nil:
+		return eventstore.Start, err
+	case last.partitions != 0: // the listener was reset
+	case slices.EqualFunc(last.events, set.events, func(a, b *Event) bool { return *a == *b }):
+		w.end = last.record
+		return w.end, nil
+	case set.Len() == 0:
+		w.cfg.Logger.WarnContext(ctx, "a listener forgets held events, because its checkpoint does not name them",
+			slog.String("listener", w.cfg.Name), slog.Int("events", last.Len()),
+			slog.String("advice", "this is normal after a rebuild or a crash; if you have moved the checkpoint past them, rebuild"))
+	}
+	w.end, err = w.log.append(ctx, eventstore.Any, set.record, set.unrecorded...)
+	return w.end, err
+}
+
+// Record stores new or changed events, and returns the set that counts once its reference is committed.
+func (w *Writer) Record(ctx context.Context, set *Set, changes ...Event) (*Set, error) {
+	previous := set.record
+	if set.Len() == 0 { // a new chain keeps readers from going through the old one
+		previous = eventstore.Start
+	}
+	at, err := w.append(ctx, previous, slices.Concat(set.unrecorded, changes)...)
+	if err != nil {
+		return nil, err
+	}
+	next := set.with(changes...)
+	next.record = at
+	next.ref = refTo(at)
+	return next, nil
+}
+
+// RecordRelease stores the change that Set.Without has made, after its commit. The result keeps the reference that was committed.
+func (w *Writer) RecordRelease(ctx context.Context, set *Set) (*Set, error) {
+	at, err := w.append(ctx, set.record, set.unrecorded...)
+	if err != nil {
+		return nil, err
+	}
+	return set.recordedAt(at), nil
+}
+
+// append counts the own records, so that IsAskedForTurn notices another one between them.
+func (w *Writer) append(ctx context.Context, previous eventstore.Checkpoint, changes ...Event) (eventstore.Checkpoint, error) {
+	at, err := w.log.append(ctx, eventstore.Any, previous, changes...)
+	if err != nil {
+		return at, errkind.StoreError(err)
+	}
+	if w.end.IsStart() {
+		w.end = at
+	} else {
+		w.end = eventstore.At(ordering.NextNumber(w.end) + 1)
+	}
+	return at, nil
+}
+
+// IsAskedForTurn reports whether another instance has appended a record since Continue.
+func (w *Writer) IsAskedForTurn(ctx context.Context) bool {
+	end, err := w.cfg.EndOf(ctx, w.log.records.stream)
+	return err == nil && ordering.NextNumber(end) > ordering.NextNumber(w.end)+1
+}

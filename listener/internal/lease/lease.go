@@ -1,0 +1,207 @@
+// Package lease acquires, renews and releases the lease under which a runner works, and lets a standby have a turn.
+//
+//   - The store's check of the token is what keeps two instances from committing. The timers here only end the context of a
+//     handler in time, so a wrong clock cannot cause a wrong row in a transaction.
+//   - That context ends, with errkind.ErrNoLease as its cause, a fifth of Config.LeaseTTL before the lease can expire.
+//   - A lease that may be lost is not released, and no checkpoint is saved with it.
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+const (
+	// shortWait is how long a listener waits for the lease before it says so. The wait after another instance has stopped is
+	// shorter as a rule.
+	shortWait = time.Second
+	// turnMemory is how long an instance that has had its turn lets other standbys go first.
+	turnMemory = 10 * time.Minute
+)
+
+// Work is what the runner does.
+type Work struct {
+	// Follow works until its context ends or an error occurs. Its store is the lease.
+	Follow func(ctx context.Context, store settings.Store) error
+	// MayRecover reports whether rejected credentials may be accepted again.
+	MayRecover func(err error) bool
+	// AskForTurn asks the instance that has the lease to offer it, if that instance holds events.
+	AskForTurn func(ctx context.Context)
+}
+
+// Holder holds the lease of one runner. One goroutine calls Run at a time.
+type Holder struct {
+	cfg      *settings.Settings
+	tracker  *progress.Tracker
+	problems *problems.List
+	work     Work
+	use      use
+
+	hadLease  bool      // it has acquired the lease before, in any call of Run
+	hasWaited bool      // it was a standby in this call of Run
+	gaveWay   time.Time // when it last offered the lease after working; zero if it never has
+}
+
+// New makes no request.
+func New(cfg *settings.Settings, tracker *progress.Tracker, work Work) *Holder {
+	return &Holder{cfg: cfg, tracker: tracker, problems: tracker.Problems(), work: work}
+}
+
+// Run waits for the lease and works, again after each loss of the lease. It returns when the work ends for another reason. With a
+// store that has no leases, it only works.
+func (h *Holder) Run(ctx context.Context) error {
+	if !h.cfg.HasLeases() {
+		return h.work.Follow(ctx, h.cfg.Store)
+	}
+	waits := pause.Endless(h.cfg.Backoff())
+	h.hasWaited = false
+	for {
+		began := time.Now()
+		err := h.hold(ctx)
+		if errors.Is(err, errkind.ErrPartitions) && h.hasWaited {
+			// A new release has split the listener while this instance stood by. The rolling deployment is about to replace it,
+			// so it keeps standing by instead of failing.
+			err = fmt.Errorf("%w: %w", errkind.ErrNoLease, err)
+		}
+		if h.givesWay(err) {
+			err = h.giveWay(ctx)
+			if err == nil {
+				continue
+			}
+			return timing.UnlessEnded(ctx, err)
+		}
+		if !errors.Is(err, errkind.ErrNoLease) {
+			return err
+		}
+		if ctx.Err() != nil {
+			return nil //nolint:nilerr // without the lease there is nothing to save
+		}
+		h.tracker.SetError(err)
+		h.tracker.SetState(progress.Waiting)
+		h.problems.Report(problems.LeaseFails, err)
+		if time.Since(began) > h.cfg.LeaseTTL {
+			waits = pause.Endless(h.cfg.Backoff()) // the losses were not in quick succession
+		}
+		if pause.For(ctx, waits.NextBackOff()) != nil {
+			return nil //nolint:nilerr // as above
+		}
+	}
+}
+
+// hold acquires the lease, and works until the lease is lost or the work ends.
+func (h *Holder) hold(ctx context.Context) error {
+	h.tracker.SetState(progress.Waiting)
+	began := time.Now()
+	lease, err := h.acquire(ctx)
+	if err != nil {
+		return h.wrapAcquireError(err)
+	}
+	if time.Since(began) > shortWait && time.Since(h.gaveWay) < turnMemory { // another standby may not have tried yet
+		release(ctx, lease)
+		return errkind.ErrGiveWay
+	}
+
+	// Acquire does not say when the lease began, and its reply may have taken long. Renew does: the lease lasts at least for
+	// Config.LeaseTTL from before the call.
+	requested := time.Now()
+	err = renew(ctx, lease, h.cfg.LeaseTTL)
+	if err != nil {
+		if ctx.Err() != nil { // the listener was stopped, and another instance should not wait for the lease to expire
+			release(ctx, lease)
+		}
+		return fmt.Errorf("%w: renew the lease: %w", errkind.ErrNoLease, err)
+	}
+	h.problems.Solved(problems.LeaseFails)
+	h.problems.Solved(problems.RenewFails)
+
+	leased, stopRenewing := h.startRenewing(ctx, lease, requested)
+	err = h.work.Follow(leased, lease)
+	isTemporary := err == nil || errkind.IsStoreError(err) || errors.Is(err, errkind.ErrCheckpointMoved)
+	if isTemporary && errors.Is(context.Cause(leased), errkind.ErrNoLease) { // it came just as the lease was lost
+		err = context.Cause(leased)
+	}
+	stopRenewing()
+
+	if h.givesWay(err) {
+		h.gaveWay = time.Now()
+	}
+	if !errors.Is(err, errkind.ErrNoLease) {
+		hasFailed := err != nil && !errors.Is(err, errkind.ErrGiveWay)
+		release(context.WithValue(ctx, failedKey{}, hasFailed), lease)
+	}
+	return err
+}
+
+// acquire acquires the lease. While it waits, it reports that.
+func (h *Holder) acquire(ctx context.Context) (settings.Lease, error) {
+	h.problems.SetLeaseOwner("", time.Time{})
+	ctx, cancel := context.WithCancel(ctx)
+	var reporter sync.WaitGroup
+	reporter.Go(func() {
+		for wait := shortWait; pause.For(ctx, wait) == nil; wait = time.Minute {
+			// These problems are those of the other instance now.
+			h.problems.Forget(problems.HandlerFails, problems.HoldsTooMany, problems.StoreFails, problems.EventsHeld)
+			h.problems.Report(problems.LeaseTaken, nil)
+			h.hasWaited = true
+			if !h.hadLease {
+				h.work.AskForTurn(ctx)
+			}
+		}
+	})
+	// A listener that has had the lease does not reclaim it. Otherwise two running instances with the same owner would take it
+	// from each other forever.
+	call := acquireCall{mayReclaim: h.cfg.ReclaimLease && !h.hadLease, problems: h.problems}
+	lease, err := h.cfg.Acquire(call.in(bookkeeping.Mark(ctx)), h.cfg.CheckpointName(), h.cfg.Owner, h.cfg.LeaseTTL)
+	cancel()
+	reporter.Wait()
+	if err != nil {
+		h.problems.Forget(problems.LeaseTaken) // the error is another problem
+		return nil, err
+	}
+	h.hadLease = true
+	h.problems.Solved(problems.LeaseTaken)
+	return lease, nil
+}
+
+// wrapAcquireError adds errkind.ErrNoLease to an error that a retry can solve, such as a store that cannot be reached.
+func (h *Holder) wrapAcquireError(err error) error {
+	isRejected := errors.Is(err, eventstore.ErrNotAuthenticated) && !h.work.MayRecover(err)
+	if isRejected || errkind.IsFinal(err) {
+		return fmt.Errorf("acquire the lease: %w", err)
+	}
+	return fmt.Errorf("%w: acquire the lease: %w", errkind.ErrNoLease, err)
+}
+
+// release makes a lease free, also if ctx has ended. If that fails, the lease expires.
+func release(ctx context.Context, lease settings.Lease) {
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
+	defer cancel()
+	_ = lease.Release(last)
+}
+
+// givesWay reports whether the work has ended so that a standby can try. A partition is offered by the balancer instead.
+func (h *Holder) givesWay(err error) bool {
+	return errors.Is(err, errkind.ErrGiveWay) && !h.cfg.IsPartition()
+}
+
+// giveWay waits until each standby has looked at the free lease.
+func (h *Holder) giveWay(ctx context.Context) error {
+	h.cfg.Logger.InfoContext(ctx, "a listener lets a standby try", slog.String("listener", h.cfg.Name))
+	if h.tracker.Snapshot().State != progress.Retrying { // without a standby, that soon continues
+		h.tracker.SetState(progress.Waiting)
+	}
+	return pause.For(ctx, h.cfg.LeaseTTL/8)
+}

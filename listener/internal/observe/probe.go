@@ -1,0 +1,147 @@
+package observe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// measurement is a read model with what it lacks.
+type measurement struct {
+	model *progress.Model // nil if it could not be loaded
+	finding
+}
+
+// CatchUp implements Listener.CatchUp.
+func (v *View) CatchUp(ctx context.Context) error {
+	err := v.catchUp(ctx)
+	if err != nil {
+		return v.failed("catch up", err)
+	}
+	return nil
+}
+
+// Check implements Listener.Check.
+func (v *View) Check(ctx context.Context, maxBehind time.Duration) error {
+	limit := time.Now().Add(-maxBehind)
+	m, err := v.measure(ctx, v.loadModel)
+	switch {
+	case err != nil:
+	case m.next != nil && v.finder.storedAt(m.next).Before(limit):
+		err = v.explainNext(&m)
+	case m.model.Held.Len() > 0 && m.model.Held.Oldest().Created.Before(limit):
+		err = explainHeld(m.model.Held)
+	default:
+		return nil
+	}
+	return v.failed(fmt.Sprint("check for events older than ", maxBehind), err)
+}
+
+// measure returns a panic of the store as an error.
+func (v *View) measure(ctx context.Context, load func(context.Context) (*progress.Model, error)) (m measurement, err error) {
+	ctx = bookkeeping.Mark(ctx)
+	err = invoke.Handler(func() (err error) {
+		m.model, err = load(ctx)
+		if err == nil {
+			m.finding, err = v.finder.find(ctx, m.model)
+		}
+		return err
+	})
+	return m, err
+}
+
+func (v *View) catchUp(ctx context.Context) error {
+	var goal *finding // the first one
+	var reason error
+	longest := timing.LastPoll * time.Duration(min(1+len(v.parts)/2, 5)) // it loads a checkpoint for each partition
+	for polls := pause.Doubling(timing.FirstPoll, longest); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
+		now := v.head.Tracker.Snapshot()
+		m, err := v.measure(ctx, v.loadModel)
+		if err == nil {
+			goal = cmp.Or(goal, &m.finding)
+			err = v.lacks(ctx, &m, goal)
+		}
+		switch {
+		case err == nil, errkind.IsFinal(err), errkind.IsOtherHistory(err), errors.Is(err, errors.ErrUnsupported), errors.As(err, new(*eventstore.PanicError)):
+			return err
+		case !now.IsRunning && now.RunErr != nil && !v.cfg.HasLeases():
+			return fmt.Errorf("the listener has failed: %w", now.RunErr)
+		case reason == nil || ctx.Err() == nil: // an interrupted read says less than the one before it
+			reason = err
+		}
+	}
+	if reason == nil {
+		return ctx.Err()
+	}
+	return fmt.Errorf("%w; %w", ctx.Err(), reason)
+}
+
+// lacks returns an error if the read model lacks an event that goal includes.
+func (v *View) lacks(ctx context.Context, m *measurement, goal *finding) error {
+	if m.next != nil && goal.includes(m.next) {
+		return v.explainNext(m)
+	}
+	if m.model.Held.Len() == 0 {
+		return nil
+	}
+	at := m.model.Held.Oldest().At
+	isIncluded := !ordering.After(at, goal.end)
+	number, isLink := at.Number()
+	if isLink && !isIncluded && !goal.logEnd.IsStart() { // a projection may have linked an earlier event late
+		link, err := v.cfg.Client.ReadEvent(ctx, v.cfg.Stream, eventstore.At(number), v.cfg.Call(), eventstore.RawLinks())
+		if err != nil {
+			return err
+		}
+		isIncluded = goal.includes(&link)
+	}
+	if isIncluded {
+		return explainHeld(m.model.Held)
+	}
+	return nil
+}
+
+func explainHeld(set *held.Set) error {
+	oldest := set.Oldest()
+	return fmt.Errorf("the oldest unhandled event is %v old: %w", ageOf(oldest.Created), oldest.Err())
+}
+
+func (v *View) explainNext(m *measurement) error {
+	err := fmt.Errorf("the oldest unhandled event, %v, is %v old, and the checkpoint is at %d%% of %q",
+		eventinfo.Target(m.next), ageOf(v.finder.storedAt(m.next)), int(100*progress.Fraction(m.model.At.Checkpoint, m.end)), v.cfg.Stream)
+	const advice = "the server has not linked or indexed the event yet, so check that its projections or indexes are running"
+	switch {
+	case m.isUnderived:
+		return fmt.Errorf("%w; %s", err, advice)
+	case v.cfg.Index().Name != "" && !v.cfg.Index().IsUserDefined(): // the event was found in the log
+		return fmt.Errorf("%w; either the listener is behind, or %s", err, advice)
+	}
+	return err
+}
+
+func ageOf(t time.Time) time.Duration { return max(0, time.Since(t).Round(time.Millisecond)) }
+
+// failed adds to an error what this instance knows about the cause. The result does not match Status.LastError.
+func (v *View) failed(operation string, err error) error {
+	s := v.ownActivity().Status
+	facts := []string{"this instance is " + s.State.String(), s.Problem, s.Stuck}
+	if s.LastError != nil {
+		facts = append(facts, fmt.Sprintf("%.500s", s.LastError.Error()))
+	}
+	facts = slices.DeleteFunc(facts, func(fact string) bool { return fact == "" })
+	return fmt.Errorf("listener %q: %s: %w (%s)", v.cfg.Name, operation, err, strings.Join(facts, ": "))
+}

@@ -1,0 +1,141 @@
+package observe
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
+)
+
+// underived returns the part of the log that the server has yet to add to the user-defined index or the projection's stream
+// that the listener follows. It is empty for other streams. at is the checkpoint of the listener.
+func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
+	if f.cfg.Index().IsUserDefined() {
+		return f.unindexed(ctx, at)
+	}
+	isProjected := strings.HasPrefix(f.cfg.Stream, "$ce-") || strings.HasPrefix(f.cfg.Stream, "$et-")
+	if !isProjected || f.isLogDenied.Load() {
+		return scan{}, nil
+	}
+	return f.unlinked(ctx)
+}
+
+// unindexed takes the progress of a user-defined index from that of $idx-all, because the server does not tell it, and the log
+// does not show which events belong in the index.
+func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
+	s, err := f.scanOfLog(ctx, f.cfg.Index())
+	if err != nil {
+		return s, err
+	}
+	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) { // without Pick, which must not get events that the index excludes
+		return f.cfg.Filter.Match(e.Original()), nil
+	}
+	last, err := f.lastIndexed(ctx)
+	switch {
+	case err == nil:
+		s.from = ordering.Later(at, last.Checkpoint())
+	case errors.Is(err, eventstore.ErrEventNotFound), errors.As(err, new(*eventstore.ServerError)): // the latter after a scavenge
+		s.from, err = at, nil
+	}
+	return s, err
+}
+
+// lastIndexed returns the last event of $idx-all. The server sorts the whole index to read it from its end. So that is done only
+// if the index lacks the newest event of the log, which is cheap to look up.
+func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
+	call, inIndex := f.cfg.Call(), eventstore.StreamPrefix(index.All)
+	newest, err := f.cfg.Client.LastEvent(ctx, eventstore.AllStreams, call, eventstore.ExcludeSystemEvents())
+	if err != nil {
+		return newest, err
+	}
+	indexed, err := f.cfg.Client.ReadEvent(ctx, eventstore.AllStreams, eventstore.AtPosition(newest.Position), call, inIndex)
+	if errors.Is(err, eventstore.ErrEventNotFound) {
+		return f.cfg.Client.LastEvent(ctx, eventstore.AllStreams, call, inIndex)
+	}
+	return indexed, err
+}
+
+// unlinked takes the progress of a projection from its last link, and from its checkpoint if the stream is quiet.
+func (f *finder) unlinked(ctx context.Context) (scan, error) {
+	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
+	if errors.Is(err, eventstore.ErrAccessDenied) {
+		wasDenied := f.isLogDenied.Swap(true)
+		if !wasDenied {
+			f.cfg.Logger.WarnContext(ctx, "a listener may not read $all, so CatchUp, Check and Status miss events that have no link yet; "+
+				"grant read access to $all to include them", slog.String("listener", f.cfg.Name))
+		}
+		return scan{}, nil
+	}
+	if err != nil {
+		return s, err
+	}
+	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) { // without Pick, which may need the link
+		if e.Event == nil || !f.getsLink(e.Original()) {
+			return false, nil
+		}
+		return f.cfg.Filter == nil || f.cfg.Filter.Match(e.Event), nil
+	}
+	opts := []eventstore.ReadOption{f.cfg.Call(), eventstore.RawLinks()}
+	saved, err := f.cfg.Client.LastEvent(ctx, "$projections-"+index.ProjectionOf(f.cfg.Stream)+"-checkpoint", opts...)
+	if err == nil { // it only shortens the scan
+		s.from, _ = causeOf(saved.Original())
+	}
+	link, err := f.cfg.Client.LastEvent(ctx, f.cfg.Stream, opts...)
+	switch {
+	case errors.Is(err, eventstore.ErrStreamNotFound):
+		return s, nil
+	case errors.Is(err, eventstore.ErrEventNotFound): // all links are truncated, so nothing tells which events had one
+		return scan{}, nil
+	case err != nil:
+		return s, err
+	}
+	cause, hasCause := causeOf(link.Original())
+	if !hasCause { // no projection writes this stream
+		return scan{}, nil
+	}
+	s.from = ordering.Later(s.from, cause)
+	return s, nil
+}
+
+// scanOfLog returns a scan of the whole log that reads at least the events of an index.
+func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
+	filter := x.Superset()
+	end, err := f.cfg.EndOf(ctx, eventstore.AllStreams)
+	return scan{stream: eventstore.AllStreams, filter: &filter, end: end}, err
+}
+
+// getsLink reports whether a system projection with its default settings links an event to the followed stream.
+func (f *finder) getsLink(e *eventstore.Event) bool {
+	category, isCategory := strings.CutPrefix(f.cfg.Stream, "$ce-")
+	if isCategory {
+		return strings.HasPrefix(e.Stream, category+"-")
+	}
+	return f.cfg.Stream == "$et-"+e.Type && !index.IsLeftOut(e.Stream, e.Type)
+}
+
+// storedAt returns when an event was stored. For a link of a projection, that is the time of its target.
+func (f *finder) storedAt(e *eventstore.ResolvedEvent) time.Time {
+	if e.Event != nil && f.getsLink(e.Event) {
+		return e.Event.Created
+	}
+	return e.Original().Created
+}
+
+// causeOf returns how far a projection had read the log when it wrote a link or a checkpoint.
+func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
+	tag := struct {
+		Commit  int64 `json:"$c"`
+		Prepare int64 `json:"$p"` // -1 before the first event
+	}{Prepare: -1}
+	if json.Unmarshal(e.Metadata, &tag) != nil || tag.Prepare < 0 {
+		return eventstore.Start, false
+	}
+	return eventstore.AfterPosition(eventstore.Position(tag)), true
+}

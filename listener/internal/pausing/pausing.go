@@ -1,0 +1,208 @@
+// Package pausing decides whether events may be delivered. Pause, a patch, a replay and a reset keep a listener from that.
+//
+// A delivery has its own context, which ends when a pause begins. The handler does not get that context, so it finishes its event.
+// A pause is complete once the delivery has ended and its checkpoint is saved.
+package pausing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// Switch pauses one runner, or the balancer of a listener with partitions. Its methods are safe for concurrent use.
+type Switch struct {
+	cfg     *settings.Settings
+	tracker *progress.Tracker
+	parts   []*Switch
+	turn    chan struct{} // has room for one value, which the running call of While has sent
+
+	mu           sync.Mutex         // guards the fields below; locked before those of the parts and the tracker
+	isRequested  bool               // Pause was called, and Resume was not called since
+	hasWork      bool               // a call of While is running
+	stopDelivery context.CancelFunc // nil between two deliveries
+	saveErr      error              // of the save at the end of the last delivery
+}
+
+// New returns a switch that is not paused. Its pauses also stop the deliveries of the partitions at once, but only the balancer
+// lets those continue.
+func New(cfg *settings.Settings, tracker *progress.Tracker, parts ...*Switch) *Switch {
+	return &Switch{cfg: cfg, tracker: tracker, parts: parts, turn: make(chan struct{}, 1)}
+}
+
+func (s *Switch) isPaused() bool { return s.isRequested || s.hasWork }
+
+// IsPaused reports whether a pause has begun. It may not be complete yet.
+func (s *Switch) IsPaused() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.isPaused()
+}
+
+type insideKey struct{ s *Switch }
+
+// MarkInside marks the context for handlers. A method that is called with it must not wait for the handler, because the handler
+// waits for the method.
+func (s *Switch) MarkInside(ctx context.Context) context.Context {
+	return context.WithValue(ctx, insideKey{s}, true)
+}
+
+// IsInside reports whether ctx comes from MarkInside.
+func (s *Switch) IsInside(ctx context.Context) bool { return ctx.Value(insideKey{s}) != nil }
+
+// Request begins or ends a pause, and does not wait.
+func (s *Switch) Request(isPaused bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isRequested = isPaused
+	if isPaused {
+		s.finishDelivery()
+	}
+	s.tracker.Wake()
+}
+
+// finishDelivery makes the listener stop after the event that it handles at the moment. s.mu must be locked.
+func (s *Switch) finishDelivery() {
+	if s.stopDelivery != nil {
+		s.stopDelivery()
+	}
+	for _, part := range s.parts {
+		part.Request(true)
+	}
+}
+
+// AwaitPause waits until the pause is complete or over, or returns the error of ctx.
+func (s *Switch) AwaitPause(ctx context.Context) error {
+	for {
+		s.mu.Lock()
+		isDone := s.stopDelivery == nil || !s.isPaused()
+		changed := s.tracker.Snapshot().Changed
+		s.mu.Unlock()
+		if isDone {
+			return nil
+		}
+		err := timing.Await(ctx, changed)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// SaveError returns the error of the save at the end of the last delivery.
+func (s *Switch) SaveError() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.saveErr
+}
+
+// Resume implements Listener.Resume.
+func (s *Switch) Resume(ctx context.Context) error {
+	isRunning := s.tracker.Snapshot().IsRunning
+	s.Request(false)
+	if !isRunning || s.IsInside(ctx) {
+		return nil
+	}
+	for {
+		s.mu.Lock()
+		now, isPausedAgain := s.tracker.Snapshot(), s.isRequested
+		s.mu.Unlock()
+		isStarting := now.State == progress.Paused || now.State == progress.Idle
+		switch {
+		case now.State == progress.Stopped:
+			return now.RunErr
+		case isPausedAgain || !isStarting:
+			return nil
+		}
+		err := timing.Await(ctx, now.Changed)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// While calls work during a complete pause. Concurrent calls run one after the other.
+func (s *Switch) While(ctx context.Context, work func(context.Context) error) error {
+	if s.IsInside(ctx) {
+		return fmt.Errorf("%w: a handler cannot call Patch or ReplayFailed on its own listener, nor Reset", eventstore.ErrArgument)
+	}
+	return timing.WhileOpen(ctx, s.cfg.Client, func(ctx context.Context) error {
+		select {
+		case s.turn <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		s.setHasWork(true)
+		defer func() {
+			s.tracker.Problems().Solved(problems.HandlerFails) // the handler of the patch or the replay is not called any more
+			s.setHasWork(false)
+			<-s.turn
+		}()
+		err := s.AwaitPause(ctx)
+		if err != nil {
+			return err
+		}
+		return work(s.MarkInside(ctx))
+	})
+}
+
+func (s *Switch) setHasWork(hasWork bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.hasWork = hasWork
+	if hasWork {
+		s.finishDelivery()
+	}
+	s.tracker.Wake()
+}
+
+// AwaitDelivery waits until there is no pause, and then begins a delivery. It returns the context of that, or the error of ctx.
+func (s *Switch) AwaitDelivery(ctx context.Context) (deliveryCtx context.Context, _ error) {
+	for ctx.Err() == nil {
+		deliveryCtx, changed := s.TryDelivery(ctx)
+		if deliveryCtx != nil {
+			return deliveryCtx, nil
+		}
+		_ = timing.Await(ctx, changed)
+	}
+	return nil, ctx.Err()
+}
+
+// TryDelivery begins a delivery and returns its context. During a pause it returns nil, and the channel to wait for.
+func (s *Switch) TryDelivery(ctx context.Context) (deliveryCtx context.Context, changed <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state := progress.Paused
+	if !s.isPaused() {
+		state = progress.Idle
+		deliveryCtx, s.stopDelivery = context.WithCancel(ctx)
+	}
+	s.tracker.SetState(state)
+	return deliveryCtx, s.tracker.Snapshot().Changed
+}
+
+// EndDelivery is called with the error that has ended a delivery, and that of its last save. It reports whether the reason was a
+// pause. An error of the save does not end Run then. Pause returns it, and the events are handled again.
+func (s *Switch) EndDelivery(ctx context.Context, err, saveErr error) (wasPaused bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stopDelivery()
+	s.stopDelivery = nil
+	s.saveErr = saveErr
+	wasPaused = ctx.Err() == nil && err == nil && !errors.Is(saveErr, errkind.ErrNoLease)
+	if wasPaused && saveErr != nil {
+		s.tracker.SetError(saveErr)
+	}
+	if wasPaused && s.isPaused() { // Pause returns now, and its caller must not see that the listener is following
+		s.tracker.SetState(progress.Paused)
+	}
+	s.tracker.Wake()
+	return wasPaused
+}

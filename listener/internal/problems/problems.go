@@ -1,0 +1,222 @@
+// Package problems lists what keeps a listener from its work, and logs it.
+//
+// A problem is logged when it begins, again after growing pauses, and once when it is solved. So callers report it after every
+// failure, and need no limit of their own. The description of a problem is a stored format, because records and reports have it.
+package problems
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/bits"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/logtopic"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// Kind is one problem. Status has the first one that exists.
+type Kind int
+
+// The problems.
+const (
+	LeaseTaken Kind = iota
+	LeaseFails
+	StoreFails
+	StreamFails
+	HandlerHangs
+	SaveHangs
+	HoldsTooMany
+	HandlerFails
+	SaveFails
+	RenewFails
+	EventsHeld
+	StreamEmpty
+	kinds
+)
+
+// texts has the description of each problem, and what the listener does about it.
+var texts = [kinds]struct{ what, next string }{
+	HandlerFails: {"the handler fails", "the listener retries according to Config.OnFailure"},
+	HoldsTooMany: {"too many events are held", "the listener waits until the handler accepts held events; deploy a fix"},
+	EventsHeld:   {"events are held", "the listener handles the other keys, and retries the held ones every minute"},
+	HandlerHangs: {"the handler hangs", "the listener waits for the handler to return"},
+	StoreFails:   {"the store cannot be used", "the listener retries until the store recovers"},
+	SaveFails:    {"the checkpoint cannot be saved", "the listener keeps handling events and retries the save"},
+	SaveHangs:    {"the store hangs", "the listener waits until the checkpoint is saved"},
+	RenewFails:   {"the lease cannot be renewed", "the listener retries, and stops handling events before the lease expires"},
+	LeaseTaken:   {"the listener waits for the lease", "the listener will start once it has acquired the lease"},
+	LeaseFails:   {"this instance has no lease", "the listener handles no events until it has acquired the lease"},
+	StreamFails:  {"the stream cannot be followed", "the listener keeps trying to resubscribe"},
+	StreamEmpty:  {"the stream has no events", "the listener waits for the first event"},
+}
+
+// topics lets the log handler of chief/readside recognize the problems that it reports itself.
+var topics = [kinds]logtopic.Topic{HandlerFails: logtopic.HandlerFailure, LeaseTaken: logtopic.LeaseWait}
+
+// String returns the description, such as "the handler fails".
+func (p Kind) String() string { return texts[p].what }
+
+// List has the problems of one runner. Its methods are safe for concurrent use.
+type List struct {
+	cfg   *settings.Settings
+	exist atomic.Uint32 // a bit for each problem that exists
+
+	mu         sync.Mutex // guards the fields below
+	reminders  [kinds]throttle.Reminder
+	since      [kinds]time.Time // when each problem began
+	events     [kinds]string    // on which the listener is stuck, if a problem has one
+	wasUnnamed [kinds]bool      // the last warning has named no event
+	emptyErr   error            // why the stream has no events
+	leaseOwner string           // the instance that has the lease, while this one waits for it
+	leaseUntil time.Time        // when that lease expires unless it is renewed; zero if the store has not said so
+}
+
+// New returns an empty list.
+func New(cfg *settings.Settings) *List { return &List{cfg: cfg} }
+
+// Summary has the fields of listener.Status that describe a problem. It is zero if there is none.
+type Summary struct {
+	What, Next, Stuck string
+	Since             time.Time
+}
+
+// First describes the first problem that exists.
+func (l *List) First() (s Summary) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	exist := l.exist.Load()
+	if exist != 0 {
+		p := Kind(bits.TrailingZeros32(exist))
+		s = Summary{What: p.String(), Next: l.next(p), Since: l.since[p]}
+	}
+	for p := range kinds {
+		if l.Has(p) {
+			s.Stuck = cmp.Or(s.Stuck, l.events[p])
+		}
+	}
+	return s
+}
+
+// Has reports whether a problem exists.
+func (l *List) Has(p Kind) bool { return l.exist.Load()&(1<<p) != 0 }
+
+// SetEvent names the event of a problem that is about to be reported.
+func (l *List) SetEvent(p Kind, name string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.events[p] = name
+}
+
+// SetLeaseOwner notes for which instance this one waits, and when its lease expires.
+func (l *List) SetLeaseOwner(owner string, until time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.leaseOwner = owner
+	l.leaseUntil = until
+}
+
+// Report notes that a problem exists, and logs it if that is due.
+//
+//nolint:contextcheck,nolintlint // the context only carries the topic; contextcheck reads this line itself
+func (l *List) Report(p Kind, err error) {
+	l.mu.Lock()
+	isDue, since := l.reminders[p].Due()
+	isNew := !since.Equal(l.since[p])
+	l.since[p] = since
+	next, event := l.next(p), l.events[p]
+	isNamedNow := l.wasUnnamed[p] && event != "" // a batch has failed before the listener knew why
+	isDue = isDue || isNamedNow
+	if isDue {
+		l.wasUnnamed[p] = event == ""
+	}
+	l.mu.Unlock()
+	l.exist.Or(1 << p)
+	if !isDue {
+		return
+	}
+	log, name, what := l.cfg.Logger, slog.String("listener", l.cfg.Name), slog.String("problem", p.String())
+	began, then := slog.Time("since", since), slog.String("next", next)
+	ctx := logtopic.With(context.Background(), topics[p])
+	switch {
+	case event != "":
+		log.WarnContext(ctx, "a listener has a problem", name, what, slog.String("event", event), began, slog.Any("err", err), then, invoke.Stack(err))
+	case p != LeaseTaken:
+		log.WarnContext(ctx, "a listener has a problem", name, what, began, slog.Any("err", err), then, invoke.Stack(err))
+	case isNew: // a warning, because the default logger drops lower levels, and the owner may have crashed
+		log.WarnContext(ctx, "a listener is waiting", name, what, began, then, slog.String("advice", l.leaseAdvice()))
+	default: // the owner is alive, and waiting is the usual state of all instances but one
+		log.InfoContext(ctx, "a listener is waiting", name, what, began, then)
+	}
+}
+
+// next says what the listener does about a problem. l.mu must be locked.
+func (l *List) next(p Kind) string {
+	knowsOwner := time.Now().Before(l.leaseUntil) // otherwise the store has not named it, or does not answer any more
+	if p != LeaseTaken || !knowsOwner {
+		return texts[p].next
+	}
+	return fmt.Sprintf("the listener will start when %q releases the lease, or at %s unless the lease is renewed",
+		l.leaseOwner, l.leaseUntil.Format(time.RFC3339))
+}
+
+// leaseAdvice says what to do about a wait for the lease.
+func (l *List) leaseAdvice() string {
+	if !l.cfg.ReclaimLease {
+		return "this is normal if another instance is running; to resume immediately after a crash, " +
+			"give each instance a fixed name in Config.Owner and set Config.ReclaimLease"
+	}
+	return fmt.Sprintf("this is normal if another instance is running, but it must not also use the name %q; "+
+		"Config.ReclaimLease takes over only a lease with that owner, only at startup, and only if the store supports it", l.cfg.Owner)
+}
+
+// Solved removes a problem, and logs that if it was reported.
+func (l *List) Solved(p Kind) {
+	if !l.Has(p) {
+		return // the usual case
+	}
+	l.Forget(p)
+	l.mu.Lock()
+	since, existed := l.reminders[p].Over()
+	l.mu.Unlock()
+	if existed {
+		l.cfg.Logger.Info("a listener recovered from a problem", slog.String("listener", l.cfg.Name),
+			slog.String("problem", p.String()), slog.Duration("after", time.Since(since)))
+	}
+}
+
+// Forget removes problems without logging that they are solved.
+func (l *List) Forget(list ...Kind) {
+	for _, p := range list {
+		l.exist.And(^uint32(1 << p))
+		l.SetEvent(p, "")
+	}
+}
+
+// ForgetAll removes all problems without logging that they are solved.
+func (l *List) ForgetAll() { l.exist.Store(0) }
+
+// NoteEmptyStream is called when the stream has no events, although a projection of the server writes it. The
+// subscription has logged that.
+func (l *List) NoteEmptyStream(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, l.since[StreamEmpty] = l.reminders[StreamEmpty].Due()
+	l.exist.Or(1 << StreamEmpty)
+	l.emptyErr = err
+}
+
+// RemindOfEmptyStream logs again that the stream has no events, if that is due.
+func (l *List) RemindOfEmptyStream() {
+	l.mu.Lock()
+	err := l.emptyErr
+	l.mu.Unlock()
+	if l.Has(StreamEmpty) {
+		l.Report(StreamEmpty, err)
+	}
+}

@@ -1,0 +1,203 @@
+package progress
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// backlog is what Status.Lag and Status.Behind need besides the figures of the subscription. Tracker.mu guards it.
+type backlog struct {
+	taken  int       // events that the subscription has returned, and that are not handled yet
+	isBusy bool      // the listener does not wait for the subscription: it handles events, or saves their checkpoint
+	oldest time.Time // when the oldest of the taken events was written, or the last one if all are handled
+
+	first eventstore.Checkpoint // of the oldest taken event, or as far as a measurement has found none
+	end   eventstore.Checkpoint // of the stream, as it was last read; Start if it was not
+
+	isEmpty bool // the listener is not subscribed, and the last measurement has found no unhandled event
+}
+
+// Model says which events a read model has.
+type Model struct {
+	At    history.Point // of the slowest partition
+	Held  *held.Set
+	Parts []history.Point // nil without partitions
+}
+
+// Model returns the last state of the read model that this instance knows, or nil.
+func (s *Snapshot) Model() *Model {
+	if s.measured != nil || !s.HasSubscribed {
+		return s.measured
+	}
+	return &Model{At: s.At, Held: s.Held}
+}
+
+// Measurement is what an observer has read from the store and the server while the runner is not subscribed.
+type Measurement struct {
+	Model   *Model                // nil if it could not be loaded
+	End     eventstore.Checkpoint // of the followed stream
+	First   eventstore.Checkpoint // no event before it is unhandled
+	Oldest  time.Time             // when the oldest unhandled event was stored, or else when the measurement began
+	IsEmpty bool                  // there is no unhandled event
+	Failed  bool                  // only Model and Oldest are set
+}
+
+// NoteMeasured takes a measurement, unless the state has changed since the snapshot before it. After a failure, Status.Behind
+// grows from the last one.
+func (t *Tracker) NoteMeasured(before *Snapshot, m *Measurement) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.now.Changed != before.Changed || t.sub != nil {
+		return
+	}
+	t.now.measured = cmp.Or(m.Model, t.now.measured)
+	if m.Failed {
+		t.backlog.oldest = cmp.Or(t.backlog.oldest, m.Oldest)
+		t.backlog.isEmpty = false
+		return
+	}
+	t.backlog = backlog{oldest: m.Oldest, first: m.First, end: m.End, isEmpty: m.IsEmpty}
+	t.speed.note(m.Model.At.Checkpoint)
+}
+
+// describeBacklog sets Heard, Lag, Behind, Progress and Remaining, and what was measured. t.mu must be locked.
+func (t *Tracker) describeBacklog(s *Status) {
+	b := &t.backlog
+	s.Lag = -1
+	at, end, isCaughtUp := s.Checkpoint, b.end, b.isEmpty
+	if t.sub != nil {
+		stats := t.sub.Stats()
+		s.Heard, s.Lag = stats.Heard, stats.Lag
+		end, isCaughtUp = ordering.Later(end, stats.End), stats.Live && !b.isBusy
+		next := ordering.NextNumber(b.end)
+		if next > 0 {
+			s.Lag = max(s.Lag, next-ordering.NextNumber(t.sub.Checkpoint()))
+		}
+		if s.Lag >= 0 {
+			s.Lag += int64(b.taken)
+		}
+	}
+	model := t.now.Model()
+	if model != nil {
+		at, s.Held = model.At.Checkpoint, model.Held
+	}
+	isWhole := !t.cfg.IsPartition() && t.cfg.Partitions > 0
+	if s.State == Waiting || !t.now.HasSubscribed || isWhole {
+		s.Checkpoint = at
+	}
+	s.Progress = 1
+	if !isCaughtUp {
+		s.Progress, s.Remaining = Fraction(at, end), t.speed.remaining(at, end)
+	}
+	if !isCaughtUp && !b.oldest.IsZero() {
+		s.Behind = max(0, time.Since(b.oldest))
+	}
+	if s.Held.Len() > 0 {
+		s.Behind = max(s.Behind, time.Since(s.Held.Oldest().Created))
+	}
+}
+
+// NoteTaken notes how many events the listener has taken from the subscription and not handled yet. oldest is the first of
+// them, or nil if there are none.
+func (t *Tracker) NoteTaken(events int, oldest *eventstore.ResolvedEvent) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.backlog.taken, t.backlog.isBusy = events, oldest != nil
+	if oldest != nil {
+		t.backlog.oldest, t.backlog.first = oldest.Original().Created, oldest.Checkpoint()
+	}
+}
+
+// AddTaken notes that the listener has taken one more event.
+func (t *Tracker) AddTaken(e *eventstore.ResolvedEvent) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	b := &t.backlog
+	b.taken++
+	if !b.isBusy {
+		b.isBusy, b.oldest, b.first = true, e.Original().Created, e.Checkpoint()
+	}
+}
+
+// passed returns Activity.Passed. t.mu must be locked.
+func (t *Tracker) passed() eventstore.Checkpoint {
+	if t.sub == nil {
+		return cmp.Or(t.backlog.first, t.now.At.Checkpoint)
+	}
+	at := t.sub.Checkpoint()
+	if t.backlog.taken > 0 {
+		p, isPosition := t.backlog.first.Position()
+		n, isNumber := t.backlog.first.Number()
+		if isPosition {
+			at = eventstore.AtPosition(p)
+		} else if isNumber {
+			at = eventstore.At(n)
+		}
+	}
+	return ordering.Later(t.now.At.Checkpoint, at)
+}
+
+// NoteNoBacklog notes that all events up to now are handled, unless the listener still has some.
+func (t *Tracker) NoteNoBacklog() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.backlog.taken == 0 {
+		t.backlog = backlog{oldest: time.Now()}
+	}
+}
+
+// useSource is called when the listener has subscribed, and with nil when the subscription ends. t.mu must be locked.
+func (t *Tracker) useSource(sub settings.Source) {
+	next, hasCaughtUp := backlog{oldest: t.backlog.oldest}, t.backlog.isEmpty
+	if t.sub != nil {
+		stats := t.sub.Stats()
+		next.end, hasCaughtUp = stats.End, t.backlog.taken == 0 && stats.Live
+	}
+	if next.oldest.IsZero() || hasCaughtUp {
+		next.oldest = time.Now()
+	}
+	if t.rate.began.IsZero() {
+		t.rate.began = time.Now()
+	}
+	t.sub = sub
+	t.now.IsSubscribed = sub != nil
+	t.now.measured = nil
+	t.backlog = next
+}
+
+// endInterval is how often WatchEnd looks at the listener.
+const endInterval = 5 * time.Second
+
+// WatchEnd reads the end of the stream while the listener is behind, until ctx ends. The subscription learns of new events
+// only when the listener takes some. So the lag would not grow while a handler fails or hangs.
+func (t *Tracker) WatchEnd(ctx context.Context) {
+	ctx = bookkeeping.Mark(ctx)
+	for pause.For(ctx, endInterval) == nil {
+		t.mu.Lock()
+		t.speed.note(t.now.At.Checkpoint)
+		t.mu.Unlock()
+		end := eventstore.Start
+		if t.Status().Behind >= endInterval {
+			err := invoke.Handler(func() (err error) { // the client's hooks can panic
+				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)
+				return err
+			})
+			if err != nil {
+				continue // the subscription reports what is wrong with the stream
+			}
+		}
+		t.mu.Lock()
+		t.backlog.end = end
+		t.mu.Unlock()
+	}
+}

@@ -1,0 +1,152 @@
+package progress
+
+import (
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+)
+
+// State is listener.State.
+type State int
+
+// The states.
+const (
+	Idle State = iota
+	Following
+	Retrying
+	Paused
+	Stopped
+	Waiting
+)
+
+// String implements listener.State.String.
+func (s State) String() string {
+	return [...]string{"idle", "following", "retrying", "paused", "stopped", "waiting"}[s]
+}
+
+// Status is listener.Status, which documents its fields.
+type Status struct {
+	State                      State
+	Since                      time.Time
+	Checkpoint                 eventstore.Checkpoint
+	Handled, GivenUp, Failures int64
+	Lag                        int64
+	Behind, Remaining          time.Duration
+	Progress, Rate             float64
+	Heard                      time.Time
+	LastError                  error
+	Problem, Next, Stuck       string
+	ProblemSince               time.Time
+	Held                       *held.Set // never nil
+}
+
+// Activity is a Status with the facts of the same moment that a report needs.
+type Activity struct {
+	Status Status
+	// Passed is the point before which every event has been handled or left out. It can be far ahead of the checkpoint, which
+	// moves over events that are left out only from time to time.
+	Passed        eventstore.Checkpoint
+	HasCheckpoint bool // see Snapshot
+	IsSubscribed  bool
+	IsLive        bool // the subscription has caught up
+	IsBusy        bool // the runner is not waiting for the subscription
+}
+
+// Status makes no request.
+func (t *Tracker) Status() Status {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.status()
+}
+
+// Activity makes no request.
+func (t *Tracker) Activity() Activity {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return Activity{
+		Status: t.status(), Passed: t.passed(), HasCheckpoint: t.now.HasCheckpoint,
+		IsSubscribed: t.sub != nil, IsLive: t.sub != nil && t.sub.Stats().Live, IsBusy: t.backlog.isBusy,
+	}
+}
+
+// status requires t.mu to be locked.
+func (t *Tracker) status() Status {
+	s := Status{
+		State: t.now.State, Since: t.since, Checkpoint: t.now.At.Checkpoint, Held: t.now.Held, LastError: t.lastError,
+		Handled: t.handled, GivenUp: t.givenUp, Failures: t.failures, Rate: t.rate.perSecond(),
+	}
+	if t.now.IsRunning {
+		first := t.problems.First()
+		s.Problem, s.ProblemSince, s.Next, s.Stuck = first.What, first.Since, first.Next, first.Stuck
+	}
+	t.describeBacklog(&s)
+	return s
+}
+
+// Sum combines the partitions of this instance. head is the tracker under Config.Name. Unless all partitions are subscribed here,
+// the result needs WithModelOf.
+func Sum(head *Tracker, parts []*Tracker) Activity {
+	own := head.Status()
+	sum := Activity{Passed: eventstore.End, HasCheckpoint: true, IsSubscribed: true, Status: Status{
+		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1, Held: held.None,
+		LastError: own.LastError, Problem: own.Problem, ProblemSince: own.ProblemSince, Next: own.Next,
+	}}
+	if own.State == Waiting && head.Snapshot().Crew.IsPaused {
+		sum.Status.State = Paused
+	}
+	var sets []*held.Set
+	for _, part := range parts {
+		a := part.Activity()
+		sum.Status.add(&a.Status)
+		sum.Passed = ordering.Earlier(sum.Passed, a.Passed)
+		sum.IsSubscribed = sum.IsSubscribed && a.IsSubscribed
+		sets = append(sets, a.Status.Held)
+	}
+	if sum.IsSubscribed {
+		sum.Status.Held = held.Union(sets)
+	}
+	return sum
+}
+
+// WithModelOf replaces the figures that describe the read model by those that were measured for all partitions.
+func (a Activity) WithModelOf(head *Tracker) Activity {
+	measured := head.Activity()
+	a.Passed = measured.Passed
+	a.Status.Checkpoint = measured.Status.Checkpoint
+	a.Status.Behind = measured.Status.Behind
+	a.Status.Progress = measured.Status.Progress
+	a.Status.Remaining = measured.Status.Remaining
+	a.Status.Held = measured.Status.Held
+	return a
+}
+
+// add adds the figures of a partition, and its problem unless s has a worse one.
+func (s *Status) add(p *Status) {
+	s.Handled += p.Handled
+	s.GivenUp += p.GivenUp
+	s.Failures += p.Failures
+	s.Rate += p.Rate
+	s.Checkpoint = ordering.Earlier(s.Checkpoint, p.Checkpoint)
+	s.Progress = min(s.Progress, p.Progress)
+	s.Behind = max(s.Behind, p.Behind)
+	s.Remaining = max(s.Remaining, p.Remaining)
+	if min(s.Lag, p.Lag) < 0 {
+		s.Lag = -1
+	} else {
+		s.Lag = max(s.Lag, p.Lag)
+	}
+	if p.Heard.After(s.Heard) {
+		s.Heard = p.Heard
+	}
+	if s.State == Following && p.State == Retrying {
+		s.State, s.Since = p.State, p.Since
+	}
+	isMild := s.Problem == "" || s.Problem == problems.EventsHeld.String()
+	if isMild && p.Problem != "" {
+		s.Problem, s.ProblemSince, s.Next, s.Stuck = p.Problem, p.ProblemSince, p.Next, p.Stuck
+		s.LastError = p.LastError
+	}
+}

@@ -1,0 +1,160 @@
+// Package recent remembers the last events that a runner has handled or given up on in this process. With them, WaitFor has an
+// answer although the server has removed an event, its link, or the record of its failure.
+//
+// It never remembers an event that the runner is going to get again, and keeps no page of events in memory.
+package recent
+
+import (
+	"hash/maphash"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+// limit is how many events are remembered. Each takes 72 bytes.
+const limit = 4096
+
+// Events is safe for concurrent use.
+type Events struct {
+	stream string // that the listener follows
+
+	mu     sync.Mutex
+	ring   []entry // it wraps around once it has reached the limit
+	oldest int     // the index of the oldest entry
+}
+
+// New takes the name of the followed stream.
+func New(stream string) *Events { return &Events{stream: stream} }
+
+// Event is what is remembered of an event.
+type Event struct {
+	Place     eventstore.Checkpoint // in the followed stream
+	Created   time.Time
+	IsGivenUp bool
+}
+
+// entry has a hash of the stream, because the name shares its memory with a whole page of events.
+type entry struct {
+	place     eventstore.Checkpoint // in the followed stream
+	stream    uint64                // 0 for a link that was not resolved
+	number    int64
+	created   int64 // in Unix nanoseconds
+	givenUpAt int64 // in Unix nanoseconds; 0 if the event was handled
+}
+
+var streamSeed = maphash.MakeSeed()
+
+func hashOf(stream string) uint64 { return maphash.String(streamSeed, stream) | 1 }
+
+// Add remembers events that the checkpoint has passed.
+func (r *Events) Add(events []eventstore.ResolvedEvent, areGivenUp bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i := range events {
+		next := newEntry(&events[i])
+		if areGivenUp {
+			next.givenUpAt = time.Now().UnixNano()
+		}
+		if len(r.ring) < limit {
+			r.ring = append(r.ring, next)
+			continue
+		}
+		r.ring[r.oldest] = next
+		r.oldest = (r.oldest + 1) % limit
+	}
+}
+
+func newEntry(e *eventstore.ResolvedEvent) entry {
+	named := e.Event
+	if e.All {
+		named = e.Original()
+	}
+	if named == nil {
+		return entry{place: eventinfo.Place(e), created: e.Link.Created.UnixNano()}
+	}
+	return entry{place: eventinfo.Place(e), stream: hashOf(named.Stream), number: named.Number, created: named.Created.UnixNano()}
+}
+
+// ForgetFrom forgets the events that a subscription from this checkpoint delivers. The read model may be rebuilt, or the
+// server may have other events in their places.
+func (r *Events) ForgetFrom(at eventstore.Checkpoint) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	inOrder := slices.Concat(r.ring[r.oldest:], r.ring[:r.oldest])
+	r.ring = slices.DeleteFunc(inOrder, func(e entry) bool { return !ordering.After(at, e.place) })
+	r.oldest = 0
+}
+
+// NoteReplayed notes that ReplayFailed has passed an event to the handler with success.
+func (r *Events) NoteReplayed(name eventinfo.Name) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e := r.newest(r.isNamed(name, time.Time{}))
+	if e != nil {
+		e.givenUpAt = 0
+	}
+}
+
+// Recall returns what is remembered of an event. created is zero if it is not known.
+func (r *Events) Recall(name eventinfo.Name, created time.Time) (_ Event, isKnown bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	e := r.newest(r.isNamed(name, created))
+	if e == nil {
+		return Event{}, false
+	}
+	return Event{Place: e.place, Created: time.Unix(0, e.created), IsGivenUp: e.givenUpAt != 0}, true
+}
+
+// RecallGivenUp returns the number of an event that the listener has given up on, if that is the named event, or an earlier
+// one of its stream since the named one was created.
+func (r *Events) RecallGivenUp(name eventinfo.Name, created time.Time) (number int64, isFound bool) {
+	stream, isEvent := hashOf(name.Stream), r.isNamed(name, created)
+	mayBeSameWrite := func(e *entry) bool {
+		return e.stream == stream && e.number < name.Number && !created.IsZero() && e.givenUpAt >= created.UnixNano()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	found := r.newest(func(e *entry) bool {
+		if e.givenUpAt == 0 {
+			return false
+		}
+		return isEvent(e) || mayBeSameWrite(e)
+	})
+	switch {
+	case found == nil:
+		return 0, false
+	case isEvent(found):
+		return name.Number, true
+	}
+	return found.number, true
+}
+
+// newest returns the newest event that matches, or nil. r.mu must be locked.
+func (r *Events) newest(matches func(*entry) bool) *entry {
+	for _, part := range [][]entry{r.ring[:r.oldest], r.ring[r.oldest:]} {
+		for i := range slices.Backward(part) {
+			if matches(&part[i]) {
+				return &part[i]
+			}
+		}
+	}
+	return nil
+}
+
+// isNamed returns a function that recognizes an event. created is zero if it is not known.
+func (r *Events) isNamed(name eventinfo.Name, created time.Time) func(*entry) bool {
+	if name.Stream == r.stream { // the event can be a link
+		place := eventstore.At(name.Number)
+		return func(e *entry) bool { return e.place == place }
+	}
+	stream := hashOf(name.Stream)
+	return func(e *entry) bool {
+		hasTime := created.IsZero() || e.created == created.UnixNano()
+		return e.stream == stream && e.number == name.Number && hasTime
+	}
+}

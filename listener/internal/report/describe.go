@@ -1,0 +1,186 @@
+// Package report describes a listener for "eventstore status" and the web UI: in the records of a StreamStore, and in the reports
+// of Config.Report.
+//
+// A description is only for monitoring. No listener reads one to decide where to continue, and a report that fails is only logged.
+package report
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/redact"
+	"github.com/goeventstore/eventstore/listener/internal/observe"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// describedKey is the key under which the context of Run has its listener, so that a StreamStore can describe it, also through
+// stores that wrap it. It has the name, because a handler or a patch can save other checkpoints with that context.
+type describedKey struct{ name string }
+
+// WithListener returns the context of Run.
+func WithListener(ctx context.Context, v *observe.View) context.Context {
+	return context.WithValue(ctx, describedKey{v.Head().Settings.Name}, v.Head())
+}
+
+// Describe returns the description for the record of a StreamStore that follows last, or nil. If ctx is not that of the named
+// listener, it keeps only what the listener follows. hasFailed says that Run is about to return an error.
+func Describe(ctx context.Context, name string, last, next *checkpoints.Record, hasFailed bool) *checkpoints.Listener {
+	var d checkpoints.Listener
+	head, isListener := ctx.Value(describedKey{name}).(observe.Runner)
+	switch {
+	case isListener:
+		d = observeRunner(head).Listener
+		if hasFailed {
+			d.State = checkpoints.Failed
+		}
+	case last.Listener != nil:
+		was := last.Listener
+		d = checkpoints.Listener{Name: was.Name, Stream: was.Stream, From: was.From, Filter: was.Filter, Picks: was.Picks, Failures: was.Failures}
+	default:
+		return nil
+	}
+	continueFrom(last, &checkpoints.Record{Checkpoint: next.Checkpoint, Listener: &d})
+	return &d
+}
+
+// observation is a description, with the facts from which it was derived.
+type observation struct {
+	checkpoints.Listener
+
+	status    progress.Status
+	at        *eventstore.Checkpoint // nil if this instance does not know how far the listener is
+	handled   int64                  // by all instances
+	isStandby bool                   // another instance describes the listener
+	isBusy    bool
+}
+
+// observeRunner describes the runner under Config.Name, and makes no request.
+func observeRunner(head observe.Runner) observation {
+	a := head.Tracker.Activity()
+	s := a.Status
+	d := describeFollowed(head.Settings)
+	if s.State != progress.Waiting { // otherwise the problem is the lease, which it gets with this record
+		addTrouble(&d, &s)
+	}
+	switch {
+	case s.State == progress.Paused:
+	case head.Settings.OnInit != nil && !a.HasCheckpoint:
+		d.State = checkpoints.Starting
+	case a.IsLive && s.Lag == 0 && !a.IsBusy:
+		d.State = checkpoints.CaughtUp
+	}
+	if a.IsSubscribed {
+		handled := s.Checkpoint
+		if d.Picks { // a monitor cannot tell which events are left out, and would count them as waiting
+			handled = a.Passed
+		}
+		addProgress(&d, &s, handled)
+	}
+	seen := observation{Listener: d, status: s, handled: s.Handled, isStandby: s.State == progress.Waiting, isBusy: a.IsBusy}
+	if a.HasCheckpoint {
+		seen.at = &s.Checkpoint
+	}
+	return seen
+}
+
+// observeListener describes all partitions, if there are any. An instance that leaves that to another one is like a standby.
+func observeListener(v *observe.View) observation {
+	head := v.Head()
+	if head.Settings.Partitions == 0 {
+		return observeRunner(head)
+	}
+	crew := head.Tracker.Snapshot().Crew
+	if !crew.Reports {
+		seen := observeRunner(head)
+		seen.isStandby = true
+		seen.at = nil
+		return seen
+	}
+	a := v.Activity()
+	s := a.Status
+	d := describeFollowed(head.Settings)
+	addTrouble(&d, &s) // also in the state Waiting, which here only says that this instance has no partition
+	if d.State == "" && s.Progress == 1 {
+		d.State = checkpoints.CaughtUp
+	}
+	addProgress(&d, &s, a.Passed)
+	return observation{Listener: d, status: s, at: &s.Checkpoint, handled: crew.Handled, isBusy: d.State == ""}
+}
+
+// describeFollowed says what the listener follows.
+func describeFollowed(cfg *settings.Settings) checkpoints.Listener {
+	filter, fits := checkpoints.FilterOf(cfg.Filter)
+	return checkpoints.Listener{
+		Name: cfg.Name, Stream: cfg.Stream, From: cfg.From, Filter: filter, Picks: !fits || cfg.Pick != nil, Failures: cfg.OnFailure.Stream,
+	}
+}
+
+// addTrouble says what keeps the listener from following.
+func addTrouble(d *checkpoints.Listener, s *progress.Status) {
+	if s.State == progress.Paused {
+		d.State = checkpoints.Paused
+	}
+	if s.Problem == "" {
+		return
+	}
+	d.Problem, d.Stuck = s.Problem, s.Stuck
+	if s.Problem != problems.EventsHeld.String() { // their errors are in d.Failures
+		d.Error = shortError(s.LastError)
+	}
+}
+
+func addProgress(d *checkpoints.Listener, s *progress.Status, handled eventstore.Checkpoint) {
+	d.Handled = &handled
+	if d.State != checkpoints.CaughtUp {
+		d.Progress, d.Remaining = math.Floor(s.Progress*1000)/1000, int64(s.Remaining/time.Second)
+	}
+}
+
+// shortError returns the text that a record stores for an error, which may be nil. It is short because each record repeats it.
+func shortError(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprintf("%.500s", redact.Error(err))
+}
+
+// continueFrom completes the description in next with what depends on the record before it.
+func continueFrom(last, next *checkpoints.Record) {
+	d := next.Listener
+	if d.Handled != nil && next.Checkpoint != nil && !ordering.After(*d.Handled, *next.Checkpoint) {
+		d.Handled = nil
+	}
+	if last.Listener == nil || hasMoved(last, next) {
+		d.Advanced = time.Now().UTC().Truncate(time.Millisecond)
+		return
+	}
+	was, reached := last.Listener, last.Reached()
+	d.Advanced = was.Advanced
+	if ordering.After(reached, next.Position()) {
+		d.Furthest = &reached
+	}
+	if was.Stuck != "" && d.Problem == "" && d.State != checkpoints.CaughtUp { // the lease changes hands, or the listener has restarted
+		d.Problem, d.Stuck, d.Error = was.Problem, was.Stuck, cmp.Or(d.Error, was.Error)
+	}
+}
+
+// hasMoved reports whether a listener has got further than ever, or was set back on purpose.
+func hasMoved(last, next *checkpoints.Record) bool {
+	switch {
+	case ordering.After(next.Position(), last.Reached()):
+		return true
+	case last.Reached().IsEnd(): // it is Config.From, and nothing is after it
+		return !next.Position().IsEnd()
+	case last.Checkpoint == nil:
+		return false
+	}
+	return next.Checkpoint == nil || ordering.After(*last.Checkpoint, *next.Checkpoint)
+}

@@ -1,0 +1,167 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/observe"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+const (
+	reportInterval = 2 * time.Second  // shorter than the time for which "eventstore status" watches a listener
+	reportRecheck  = 10 * time.Second // how often an instance without a change reads the last report
+	reportLimit    = 10 * time.Second // for one report
+	lastReport     = time.Second      // how long the reports may delay the end of Run
+)
+
+// reporter implements Config.Report for one call of Run. One goroutine uses it at a time.
+type reporter struct {
+	cfg  *settings.Settings
+	view *observe.View
+
+	reported activity  // at the last report, even if that was left to another instance
+	checked  time.Time // when that was, or when the last report was read
+	failing  throttle.Reminder
+}
+
+// activity is what causes a report when it changes.
+type activity struct {
+	handled, failures          int64
+	since                      time.Time
+	at                         eventstore.Checkpoint // zero if it has caught up, because it then only passes events that are left out
+	state, problem, stuck, err string
+}
+
+// Start reports in the background, if Config.Report is set, until end is called with the result of Run.
+func Start(ctx context.Context, v *observe.View) (end func(error)) {
+	r := &reporter{cfg: v.Head().Settings, view: v}
+	if !r.cfg.Report {
+		return func(error) {}
+	}
+	running, stop := context.WithCancel(context.WithoutCancel(bookkeeping.Mark(ctx)))
+	writing, cancel := timing.WithGrace(running, lastReport)
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		for pause.For(running, reportInterval) == nil {
+			r.reportChange(writing)
+		}
+	})
+	return func(err error) {
+		defer cancel()
+		stop()
+		loop.Wait()
+		seen := observeListener(v)
+		last, cancelLast := context.WithTimeout(context.WithoutCancel(running), lastReport)
+		defer cancelLast()
+		if r.cfg.Partitions == 0 { // otherwise observing the partitions may have used up the time
+			last = writing
+		}
+		seen.State = checkpoints.Exited
+		if err != nil {
+			seen.State, seen.Error = checkpoints.Failed, shortError(err)
+		}
+		r.write(last, &seen, true)
+	}
+}
+
+// AfterReset reports the checkpoint after a reset, in case no instance is running. One that is replaces the report.
+func AfterReset(ctx context.Context, v *observe.View, at eventstore.Checkpoint) {
+	r := reporter{cfg: v.Head().Settings, view: v}
+	if !r.cfg.Report || v.Head().Tracker.Snapshot().IsRunning {
+		return
+	}
+	seen := observation{Listener: observeListener(v).Listener, at: &at}
+	seen.State = checkpoints.Exited
+	seen.Handled = nil
+	r.write(ctx, &seen, true)
+}
+
+func (r *reporter) reportChange(ctx context.Context) {
+	seen := observeListener(r.view)
+	s := &seen.status
+	isIdle := seen.State == "" && !seen.isBusy && seen.Problem == r.reported.problem && seen.handled == r.reported.handled
+	switch {
+	case seen.isStandby && r.view.Head().Tracker.Problems().Has(problems.LeaseFails):
+		seen.State, seen.Problem, seen.Error = checkpoints.Waiting, problems.LeaseFails.String(), shortError(s.LastError)
+	case seen.isStandby:
+		seen.State = checkpoints.Waiting
+	case isIdle && r.reported.state == checkpoints.CaughtUp: // it is passing events that are left out, or reconnecting
+		seen.State = checkpoints.CaughtUp
+	}
+	now := activity{handled: seen.handled, since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}
+	if seen.State != checkpoints.CaughtUp {
+		now.at = s.Checkpoint
+	}
+	if seen.Stuck != "" { // each retry shows that it is alive, and keeps its report where a search finds it
+		now.failures = s.Failures
+	}
+	hasChanged := now != r.reported
+	isDue := hasChanged || time.Since(r.checked) >= reportRecheck
+	if !isDue {
+		return
+	}
+	isWritten := r.write(ctx, &seen, hasChanged)
+	if isWritten {
+		r.reported, r.checked = now, time.Now()
+	}
+}
+
+// write is replaceLast with a time limit. It logs an error, and reports whether there was none.
+func (r *reporter) write(ctx context.Context, seen *observation, hasChanged bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, reportLimit)
+	defer cancel()
+	stream := checkpoints.ReportPrefix + r.cfg.Name
+	err := invoke.Handler(func() error { return r.replaceLast(ctx, stream, seen, hasChanged) }) // the client's hooks can panic
+	if err == nil {
+		r.failing.Over()
+		return true
+	}
+	isDue, _ := r.failing.Due()
+	if isDue && !errors.Is(err, eventstore.ErrClosed) {
+		r.cfg.Logger.WarnContext(ctx, "a listener cannot report its state, but continues",
+			slog.String("listener", r.cfg.Name), slog.String("stream", stream), slog.Any("err", err))
+	}
+	return false
+}
+
+// replaceLast appends a report, unless the last one is as good. An instance without the lease replaces only its own
+// report: then no other instance has taken over. The active instance also replaces a report that another one wrote
+// when it ended or lost its lease, even if it has no change itself.
+func (r *reporter) replaceLast(ctx context.Context, stream string, seen *observation, hasChanged bool) error {
+	e, err := r.cfg.Client.LastEvent(ctx, stream, r.cfg.Call())
+	if err != nil && !errkind.IsMissing(err) {
+		return err
+	}
+	var last checkpoints.Record
+	isFirst := err != nil || e.Original().Decode(&last) != nil || last.Listener == nil
+	isOwn := last.Owner == r.cfg.Owner
+	switch {
+	case seen.isStandby && !isOwn:
+		return nil
+	case hasChanged, isFirst:
+	case isOwn, !last.Listener.IsInactive():
+		return nil
+	}
+	next := checkpoints.Record{Checkpoint: cmp.Or(seen.at, last.Checkpoint), Owner: r.cfg.Owner, Listener: &seen.Listener}
+	continueFrom(&last, &next)
+	written, err := r.cfg.Client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(checkpoints.Type, next), r.cfg.CallOptions...)
+	mayLackLimit := isFirst || written.Last%checkpoints.Kept == 0
+	if err == nil && mayLackLimit {
+		bookkeeping.Limit(ctx, r.cfg.Client, stream, checkpoints.Kept, r.cfg.CallOptions...)
+	}
+	return err
+}

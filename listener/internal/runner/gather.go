@@ -1,0 +1,183 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/base/panics"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// batching says how a run passes events to a sink.
+type batching struct {
+	maxEvents, maxBytes int  // per call of apply
+	waitForMore         bool // up to Config.SaveAfter; otherwise only events that are ready are taken
+	readsAhead          bool // during a catch-up
+	saveEvery           int  // handled events between two saves
+}
+
+// gathered is what a run has taken from the subscription for its next batch.
+type gathered struct {
+	events  []eventstore.ResolvedEvent
+	bytes   int
+	notices []subscription.Notice // are reported when the events are handled
+	err     error                 // a panic of Config.Pick after the events
+	stop    context.CancelFunc    // ends a wait for more events that a notice would make pointless; nil outside of it
+}
+
+func (g *gathered) hasRoom(limits batching) bool {
+	return len(g.events) < limits.maxEvents && g.bytes < limits.maxBytes && g.err == nil
+}
+
+// eventOverhead is about the memory that an event takes besides its data and metadata.
+const eventOverhead = 256
+
+// liveWait limits the wait for a live event that seems ready. What the subscription has in memory may be filtered out.
+const liveWait = time.Millisecond
+
+// gather waits for an event, unless readAhead has left some, and then takes as many more as the sink wants.
+func (r *run) gather() error {
+	if len(r.next.events) == 0 {
+		r.tracker.NoteTaken(0, nil)
+		if r.next.err != nil {
+			return r.next.err
+		}
+		err := r.gatherFirst()
+		if err != nil {
+			return err
+		}
+	}
+	limits := r.sink.batching()
+	if !r.next.hasRoom(limits) {
+		return nil
+	}
+	patience := r.cfg.SaveAfter
+	if !limits.waitForMore && r.sub.Stats().Live {
+		patience = liveWait
+	}
+	wait, cancel := context.WithTimeout(r.deliveryCtx, patience)
+	defer cancel()
+	r.next.stop = cancel
+	defer func() { r.next.stop = nil }()
+	isReady := func() bool { return r.sub.Stats().Buffered > 0 }
+	if limits.waitForMore {
+		isReady = func() bool { return len(r.next.notices) == 0 }
+	}
+	r.fill(wait, r.point.Checkpoint, limits, isReady)
+	return nil
+}
+
+// errRetryDue ends the wait for an event when it is time to retry the held ones.
+var errRetryDue = errors.New("the retry of the held events is due")
+
+func (r *run) gatherFirst() error {
+	due, isHolding := r.holder.nextRetry()
+	if !isHolding {
+		return r.gatherEvent(r.waitCtx, r.point.Checkpoint)
+	}
+	wait, cancel := context.WithDeadline(r.waitCtx, due)
+	defer cancel()
+	err := r.gatherEvent(wait, r.point.Checkpoint)
+	if r.waitCtx.Err() == nil && wait.Err() != nil && errors.Is(err, wait.Err()) {
+		return errRetryDue
+	}
+	return err
+}
+
+// readAhead gathers the next batch on another goroutine while handle runs, so that a catch-up keeps the database busy.
+// Afterwards it waits for a page that is on its way, because to stop would discard it.
+func (r *run) readAhead(limits batching, handle func() error) error {
+	ctx, cancel := context.WithCancel(r.deliveryCtx)
+	r.next.stop = cancel
+	after := r.point.Checkpoint
+	var isHandled atomic.Bool
+	var reader sync.WaitGroup
+	var end panics.Relay // reading calls the client's hooks
+	goOn := func() bool { return !isHandled.Load() && ctx.Err() == nil }
+	reader.Go(func() { end.Run(func() { r.fill(ctx, after, limits, goOn) }) })
+	defer func() { // also after a panic
+		cancel()
+		reader.Wait()
+		r.next.stop = nil
+		end.Raise()
+	}()
+	err := handle()
+	if err != nil {
+		return err
+	}
+	isHandled.Store(true)
+	defer time.AfterFunc(r.cfg.SaveAfter, cancel).Stop()
+	reader.Wait()
+	return nil
+}
+
+// fill gathers events while there is room and goOn returns true.
+func (r *run) fill(ctx context.Context, after eventstore.Checkpoint, limits batching, goOn func() bool) {
+	for r.next.hasRoom(limits) && goOn() {
+		err := r.gatherEvent(ctx, after)
+		if err != nil {
+			return // the next Recv returns the error again, after these events are handled
+		}
+	}
+}
+
+// gatherEvent adds the next event. Another process has already handled those up to after.
+func (r *run) gatherEvent(ctx context.Context, after eventstore.Checkpoint) error {
+	for {
+		e, err := r.receivePicked(ctx)
+		if err != nil {
+			if errors.As(err, new(*eventstore.PanicError)) {
+				r.next.err = err
+			}
+			return err
+		}
+		if !eventinfo.IsPassed(&e, after) && !r.cfg.IsOwnRecord(&e) {
+			r.next.events = append(r.next.events, e)
+			r.next.bytes += eventOverhead + eventinfo.Size(&e)
+			r.tracker.AddTaken(&e)
+			return nil
+		}
+	}
+}
+
+// receivePicked returns the next event that Config.Pick picks.
+func (r *run) receivePicked(ctx context.Context) (eventstore.ResolvedEvent, error) {
+	for {
+		e, err := r.sub.Recv(ctx)
+		if errors.Is(err, eventstore.ErrHistoryChanged) {
+			return e, errkind.Changed(err, r.cfg.Name)
+		}
+		if err != nil {
+			return e, err
+		}
+		filters.Unresolve(r.cfg.Filter, &e)
+		picked, err := r.cfg.IsPicked(e)
+		if picked || err != nil {
+			return e, err
+		}
+		r.hasLeftOut = r.hasLeftOut || !r.cfg.IsOwnRecord(&e)
+		if ctx.Err() != nil { // Recv may still have events in memory
+			return e, ctx.Err()
+		}
+	}
+}
+
+// receiveNotice is called by the subscription, between two events. While a batch is gathered, the events before the
+// notice are not handled yet, so the notice has to wait. NoticeCaughtUp promises that they are handled.
+func (r *run) receiveNotice(ctx context.Context, n subscription.Notice) {
+	if len(r.next.events) == 0 && r.next.stop == nil {
+		r.reportNotice(ctx, n)
+		return
+	}
+	r.next.notices = append(r.next.notices, n)
+	if r.next.stop != nil {
+		r.next.stop() // no more events are available now
+	}
+}

@@ -1,0 +1,356 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// pendingPerWorker is how many received events may be in memory for each of Config.Parallel, including handled events
+// that follow one that is not handled yet.
+const pendingPerWorker = 64
+
+// parallel is the loop of a run with Config.Parallel. It puts the events of each key into a queue, and handles the
+// first event of as many queues as Config.Parallel allows. Only the goroutine of loop uses the fields. The goroutines
+// that receive and handle events, and the timers for retries, send it the results through the channels.
+//
+// A queue is ready (it waits for a free worker), being handled (its first event is), or delayed (its first event has
+// failed and waits for the next attempt). A queue without events is removed. The other queues continue while one is
+// delayed.
+type parallel struct {
+	*run
+	received chan receivedItem // from the goroutine that receives events
+	finished chan *keyQueue    // queues whose first event was handled or has failed; has room for all workers
+	retryDue chan *keyQueue    // queues whose delay is over; has room for all queues
+
+	pending   []*pendingEvent       // received events in order, beginning with the first one that is not handled
+	lastTaken eventstore.Checkpoint // after the last received event
+	taken     int64
+	completed int64 // received events that are handled, and all events before them too
+	queues    map[string]*keyQueue
+	ready     []*keyQueue
+	unhandled int // events in the queues
+	handling  int
+	delayed   int
+	failing   int // queues whose first event has failed
+	notices   []delayedNotice
+
+	endErr      error // the reason why the loop ends; nil while it runs
+	isEnding    bool  // no more events are received
+	skipRetries bool  // and the loop does not wait for delayed queues
+	skipReady   bool  // and the loop does not handle events of ready queues
+}
+
+// receivedItem is what the subscription has returned: an event, a notice, the end of the subscription, or a checkpoint
+// before which no more events are picked.
+type receivedItem struct {
+	event  eventstore.ResolvedEvent
+	notice *subscription.Notice
+	point  *history.Point
+	err    error
+}
+
+// delayedNotice is a notice that is reported when all events before it are handled.
+type delayedNotice struct {
+	notice subscription.Notice
+	after  int64
+}
+
+// pendingEvent is an event that was received, or a checkpoint without an event.
+type pendingEvent struct {
+	event           [1]eventstore.ResolvedEvent
+	point           history.Point // after the event
+	step            step
+	done, hasFailed bool
+}
+
+// keyQueue holds the events of one key, in order.
+type keyQueue struct {
+	key       string
+	events    []*pendingEvent
+	lastError error // of the last attempt; written by the goroutine that handles the first event
+	timer     *time.Timer
+}
+
+func newParallel(r *run) *parallel {
+	return &parallel{
+		run: r, lastTaken: r.point.Checkpoint, received: make(chan receivedItem), finished: make(chan *keyQueue, r.cfg.Parallel),
+		retryDue: make(chan *keyQueue, r.cfg.Parallel*pendingPerWorker), queues: make(map[string]*keyQueue),
+	}
+}
+
+func (p *parallel) loop(ctx context.Context) error { //nolint:contextcheck // deliveryCtx is derived from ctx
+	receiving, stopReceiving := context.WithCancel(p.deliveryCtx)
+	p.onNotice = func(n subscription.Notice) { p.send(receiving, receivedItem{notice: &n}) }
+	var others sync.WaitGroup
+	others.Go(func() { p.receive(receiving) })
+	defer func() {
+		stopReceiving()
+		others.Wait()
+		p.cancelWait()
+	}()
+	p.stopSaveTimer()
+	for {
+		heldDue := p.retryHeldIfFree(ctx)
+		p.checkContexts(ctx)
+		for !p.skipReady && p.handling < p.cfg.Parallel && len(p.ready) > 0 {
+			queue := p.ready[0]
+			p.ready = p.ready[1:]
+			p.handling++
+			first := queue.events[0] // the loop appends to queue.events while the event is handled
+			others.Go(func() {
+				queue.lastError = first.step.attempt(ctx, p.deliveryCtx)
+				p.finished <- queue
+			})
+		}
+		p.reportNotices(ctx)
+		err := p.saveIfDue(ctx, !p.skipRetries && p.waitCtx.Err() != nil)
+		if err != nil {
+			p.fail(err)
+		}
+		if p.isDone() {
+			p.stopRetryTimers()
+			return p.endErr
+		}
+		in, due, stop := p.received, p.waitCtx.Done(), p.deliveryCtx.Done()
+		if p.isEnding || len(p.pending) >= p.cfg.Parallel*pendingPerWorker {
+			in = nil
+		}
+		if p.skipRetries {
+			due, stop = nil, nil
+		}
+		select {
+		case item := <-in:
+			p.takeReceived(item)
+		case queue := <-p.finished:
+			p.handling--
+			p.finish(ctx, queue)
+		case queue := <-p.retryDue:
+			p.delayed--
+			p.ready = append(p.ready, queue)
+		case <-due:
+		case <-heldDue:
+		case <-stop:
+		}
+	}
+}
+
+// retryHeldIfFree retries held events in the place of a free worker. The channel, which may be nil, says when to call it again.
+func (p *parallel) retryHeldIfFree(ctx context.Context) <-chan time.Time {
+	if p.isEnding || p.handling >= p.cfg.Parallel {
+		return nil
+	}
+	err := p.retryHeld(ctx)
+	if err != nil && p.deliveryCtx.Err() == nil { // otherwise checkContexts ends the loop
+		p.fail(err)
+	}
+	due, isHolding := p.holder.nextRetry()
+	if !isHolding {
+		return nil
+	}
+	return time.After(time.Until(due))
+}
+
+// checkContexts ends the loop after all received events when deliveryCtx has ended, and after the events that are
+// being handled when ctx has ended.
+func (p *parallel) checkContexts(ctx context.Context) {
+	if p.deliveryCtx.Err() != nil && !p.skipRetries {
+		p.endErr, p.isEnding, p.skipRetries = p.deliveryCtx.Err(), true, true
+	}
+	if ctx.Err() != nil {
+		p.skipReady = true
+	}
+}
+
+func (p *parallel) isDone() bool {
+	waitsForRetries := p.delayed > 0 && !p.skipRetries
+	hasWork := len(p.ready) > 0 || waitsForRetries
+	isDrained := p.skipReady || !hasWork
+	return p.isEnding && p.handling == 0 && isDrained
+}
+
+func (p *parallel) stopRetryTimers() {
+	for _, queue := range p.queues {
+		if queue.timer != nil {
+			queue.timer.Stop()
+		}
+	}
+}
+
+// receive sends everything that the subscription returns to the loop. It runs on its own goroutine.
+func (p *parallel) receive(ctx context.Context) {
+	for {
+		wait, cancel := ctx, context.CancelFunc(func() {})
+		if p.cfg.Picks() {
+			wait, cancel = context.WithTimeout(ctx, max(p.cfg.SaveAfter, timing.PassOthers))
+		}
+		e, err := p.receivePicked(wait)
+		item := receivedItem{event: e, err: err}
+		if err != nil && wait.Err() != nil && errors.Is(err, wait.Err()) {
+			isDue := ctx.Err() != nil || p.takeTurnToPass()
+			if !isDue {
+				cancel()
+				continue
+			}
+			point := p.sub.Point(ctx)
+			item = receivedItem{point: &point}
+		}
+		cancel()
+		wasSent := p.send(ctx, item)
+		if !wasSent || item.err != nil {
+			return
+		}
+	}
+}
+
+func (p *parallel) send(ctx context.Context, item receivedItem) bool {
+	select {
+	case p.received <- item:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (p *parallel) takeReceived(item receivedItem) {
+	switch {
+	case item.err != nil:
+		p.endErr, p.isEnding = item.err, true
+		return
+	case item.notice != nil:
+		p.notices = append(p.notices, delayedNotice{notice: *item.notice, after: p.taken})
+		return
+	case item.point != nil:
+		if ordering.After(item.point.Checkpoint, p.lastTaken) {
+			p.pending = append(p.pending, &pendingEvent{point: *item.point, done: true})
+			p.taken++
+			p.lastTaken = item.point.Checkpoint
+			p.completePending()
+		}
+		return
+	case p.cfg.IsOwnRecord(&item.event):
+		return
+	}
+	first := &pendingEvent{event: [1]eventstore.ResolvedEvent{item.event}, point: history.After(&item.event)}
+	first.step = p.newStep(first.event[:])
+	var key string
+	err := invoke.Handler(func() error {
+		key = p.cfg.Key(item.event)
+		return nil
+	})
+	if err != nil {
+		p.fail(first.step.handlerError(err))
+		return
+	}
+	p.pending = append(p.pending, first)
+	p.taken++
+	p.lastTaken = first.point.Checkpoint
+	queue := p.queues[key]
+	if queue == nil {
+		queue = &keyQueue{key: key}
+		p.queues[key] = queue
+		p.ready = append(p.ready, queue)
+	}
+	queue.events = append(queue.events, first)
+	p.unhandled++
+	p.notePending()
+}
+
+// fail ends the loop after the events that are being handled.
+func (p *parallel) fail(err error) {
+	p.endErr, p.isEnding, p.skipRetries, p.skipReady = err, true, true, true
+}
+
+// finish is called when the first event of a queue was handled or has failed.
+func (p *parallel) finish(ctx context.Context, queue *keyQueue) {
+	first := queue.events[0]
+	if queue.lastError != nil {
+		p.scheduleRetry(ctx, queue, first)
+		return
+	}
+	first.done = true
+	first.step.remember()
+	p.unhandled--
+	if first.hasFailed {
+		p.failing--
+	}
+	queue.events[0] = nil
+	queue.events = queue.events[1:]
+	if len(queue.events) > 0 {
+		p.ready = append(p.ready, queue)
+	} else {
+		delete(p.queues, queue.key)
+	}
+	p.tracker.Count(first.step.result.handled, first.step.result.givenUp, p.failing > 0)
+	if p.failing == 0 {
+		p.problems.Solved(problems.HandlerFails)
+	}
+	p.completePending()
+}
+
+// completePending moves the checkpoint to the first event that is not handled.
+func (p *parallel) completePending() {
+	cleared := 0
+	for len(p.pending) > 0 && p.pending[0].done {
+		p.point = p.pending[0].point
+		p.pending[0] = nil
+		p.pending = p.pending[1:]
+		cleared++
+	}
+	p.notePending()
+	if cleared == 0 {
+		return
+	}
+	p.problems.Solved(problems.StreamEmpty)
+	p.completed += int64(cleared)
+	p.tracker.MoveTo(p.point)
+	p.countUnsaved(cleared)
+}
+
+// notePending tells the status which events are not handled yet.
+func (p *parallel) notePending() {
+	var oldest *eventstore.ResolvedEvent
+	if len(p.pending) > 0 {
+		oldest = &p.pending[0].event[0]
+	}
+	p.tracker.NoteTaken(p.unhandled, oldest)
+}
+
+// scheduleRetry delays a queue whose first event has failed.
+func (p *parallel) scheduleRetry(ctx context.Context, queue *keyQueue, first *pendingEvent) {
+	if interruption(ctx, p.deliveryCtx, queue.lastError) != nil {
+		return // the next run handles it again
+	}
+	if !first.hasFailed {
+		first.hasFailed = true
+		p.failing++
+	}
+	d, err := first.step.nextWait(queue.lastError)
+	switch {
+	case err != nil:
+		p.fail(err)
+	case d == 0:
+		p.ready = append(p.ready, queue)
+	default:
+		p.delayed++
+		queue.timer = time.AfterFunc(d, func() { p.retryDue <- queue })
+	}
+}
+
+// reportNotices reports the notices before which all events are handled.
+func (p *parallel) reportNotices(ctx context.Context) {
+	for len(p.notices) > 0 && p.notices[0].after <= p.completed && p.deliveryCtx.Err() == nil {
+		n := p.notices[0].notice
+		p.notices = p.notices[1:]
+		p.reportNotice(ctx, n)
+	}
+}

@@ -1,0 +1,116 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// This file reads the range of a patch. The server writes a secondary index after the log and in the same order. So a read of an
+// index is complete up to its last event, and says nothing about the log after that.
+
+// readRange returns the events that the listener follows, at least up to until or the current end of the stream. A stream
+// that does not exist has no events.
+func (p *patch) readRange(ctx context.Context, from, until eventstore.Checkpoint) iter.Seq2[eventstore.ResolvedEvent, error] {
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		for e, err := range p.readUntil(ctx, from, until, p.cfg.PageOptions()) {
+			switch {
+			case errors.Is(err, eventstore.ErrStreamNotFound) && p.cfg.Stream != eventstore.AllStreams: // there an index is missing
+				return
+			case err == nil && ctx.Err() != nil: // the events of a page are returned even if ctx has ended
+				yield(eventstore.ResolvedEvent{}, pause.ContextError(ctx, nil))
+				return
+			case err == nil && !filters.Matches(p.cfg.Filter, &e):
+				continue
+			}
+			picked := true
+			if err == nil {
+				filters.Unresolve(p.cfg.Filter, &e)
+				picked, err = p.cfg.IsPicked(e)
+			}
+			isLeftOut := !picked && err == nil
+			if !isLeftOut && !yield(e, err) {
+				return
+			}
+		}
+	}
+}
+
+// readUntil reads the stream of the listener. If the listener follows an index that ends before until, the log has the
+// remaining events. A user-defined index cannot be completed from the log, which is an error.
+func (p *patch) readUntil(
+	ctx context.Context, from, until eventstore.Checkpoint, opts []eventstore.ReadOption,
+) iter.Seq2[eventstore.ResolvedEvent, error] {
+	events, x := p.cfg.Client.ReadStream(ctx, p.cfg.Stream, from, opts...), p.cfg.Index()
+	if x.Name == "" {
+		return events
+	}
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		at := from
+		for e, err := range events {
+			if !yield(e, err) || err != nil {
+				return
+			}
+			at = e.Checkpoint()
+		}
+		if !x.IsUserDefined() {
+			x.InLog(ctx, p.cfg.Client, at, until, p.cfg.ReadOptions()...)(yield)
+			return
+		}
+		err := p.checkNoneUnindexed(ctx, at, until)
+		if err != nil {
+			yield(eventstore.ResolvedEvent{}, err)
+		}
+	}
+}
+
+// endOfPatch returns what End means for a patch. That is the end of the stream, or of a user-defined index.
+func (p *patch) endOfPatch(ctx context.Context) (eventstore.Checkpoint, error) {
+	if !p.cfg.Index().IsUserDefined() {
+		return p.cfg.EndOf(ctx, p.cfg.Stream)
+	}
+	for e, err := range p.cfg.Client.ReadAll(ctx, eventstore.End,
+		p.cfg.Call(), *p.cfg.Filter, eventstore.Backward(), eventstore.Limit(1)) {
+		if err != nil {
+			return eventstore.Start, err
+		}
+		return e.Checkpoint(), nil
+	}
+	return eventstore.Start, nil
+}
+
+// checkPatchable returns an error if a user-defined index may lack events of a range. A patch asks before it saves its
+// range, because it could never be completed if the index gets no further event.
+func (p *patch) checkPatchable(ctx context.Context, from, until eventstore.Checkpoint) error {
+	if !p.cfg.Index().IsUserDefined() {
+		return nil
+	}
+	end, err := p.endOfPatch(ctx)
+	if err != nil {
+		return err
+	}
+	if ordering.After(from, end) {
+		end = from
+	}
+	return p.checkNoneUnindexed(ctx, end, until)
+}
+
+// checkNoneUnindexed returns an error if the log has an event between two checkpoints that the server may still add to a
+// user-defined index. The index has no event after from.
+func (p *patch) checkNoneUnindexed(ctx context.Context, from, until eventstore.Checkpoint) error {
+	x := p.cfg.Index()
+	for e, err := range x.InLog(ctx, p.cfg.Client, from, until, p.cfg.ReadOptions()...) {
+		if err != nil {
+			return err
+		}
+		return fmt.Errorf("the patch ends %v, but the index %q has no event at or after %v and may be lagging behind the log; "+
+			"retry when the index has a later event, or set Until to End to patch only the indexed events", until, x.Name, e.Position)
+	}
+	return nil
+}

@@ -1,0 +1,227 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// replayBatch is how many events ReplayFailed handles before it saves its checkpoint and truncates the stream.
+const replayBatch = 100
+
+// Replay implements Listener.ReplayFailed during a pause.
+func (r *Runner) Replay(ctx context.Context) (handled int, err error) {
+	replay := replay{Runner: r}
+	err = replay.run(ctx)
+	return replay.handled, err
+}
+
+// replay is the state of one call of ReplayFailed.
+type replay struct {
+	*Runner
+	sink           sink
+	point          history.Point // after the last replayed record
+	next           int64         // the number of the record that is expected next
+	handled        int
+	unsaved        int   // records replayed since point was saved
+	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
+	hasForeign     bool  // a record of another listener was found, and the stream must not be truncated after it
+}
+
+func (r *replay) run(ctx context.Context) (err error) {
+	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
+	if err != nil {
+		return err
+	}
+	end, err := r.cfg.EndOf(ctx, r.failures.Stream())
+	if err != nil || end.IsStart() {
+		return err
+	}
+	last, _ := end.Number()
+	err = r.load(ctx, end)
+	if err != nil {
+		return err
+	}
+	passed, err := r.passedByListener(ctx)
+	if err != nil {
+		return err
+	}
+	newest, err := r.newestRecords(ctx, last)
+	if err != nil {
+		return err
+	}
+	for record, err := range r.records(ctx) {
+		isNew := err == nil && record.Event.Link.Number > last
+		isAhead := record.Listener == r.cfg.Name && !record.IsVoid && record.IsAfter(passed(record.Partition))
+		if isNew || isAhead {
+			break
+		}
+		if err == nil {
+			isReplaced := record.Event.Link.Number < newest[failedName(&record.Failure)]
+			err = r.replayNext(ctx, &record.Failure, record.IsVoid || isReplaced)
+		}
+		if err != nil {
+			return errors.Join(err, r.saveAndTruncate(ctx))
+		}
+	}
+	return r.saveAndTruncate(ctx)
+}
+
+// load continues at the checkpoint of the last replay, if that belongs to the records up to end.
+func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
+	stored, err := r.keeper.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
+	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
+		return fmt.Errorf("load the checkpoint: %w", err)
+	}
+	r.point = stored.Point()
+	r.next = ordering.NextNumber(r.point.Checkpoint)
+	number, isNumber := r.point.Checkpoint.Number()
+	last, _ := end.Number()
+	if isNumber && number > last {
+		return r.cfg.BeyondEndError(r.point.Checkpoint, end)
+	}
+	return r.checkStored(ctx, r.failures.Stream(), r.cfg.ReplayName(), r.point)
+}
+
+func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
+	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), r.cfg.ReadOptions())
+}
+
+// failedName returns the name of a failed event as the listener received it.
+func failedName(f *skipped.Failure) eventinfo.Name {
+	return eventinfo.Name{Stream: f.Stream, Number: f.Number}
+}
+
+// newestRecords returns the number of the newest valid record of each event, up to last. Only that one is replayed. An event has
+// two if a replay has recorded it anew, and has ended before its checkpoint passed the old record.
+func (r *replay) newestRecords(ctx context.Context, last int64) (map[eventinfo.Name]int64, error) {
+	newest := make(map[eventinfo.Name]int64)
+	for record, err := range r.records(ctx) {
+		if err != nil || record.Event.Link.Number > last {
+			return newest, err
+		}
+		if record.Listener == r.cfg.Name && !record.IsVoid {
+			newest[failedName(&record.Failure)] = record.Event.Link.Number
+		}
+	}
+	return newest, nil
+}
+
+// passedByListener returns the checkpoint after which no event may be replayed, because a listener with transactions is still
+// going to apply it, for the partition of any record. For other listeners that is End, because they may repeat events.
+func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
+	stored, err := []eventstore.Checkpoint{eventstore.End}, error(nil)
+	if r.cfg.IsTx {
+		stored, err = r.keeper.Positions(ctx)
+	}
+	return func(partition string) eventstore.Checkpoint {
+		for number, at := range stored {
+			if partition == settings.PartitionName(number) {
+				return at
+			}
+		}
+		return stored[0] // the record is from before the split, and so before every partition
+	}, err
+}
+
+// warnOfOrder logs that an event was replayed after later ones, unless it is the last of its key.
+func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
+	name := eventinfo.Target(&f.Event)
+	end, err := r.cfg.EndOf(ctx, name.Stream)
+	if err != nil || !r.cfg.HasDefaultKey || ordering.After(end, eventstore.After(name.Number)) {
+		r.cfg.Logger.WarnContext(ctx, "a listener replayed an event out of order", slog.String("listener", r.cfg.Name),
+			slog.String("event", name.String()), slog.String("advice", "check what it has overwritten; RetryThenHold keeps the order"))
+	}
+}
+
+func (r *replay) replayNext(ctx context.Context, f *skipped.Failure, isVoid bool) error {
+	if ctx.Err() != nil {
+		return pause.ContextError(ctx, nil)
+	}
+	if f.Event.Link.Number > r.next {
+		err := r.failures.NoteLost(ctx, f.Event.Link)
+		if err != nil {
+			return err
+		}
+	}
+	r.next = max(r.next, f.Event.Link.Number+1)
+	if f.Listener != r.cfg.Name {
+		r.hasForeign = true
+		return nil
+	}
+	order, err := f.Event.Checkpoint().Compare(r.point.Checkpoint)
+	switch {
+	case err != nil:
+		return err
+	case order > 0 && isVoid:
+		p, err := r.sink.skipTo(ctx, states.Expected{At: r.point.Checkpoint}, history.After(&f.Event), nil)
+		if err != nil {
+			return err
+		}
+		r.point = p.point
+		r.unsaved++
+	case order > 0:
+		s := step{retrier: &r.retrier, sink: r.sink, after: r.point.Checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
+		err := s.do(ctx, ctx)
+		if err != nil {
+			return err
+		}
+		if s.result.handled > 0 {
+			if f.Event.Event != nil { // otherwise the handler has only got the record
+				r.tracker.Recent().NoteReplayed(failedName(f))
+			}
+			r.warnOfOrder(ctx, f)
+		}
+		r.point = s.result.point
+		r.handled += s.result.handled
+		r.unsaved++
+	}
+	if !r.hasForeign {
+		r.truncateBefore = f.Event.Link.Number + 1
+	}
+	if r.unsaved < replayBatch {
+		return nil
+	}
+	return r.saveAndTruncate(ctx)
+}
+
+// saveAndTruncate saves the checkpoint and truncates the stream. It does so also when ctx has ended.
+func (r *replay) saveAndTruncate(ctx context.Context) error {
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
+	defer cancel()
+	if r.unsaved > 0 {
+		err := r.sink.save(last, states.Plain(r.point))
+		if err != nil {
+			return err
+		}
+		if r.hasForeign { // truncation cannot remove them
+			err := r.failures.MakeVoid(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
+			if err != nil {
+				return err
+			}
+		}
+		r.unsaved = 0
+	}
+	if r.truncateBefore == 0 {
+		return nil
+	}
+	err := r.cfg.Client.TruncateBefore(last, r.failures.Stream(), r.truncateBefore, r.cfg.CallOptions...)
+	if err != nil {
+		return err
+	}
+	r.truncateBefore = 0
+	return nil
+}

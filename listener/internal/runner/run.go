@@ -1,0 +1,219 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// run is the state of a runner between one subscription and its end.
+type run struct {
+	*Runner
+	sink   sink
+	sub    settings.Source
+	saved  *lastSaved
+	layout checkpoints.Layout // in which it may commit
+
+	point      history.Point // after the last handled event
+	isUnsaved  bool          // point is not saved
+	sinceSave  int           // events handled since the last attempt to save
+	savedAt    time.Time     // of that attempt
+	isCaughtUp bool          // as the last notice says
+
+	sharesLease bool // a standby may be waiting for it
+
+	hasLeftOut bool      // Config.Pick has left out an event since passedAt
+	passedAt   time.Time // when the checkpoint last moved over such events
+
+	next  gathered
+	spare []eventstore.ResolvedEvent // the memory of the last batch
+
+	onNotice  func(subscription.Notice)   // called by the subscription, between two events
+	meanwhile func(context.Context) error // retryHeld, which as a method value would be allocated for each event
+
+	// waitCtx ends with deliveryCtx, and also when the checkpoint is to be saved.
+	deliveryCtx context.Context    //nolint:containedctx // a run lasts no longer than this context
+	waitCtx     context.Context    //nolint:containedctx // see deliveryCtx
+	cancelWait  context.CancelFunc // releases waitCtx
+}
+
+func (r *Runner) newRun(deliveryCtx context.Context, store settings.Store, to sink, own *states.Own) *run {
+	_, isLeased := store.(settings.Lease)
+	layout := own.Expected().Layout
+	saved := &lastSaved{cfg: r.cfg, layout: layout, store: store, holder: r.holder}
+	if own.Missing == nil {
+		saved.set(own.At.Checkpoint)
+	}
+	return &run{
+		Runner: r, sink: to, saved: saved, layout: layout, point: own.At, savedAt: time.Now(), passedAt: time.Now(),
+		sharesLease: isLeased && !checkpoints.IsShard(r.cfg.Store),
+		deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {},
+	}
+}
+
+// expected returns the state on which the next commit builds.
+func (r *run) expected() states.Expected {
+	return states.Expected{Layout: r.layout, At: r.point.Checkpoint, Held: r.holder.ref()}
+}
+
+// loop takes events from the subscription, passes them to the sink and saves the checkpoint when it is due. It
+// returns when deliveryCtx ends or an error ends the run.
+func (r *run) loop(ctx context.Context) error {
+	defer func() { r.cancelWait() }()
+	r.stopSaveTimer()
+	r.meanwhile = r.retryHeld
+	for {
+		err := r.retryHeld(ctx)
+		if err != nil {
+			return err
+		}
+		err = r.gather() //nolint:contextcheck // waitCtx is derived from ctx
+		switch {
+		case r.deliveryCtx.Err() != nil:
+			if len(r.next.events) == 0 && r.next.err == nil { // otherwise they are delivered again
+				_ = r.advancePastOthers(ctx) // if it fails, the next run reads more events
+			}
+			return r.deliveryCtx.Err()
+		case err == nil:
+			err = r.handleBatch(ctx)
+		case errors.Is(err, errRetryDue):
+			err = nil
+		case r.waitCtx.Err() != nil && errors.Is(err, r.waitCtx.Err()):
+			err = r.advancePastOthers(ctx) // the save timer has expired
+		}
+		if err != nil {
+			return err
+		}
+		err = r.deliveryError(ctx)
+		if err != nil {
+			return err
+		}
+		err = r.saveIfDue(ctx, r.waitCtx.Err() != nil)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// deliveryError returns why the handler gets no further event, or nil. deliveryCtx ends a moment after ctx, and the handler
+// may have seen the end of ctx already.
+func (r *run) deliveryError(ctx context.Context) error { return cmp.Or(r.deliveryCtx.Err(), ctx.Err()) }
+
+// handleBatch handles the gathered events.
+func (r *run) handleBatch(ctx context.Context) error {
+	events, notices := r.next.events, r.next.notices
+	r.next = gathered{events: r.spare[:0], err: r.next.err}
+	r.tracker.NoteTaken(len(events), &events[0])
+	handle := func() error { return r.handleEvents(ctx, events) }
+	var err error
+	if r.readsAhead() && len(notices) == 0 {
+		err = r.readAhead(r.sink.batching(), handle) //nolint:contextcheck // deliveryCtx is derived from ctx
+	} else {
+		err = handle()
+	}
+	clear(events)
+	r.spare = events
+	if len(r.next.events) == 0 {
+		notices = append(notices, r.next.notices...)
+		r.next.notices = nil
+	}
+	err = cmp.Or(err, r.deliveryError(ctx))
+	if err != nil {
+		return err
+	}
+	for _, n := range notices {
+		r.reportNotice(ctx, n)
+	}
+	return nil
+}
+
+// readsAhead reports whether the next batch is gathered while this one is handled.
+func (r *run) readsAhead() bool { return r.sink.batching().readsAhead && !r.isCaughtUp }
+
+// handleEvents passes events to the sink until it has handled or skipped all of them.
+func (r *run) handleEvents(ctx context.Context, events []eventstore.ResolvedEvent) error {
+	for len(events) > 0 {
+		s := r.newStep(events)
+		s.meanwhile = r.meanwhile
+		err := s.do(ctx, r.deliveryCtx)
+		if err != nil {
+			return err
+		}
+		events = events[s.result.events:]
+		r.advance(&s)
+		err = r.deliveryError(ctx)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *run) newStep(events []eventstore.ResolvedEvent) step {
+	return step{retrier: &r.retrier, sink: r.sink, holder: r.holder, layout: r.layout, after: r.point.Checkpoint, events: events}
+}
+
+// advance moves the checkpoint after the sink has handled or skipped some events of a step.
+func (r *run) advance(done *step) {
+	p := &done.result
+	done.remember() // first, so that WaitFor finds the events once the checkpoint has passed them
+	r.problems.Solved(problems.StreamEmpty)
+	r.point = p.point
+	r.tracker.Advance(p.point, p.events, p.handled, p.givenUp)
+	if p.isSaved {
+		r.saved.set(p.point.Checkpoint)
+	} else {
+		r.countUnsaved(p.events)
+	}
+}
+
+func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
+	if n.Kind == subscription.NoticeCaughtUp {
+		r.isCaughtUp = true
+		r.tracker.NoteNoBacklog()
+	}
+	if n.Kind == subscription.NoticeFellBehind {
+		r.isCaughtUp = false
+	}
+	if r.host.OnNotice != nil {
+		r.host.OnNotice(n)
+	}
+	if n.Kind == subscription.NoticeCaughtUp && r.host.OnCaughtUp != nil {
+		r.host.OnCaughtUp(ctx)
+	}
+}
+
+// voidFailures makes the records of the skipped events void that the run is going to get.
+func (r *run) voidFailures(ctx context.Context) error {
+	if r.cfg.OnFailure.Stream == "" || checkpoints.IsShard(r.cfg.Store) {
+		return nil
+	}
+	before, err := r.failures.EndAhead(ctx, r.point.Checkpoint)
+	if err == nil && before > 0 {
+		// This happens under the lock of the state, and from the stored position. Otherwise another process could skip an event
+		// in between, and lose its record.
+		_, err = r.sink.skipTo(ctx, r.expected(), r.point, func(ctx context.Context, at eventstore.Checkpoint) error {
+			return r.failures.MakeVoid(ctx, before, at)
+		})
+	}
+	switch {
+	case err == nil, finalError(ctx, err) != nil, errors.Is(err, eventstore.ErrClosed):
+		return err
+	case errkind.IsFinal(err): // a listener without access to that stream works until an event fails
+		r.cfg.Logger.WarnContext(ctx, "a listener cannot check its failure records", slog.String("listener", r.cfg.Name), slog.Any("err", err))
+		return nil
+	}
+	return errkind.StoreError(fmt.Errorf("check the records in %q: %w", r.failures.Stream(), err))
+}

@@ -1,0 +1,365 @@
+// Package runner follows a stream under one name and one lease, calls the handler, and commits. A listener has one Runner under
+// Config.Name, and one for each partition. runner.go has the main path from top to bottom.
+//
+//   - A run begins at the stored state, and trusts nothing that an earlier run has left in memory.
+//   - The checkpoint passes an event only after it is handled, or recorded as skipped or held.
+//   - Every commit checks the stored state first. If that is not the expected one, the run ends and the next one loads it.
+//   - Only a failure of the handler counts against an event, and never one of the store.
+//
+// Many methods take two contexts. ctx is that of the handler. deliveryCtx also ends when a pause begins or the run must end: no
+// further event is delivered then, but the handler may finish.
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/resubscribe"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/lease"
+	"github.com/goeventstore/eventstore/listener/internal/pausing"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// ErrSplit ends the runner under Config.Name of a listener with partitions, because those continue.
+var ErrSplit = errors.New("the listener has partitions")
+
+// stableAfter is how long a run must last before the next failure begins with the shortest wait again.
+const stableAfter = 10 * time.Second
+
+// Runner never refers to its listener. One goroutine calls Run at a time. Patch and Replay may be called during a pause.
+type Runner struct {
+	retrier
+	keeper  *states.Keeper
+	heldLog *held.Log
+	pauses  *pausing.Switch
+	lease   *lease.Holder
+	sinks   *sinks
+	holder  *holder
+
+	host    Host                // of the present call of Run
+	saves   calls               // of the checkpoint
+	trouble resubscribe.Trouble // of the subscriptions and leases
+}
+
+// Host is what the caller of Run provides. Any field may be nil.
+type Host struct {
+	OnNotice   func(subscription.Notice)
+	OnCaughtUp func(context.Context)
+	Pages      sharedpages.Pager // from which a partition reads stored events
+}
+
+// New returns a runner that publishes its progress in tracker, and obeys pauses.
+func New(cfg *settings.Settings, h Handler, keeper *states.Keeper, log *held.Log, tracker *progress.Tracker, pauses *pausing.Switch) *Runner {
+	r := &Runner{
+		retrier: retrier{cfg: cfg, tracker: tracker, problems: tracker.Problems(), failures: skipped.NewLog(cfg)},
+		keeper:  keeper, heldLog: log, pauses: pauses,
+	}
+	r.lease = lease.New(cfg, tracker, lease.Work{Follow: r.follow, MayRecover: r.mayRecover, AskForTurn: r.askForTurn})
+	r.sinks = &sinks{cfg: cfg, tracker: tracker, keeper: keeper, lease: r.lease, handler: h, txSize: newTxSize(cfg)}
+	r.holder = &holder{retrier: &r.retrier, keeper: keeper, writer: held.NewWriter(log), busy: make(chan struct{}, 1)}
+	return r
+}
+
+// Tracker returns the tracker that New has got.
+func (r *Runner) Tracker() *progress.Tracker { return r.tracker }
+
+// Pauses returns the switch that New has got.
+func (r *Runner) Pauses() *pausing.Switch { return r.pauses }
+
+// Run acquires the lease, if the store has leases, and follows the stream under it until ctx ends or an error is final.
+func (r *Runner) Run(ctx context.Context, host Host) error {
+	r.host = host
+	return r.lease.Run(r.pauses.MarkInside(ctx))
+}
+
+// follow starts one run after the other: after each pause, after a failure that can pass, and when the stored state has moved.
+// store is the lease, if there is one.
+func (r *Runner) follow(ctx context.Context, store settings.Store) error {
+	to, err := r.sinks.open(r.cfg.CheckpointName(), store)
+	if err != nil {
+		return err
+	}
+	err = r.callOnInit(ctx)
+	if errkind.IsStoreError(err) {
+		return nil // ctx has ended while OnInit was waiting for the database
+	}
+	if err != nil {
+		return timing.UnlessEnded(ctx, fmt.Errorf("OnInit: %w", err))
+	}
+
+	waits := pause.Endless(r.cfg.Backoff())
+	var pastEnd pastEndWatch
+	for {
+		deliveryCtx, err := r.pauses.AwaitDelivery(ctx)
+		if err != nil {
+			return nil //nolint:nilerr // Run returns nil when ctx has ended
+		}
+		began := time.Now()
+		err, saveErr := r.runOnce(ctx, deliveryCtx, store, to)
+		wasPaused := r.pauses.EndDelivery(ctx, err, saveErr)
+		if wasPaused {
+			if saveErr != nil {
+				r.problems.Report(problems.SaveFails, saveErr)
+			}
+			continue
+		}
+		isWorthAnotherLook, err := r.recheckPastEnd(ctx, errors.Join(err, saveErr), &pastEnd)
+		if isWorthAnotherLook {
+			continue
+		}
+		if ctx.Err() != nil || !r.runsAgainAfter(err) {
+			return err
+		}
+
+		r.reportRestart(err)
+		if time.Since(began) > stableAfter {
+			waits = pause.Endless(r.cfg.Backoff())
+		}
+		wait := waits.NextBackOff()
+		if errors.Is(err, errkind.ErrCheckpointMoved) { // nothing is failing, and after a reset the read model is empty
+			wait = min(wait, timing.ResetCheck)
+		}
+		err = pause.For(ctx, wait)
+		if err != nil {
+			return timing.UnlessEnded(ctx, err)
+		}
+	}
+}
+
+// runOnce loads the state, subscribes at its position, handles events until deliveryCtx ends, and saves what is left. It returns
+// the error that has ended it, and that of the last save.
+func (r *Runner) runOnce(ctx, deliveryCtx context.Context, store settings.Store, to sink) (runErr, saveErr error) {
+	own, err := r.load(ctx, deliveryCtx, store, to)
+	if err != nil {
+		return timing.UnlessEnded(deliveryCtx, err), nil
+	}
+
+	if r.host.Pages != nil {
+		deliveryCtx = sharedpages.With(deliveryCtx, r.host.Pages) // and not the context of the handler, which may subscribe too
+	}
+	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
+	defer end(nil)
+	run := r.newRun(deliveryCtx, store, to, &own)
+	defer run.unsubscribe()
+	err = run.subscribe(ctx, end) //nolint:contextcheck // deliveryCtx is derived from ctx
+	if err != nil {
+		return timing.UnlessEnded(deliveryCtx, err), nil
+	}
+	stopWatching := run.startWatching(ctx, end)
+	defer stopWatching()
+
+	err = run.prepare(ctx, &own)
+	if err != nil {
+		return timing.UnlessEnded(deliveryCtx, err), nil
+	}
+	if r.cfg.Partitions > 0 && !r.cfg.IsPartition() {
+		err = run.split(deliveryCtx)
+		if err != nil {
+			return timing.UnlessEnded(deliveryCtx, errkind.FromStore(fmt.Errorf("create the partitions: %w", err))), nil
+		}
+		return ErrSplit, nil
+	}
+
+	if r.cfg.Parallel > 1 {
+		err = newParallel(run).loop(ctx)
+	} else {
+		err = run.loop(ctx)
+	}
+	return run.finish(ctx, err)
+}
+
+// load returns the stored state, and gives its held events to the holder.
+func (r *Runner) load(ctx, deliveryCtx context.Context, store settings.Store, to sink) (states.Own, error) {
+	own, err := r.keeper.LoadOwn(deliveryCtx, r.cfg, store)
+	if err == nil && own.NeedsRaise() {
+		own, err = r.raiseEpoch(deliveryCtx, store, to, &own)
+	}
+	if err != nil {
+		// A store that fails at the very first load is probably misconfigured, so that ends Run. In the other cases it has
+		// answered before.
+		_, isLeased := store.(settings.Lease)
+		if isLeased || r.hasFollowed() || r.cfg.IsPartition() {
+			err = errkind.FromStore(err)
+		}
+		return own, err
+	}
+	switch {
+	case own.Layout.IsSplit() && !r.cfg.IsPartition():
+		return own, ErrSplit
+	case !own.Layout.IsSplit() && r.cfg.IsPartition(): // a reset has removed the partitions
+		return own, errkind.ErrCheckpointMoved
+	case own.Missing != nil:
+		r.noteNoCheckpoint(ctx, own.At.Checkpoint, own.Missing)
+	}
+	err = r.holder.load(deliveryCtx, own.Held)
+	if err != nil {
+		return own, errkind.FromStore(err)
+	}
+	return own, nil
+}
+
+// subscribe opens the subscription at the loaded position. It calls end if the server's history does not fit that position.
+func (r *run) subscribe(ctx context.Context, end context.CancelCauseFunc) error {
+	loaded := r.point
+	trail := &history.Trail{Point: loaded}
+	connection := r.cfg.Client.Transport().Connection()
+	hasCaughtUp := false
+	r.onNotice = func(n subscription.Notice) { r.receiveNotice(ctx, n) }
+	sub, err := r.cfg.Subscribe(r.deliveryCtx, trail, subscription.Config{
+		Stream: r.cfg.Stream, Where: r.cfg.Where, PageSize: r.cfg.PageSize, CallOptions: r.cfg.CallOptions,
+		OnNotice: func(n subscription.Notice) {
+			wasTooSlow := errors.Is(n.Err, eventstore.ErrOverflow) || errors.Is(n.Err, errkind.ErrSlow)
+			switch {
+			case n.Kind == subscription.NoticeBeyond && errors.Is(n.Err, eventstore.ErrHistoryChanged):
+				end(n.Err)
+			case n.Kind == subscription.NoticeBeyond && n.Checkpoint != r.cfg.From:
+				end(pastEndError{n.Checkpoint, hasCaughtUp})
+			case n.Kind == subscription.NoticeCaughtUp:
+				hasCaughtUp = true
+			case n.Kind == subscription.NoticeFellBehind && !wasTooSlow:
+				r.tracker.NoteNoBacklog() // the last event can be much older than the loss of the connection
+			case n.Kind == subscription.NoticeNoStream && n.Err != nil:
+				r.problems.NoteEmptyStream(n.Err)
+				r.tracker.SetError(n.Err)
+			}
+			r.onNotice(n)
+		},
+	})
+	if err != nil {
+		return err
+	}
+	r.sub = sub
+	r.trouble.Over()
+	r.problems.Solved(problems.StreamFails)
+	r.problems.Solved(problems.StoreFails)
+	r.point = trail.Point
+	if loaded.Checkpoint.IsEnd() {
+		r.point = trail.Identify(r.deliveryCtx)
+	}
+	r.tracker.NoteSubscribed(r.sub, r.point, loaded.Mark, connection)
+	return nil
+}
+
+func (r *run) unsubscribe() {
+	if r.sub != nil {
+		r.tracker.NoteUnsubscribed()
+		_ = r.sub.Close()
+	}
+}
+
+// prepare makes the changes that must precede the first event.
+func (r *run) prepare(ctx context.Context, own *states.Own) error {
+	if own.Missing != nil {
+		err := r.untilStoreWorks(ctx, r.deliveryCtx, func() error { return r.sink.begin(ctx, own, r.point) })
+		if err != nil {
+			return err
+		}
+	}
+	// The run may begin before an event that an earlier one has skipped. If it handled the event and crashed before making the
+	// record void, ReplayFailed would apply the event a second time.
+	return r.untilStoreWorks(ctx, r.deliveryCtx, func() error { return r.voidFailures(r.deliveryCtx) })
+}
+
+// finish saves the checkpoint after the loop has returned err, and says why the run has ended.
+func (r *run) finish(ctx context.Context, err error) (runErr, saveErr error) {
+	if errors.Is(err, errkind.ErrNoLease) || errors.Is(context.Cause(ctx), errkind.ErrNoLease) {
+		return timing.UnlessEnded(r.deliveryCtx, err), nil // this instance must not save any more
+	}
+	// The checkpoint must be saved although ctx has ended, but the save needs a time limit.
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
+	defer cancel()
+	saveErr = r.saveAtTheEnd(last)
+	err = timing.UnlessEnded(r.deliveryCtx, err) //nolint:contextcheck // deliveryCtx is derived from ctx
+	if err != nil && errors.Is(saveErr, errkind.ErrNoLease) {
+		saveErr = nil // another instance has the lease and continues; Run must return err
+	}
+	if errors.Is(saveErr, errkind.ErrCheckpointMoved) {
+		saveErr = nil // the next run begins there
+	}
+
+	// A watcher or a notice ends the loop through deliveryCtx, so its reason is the cause of that.
+	cause := context.Cause(r.deliveryCtx)
+	beginsAgain := errors.Is(cause, errkind.ErrCheckpointMoved) || errors.Is(cause, errkind.ErrGiveWay) || errors.Is(cause, errkind.ErrNoLease)
+	switch {
+	case beginsAgain && ctx.Err() == nil:
+		err = cmp.Or(err, cause)
+	case errors.As(cause, new(pastEndError)):
+		err = cause
+	case errors.Is(cause, eventstore.ErrHistoryChanged) && !errors.Is(context.Cause(ctx), cause): // not from the caller of Run
+		err = errkind.Changed(cause, r.cfg.Name)
+	}
+	return err, saveErr
+}
+
+// callOnInit returns a store error only if ctx has ended.
+func (r *Runner) callOnInit(ctx context.Context) error {
+	if r.cfg.OnInit == nil {
+		return nil
+	}
+	return r.untilStoreWorks(ctx, ctx, func() error {
+		return r.sinks.calls.do(func() error { return r.cfg.OnInit(ctx) })
+	})
+}
+
+// runsAgainAfter reports whether another run follows under the same lease.
+func (r *Runner) runsAgainAfter(err error) bool {
+	endsTheLease := errors.Is(err, errkind.ErrNoLease) || errors.Is(err, errkind.ErrGiveWay)
+	endsRun := errors.Is(err, errBadStore) || errkind.IsFinal(err) || errors.Is(err, eventstore.ErrHistoryChanged)
+	switch {
+	case errors.Is(err, errkind.ErrCheckpointMoved):
+		return true
+	case endsTheLease, endsRun:
+		return false
+	case errkind.IsStoreError(err), r.hasFollowed() && errkind.MayPass(err):
+		return true
+	}
+	return r.mayRecover(err)
+}
+
+func (r *Runner) reportRestart(err error) {
+	switch {
+	case errors.Is(err, errkind.ErrCheckpointMoved):
+		r.cfg.Logger.Warn("a listener continues at the stored checkpoint", slog.String("listener", r.cfg.Name), slog.Any("err", err))
+	case errkind.IsStoreError(err):
+		r.problems.Report(problems.StoreFails, err)
+	default:
+		r.problems.Report(problems.StreamFails, err)
+	}
+	r.tracker.SetError(err)
+}
+
+// hasFollowed reports whether the runner has subscribed since Listener.Run began.
+func (r *Runner) hasFollowed() bool { return r.tracker.Snapshot().HasCheckpoint }
+
+func (r *Runner) mayRecover(err error) bool { return r.hasFollowed() && r.trouble.MayPass(err) }
+
+// noteNoCheckpoint logs that the listener begins at Config.From. The error of the store says where it has looked, so
+// that people notice a wrong folder. It is not logged again after a pause if no event was handled in between. It is a
+// warning if this run has had a checkpoint.
+func (r *Runner) noteNoCheckpoint(ctx context.Context, from eventstore.Checkpoint, err error) {
+	if r.hasFollowed() && r.tracker.Snapshot().At.Checkpoint == from {
+		return
+	}
+	level := slog.LevelInfo
+	if r.hasFollowed() {
+		level = slog.LevelWarn
+	}
+	r.cfg.Logger.LogAttrs(ctx, level, "a listener is starting without a checkpoint", slog.String("listener", r.cfg.Name),
+		slog.String("from", from.String()), slog.Any("err", err))
+}

@@ -1,0 +1,175 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// This file decides when a run saves a checkpoint that no transaction has committed.
+
+// saveIfDue saves the checkpoint after enough events, or when the save timer has expired.
+func (r *run) saveIfDue(ctx context.Context, hasExpired bool) error {
+	isDue := hasExpired || r.hasEnoughToSave()
+	if r.isUnsaved && isDue {
+		return r.saveOrRetryLater(ctx)
+	}
+	if hasExpired {
+		r.stopSaveTimer()
+	}
+	return nil
+}
+
+// hasEnoughToSave reports whether so many events are handled that the checkpoint is saved before the timer expires. A save
+// to a disk takes longer than a hundred fast calls of a handler, so a listener that catches up saves less often.
+func (r *run) hasEnoughToSave() bool {
+	return r.sinceSave >= r.sink.batching().saveEvery && (r.isCaughtUp || time.Since(r.savedAt) >= r.cfg.SavePause())
+}
+
+// countUnsaved counts handled events whose checkpoint is not saved, and starts the save timer with the first one.
+func (r *run) countUnsaved(events int) {
+	r.sinceSave += events
+	if !r.isUnsaved {
+		r.isUnsaved = true
+		r.startSaveTimer(r.cfg.SaveAfter)
+	}
+}
+
+// saveOrRetryLater saves the checkpoint. It returns an error only if the lease is lost or the checkpoint has moved
+// back. After any other error the next save retries.
+func (r *run) saveOrRetryLater(ctx context.Context) error {
+	r.sinceSave, r.savedAt = 0, time.Now()
+	err := r.save(bookkeeping.Mark(ctx))
+	switch {
+	case errors.Is(err, errkind.ErrNoLease), errors.Is(err, errkind.ErrCheckpointMoved):
+		return err
+	case err != nil && ctx.Err() != nil:
+		// The run ends, and saveAtTheEnd tries again.
+	case err != nil:
+		// The events are handled, and would be handled again only after a restart. So the run continues.
+		r.tracker.NoteProblem(problems.SaveFails, err)
+		r.startSaveTimer(r.cfg.SaveAfter)
+	default:
+		r.problems.Solved(problems.SaveFails)
+		r.stopSaveTimer()
+	}
+	return nil //nolint:nilerr // a later save tries again
+}
+
+// saveAtTheEnd saves the checkpoint of a run that has ended. It tries again until it succeeds, ctx ends, or the error
+// is final, because the events after the last saved checkpoint are handled again.
+func (r *run) saveAtTheEnd(ctx context.Context) error {
+	waits := pause.Doubling(50*time.Millisecond, time.Second)
+	for {
+		err := r.save(ctx)
+		if err == nil {
+			r.problems.Solved(problems.SaveFails)
+		}
+		if !errkind.IsStoreError(err) {
+			return err
+		}
+		ended := pause.For(ctx, waits.NextBackOff())
+		if ended != nil {
+			return err
+		}
+	}
+}
+
+func (r *run) save(ctx context.Context) error {
+	if !r.isUnsaved {
+		return nil
+	}
+	r.saves.active.Add(1)
+	defer r.saves.end()
+	// A failover of the store may have lost the last save together with the rows of its events. A blind save would cover that up.
+	err := r.saved.check(ctx)
+	if err != nil {
+		return err
+	}
+	// A save that fails may still take effect, so until one succeeds nobody knows which held events the store names.
+	expected := r.expected()
+	r.holder.storedRef.Store(nil)
+	err = r.sink.save(ctx, expected.Next(r.point, expected.Held))
+	if err != nil {
+		return err
+	}
+	r.holder.storedRef.Store(&expected.Held)
+	r.saved.noteSave(ctx, r.point.Checkpoint)
+	r.isUnsaved = false
+	return nil
+}
+
+// lastMark is how long a run that ends waits for the mark of a checkpoint after events that are not picked.
+const lastMark = time.Second
+
+// advancePastOthers moves the checkpoint over events that are not picked.
+func (r *run) advancePastOthers(ctx context.Context) error {
+	isCatchingUp := r.isUnsaved && !r.isCaughtUp && r.deliveryCtx.Err() == nil // the request for the mark would delay that
+	if !r.cfg.Picks() || isCatchingUp {
+		return nil
+	}
+	isDue := r.deliveryCtx.Err() != nil || r.takeTurnToPass()
+	if !isDue {
+		return nil
+	}
+	marking, cancel := timing.WithGrace(r.deliveryCtx, lastMark)
+	defer cancel()
+	to := r.sub.Point(marking) //nolint:contextcheck // deliveryCtx is derived from ctx
+	if !ordering.After(to.Checkpoint, r.point.Checkpoint) {
+		return nil
+	}
+	p, err := r.sink.skipTo(ctx, r.expected(), to, nil)
+	if err != nil {
+		if finalError(ctx, err) == nil {
+			r.tracker.NoteProblem(problems.SaveFails, err) // the next event or the next timer retries it
+			err = nil
+		}
+		return err
+	}
+	r.problems.Solved(problems.StreamEmpty)
+	r.point = p.point
+	r.tracker.MoveTo(r.point)
+	if p.isSaved {
+		r.saved.set(p.point.Checkpoint)
+	} else {
+		r.isUnsaved = true
+	}
+	return nil
+}
+
+// takeTurnToPass reports whether the checkpoint passes the events that are not picked now. It is called every timing.PassOthers.
+// While a listener gets no events at all, its partitions together save less often than it would without them.
+func (r *run) takeTurnToPass() bool {
+	isDue := r.hasLeftOut || time.Since(r.passedAt) >= 2*time.Duration(r.cfg.Partitions)*timing.PassOthers
+	if isDue {
+		r.hasLeftOut, r.passedAt = false, time.Now()
+	}
+	return isDue
+}
+
+// stopSaveTimer makes the loop wait for events only. If some events are not picked, a slow timer runs all the same,
+// because the checkpoint advances without events.
+func (r *run) stopSaveTimer() {
+	r.cancelWait()
+	r.waitCtx, r.cancelWait = r.deliveryCtx, func() {}
+	switch {
+	case r.cfg.Picks():
+		r.startSaveTimer(max(r.cfg.SaveAfter, timing.PassOthers))
+	case r.point.Checkpoint.IsStart(): // there may be no event for a long time
+		r.waitCtx, r.cancelWait = context.WithTimeout(r.deliveryCtx, time.Minute)
+	}
+	r.problems.RemindOfEmptyStream()
+}
+
+// startSaveTimer makes the loop stop waiting for events after d, to save the checkpoint.
+func (r *run) startSaveTimer(d time.Duration) {
+	r.cancelWait()
+	r.waitCtx, r.cancelWait = context.WithTimeout(r.deliveryCtx, d)
+}

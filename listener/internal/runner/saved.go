@@ -1,0 +1,102 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+)
+
+// lastSaved is the last checkpoint that a run has loaded or saved. If the store has an older one, it has lost its last
+// commits, and probably the rows of those events too.
+type lastSaved struct {
+	cfg    *settings.Settings
+	layout checkpoints.Layout
+	store  settings.Store
+	holder *holder
+	at     atomic.Pointer[eventstore.Checkpoint] // nil while there is none to compare with
+
+	// Only the goroutine of the run uses these fields:
+	hasSaved, forgetsSaves bool
+}
+
+func (s *lastSaved) set(at eventstore.Checkpoint) { s.at.Store(&at) }
+
+// noteSave is called after Store.Save. It reads the first save back, because a store may ignore saves and derive its
+// checkpoint from the read model. The listener would then go back forever.
+func (s *lastSaved) noteSave(ctx context.Context, at eventstore.Checkpoint) {
+	if s.forgetsSaves {
+		return
+	}
+	s.set(at)
+	if !s.hasSaved {
+		s.hasSaved = true
+		s.forgetsSaves = errors.Is(s.check(ctx), errkind.ErrCheckpointMoved)
+	}
+	if s.forgetsSaves {
+		s.at.Store(nil)
+		s.cfg.Logger.InfoContext(ctx, "the listener's store does not return the checkpoint that was saved, "+
+			"so the listener cannot notice if the store loses data", slog.String("listener", s.cfg.Name))
+	}
+}
+
+// check returns errkind.ErrCheckpointMoved if the store has an older state, or one of another layout.
+func (s *lastSaved) check(ctx context.Context) error {
+	// A save may happen during this call. So the expectation is taken before the load, and can only be older than the store.
+	at := s.at.Load()
+	if at == nil {
+		return nil
+	}
+	ref := s.holder.storedRef.Load()
+	ctx = bookkeeping.Mark(ctx)
+	stored, err := states.Reload(ctx, s.store, s.cfg.CheckpointName())
+	if errors.Is(err, errkind.ErrNoCheckpoint) {
+		stored, err = checkpoints.State{At: s.cfg.From}, nil
+	}
+	if err != nil && !errors.Is(err, errkind.ErrCheckpointMoved) {
+		return errkind.FromStore(fmt.Errorf("load the checkpoint: %w", err))
+	}
+	if err == nil {
+		// References to held events have no order. They can be compared only if no save was under way since before the load.
+		expected := stored.Held
+		if ref != nil && ref == s.holder.storedRef.Load() {
+			expected = *ref
+		}
+		err = states.Expected{Layout: s.layout, At: *at, Held: expected}.Check(stored)
+	}
+	if !errors.Is(err, errkind.ErrCheckpointMoved) {
+		return nil
+	}
+	leased, isLeased := s.store.(settings.Lease)
+	if isLeased { // the state may be that of another instance
+		fenced := leased.Renew(ctx)
+		if errors.Is(fenced, errkind.ErrFenced) {
+			return errkind.FromStore(fenced)
+		}
+	}
+	return err
+}
+
+// watch repeats check, so that an idle listener notices it too. It returns errkind.ErrCheckpointMoved, or nil when ctx ends. If the
+// store has lost the lease as well, it returns errkind.ErrNoLease, because an idle partition does not renew and would never find out. Saves
+// and renewals report other errors of the store.
+func (s *lastSaved) watch(ctx context.Context, every time.Duration) error {
+	for pause.For(ctx, every) == nil {
+		err := invoke.Handler(func() error { return s.check(ctx) })
+		if errors.Is(err, errkind.ErrCheckpointMoved) || errors.Is(err, errkind.ErrNoLease) {
+			return err
+		}
+	}
+	return nil
+}

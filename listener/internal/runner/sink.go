@@ -1,0 +1,170 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/causation"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/lease"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+)
+
+// sink handles events and stores the state under one name. New and NewBatch have one each, and NewTx and NewTxBatch share one.
+// Only that one checks the expected state in apply and skipTo. For the others, the run checks it before each save.
+type sink interface {
+	// begin is called before the first event if no stored state counts. start is where the subscription began.
+	begin(ctx context.Context, own *states.Own, start history.Point) error
+	// batching returns how many events one call of apply may get, and how often save is called.
+	batching() batching
+	// apply handles one or more of the events, beginning with the first. If it fails, none of them count as handled.
+	apply(ctx, deliveryCtx context.Context, expected states.Expected, events []eventstore.ResolvedEvent) (result, error)
+	// skipTo moves the checkpoint to a later one without handling events, unless guard fails. guard may be nil.
+	skipTo(ctx context.Context, expected states.Expected, to history.Point, guard skipped.Guard) (result, error)
+	// save stores a state that apply or skipTo has not stored.
+	save(ctx context.Context, next states.Entry) error
+	// replace stores next if the stored state, which is zero if there is none, is expected. Otherwise it returns
+	// errkind.ErrCheckpointMoved. Only transactions make that atomic.
+	replace(ctx context.Context, next states.Entry, isExpected func(checkpoints.State) bool) error
+}
+
+// result is what handling, skipping or holding events has achieved.
+type result struct {
+	point   history.Point       // after the last of the events
+	events  int                 // that the checkpoint has passed
+	handled int                 // events, without those that were handled before, given up or held
+	givenUp int                 // events that were skipped after their last attempt
+	isSaved bool                // a transaction has stored the checkpoint
+	held    checkpoints.HeldRef // that the transaction has stored
+}
+
+// sinks makes the sinks of a runner, and has what outlasts each of them.
+type sinks struct {
+	cfg     *settings.Settings
+	tracker *progress.Tracker
+	keeper  *states.Keeper
+	lease   *lease.Holder
+	handler Handler
+	txSize  *txSize
+	calls   calls // of the handler
+}
+
+// open returns a sink that stores its state under this name.
+func (s *sinks) open(name string, store settings.Store) (sink, error) {
+	return s.handler.newSink(sinkBase{sinks: s, name: name, store: store})
+}
+
+// forPatch returns a sink that calls h and has no state.
+func (s *sinks) forPatch(h func(context.Context, eventstore.ResolvedEvent) error) sink {
+	return &eventSink{sinkBase: sinkBase{sinks: s}, handle: h}
+}
+
+// sinkBase is what every sink needs. Its methods are those of a sink without transactions.
+type sinkBase struct {
+	*sinks
+	name  string
+	store settings.Store
+}
+
+func (s *sinkBase) begin(ctx context.Context, own *states.Own, start history.Point) error {
+	if !own.At.Checkpoint.IsEnd() {
+		return nil
+	}
+	// The next run must begin at the same event, and not at a later end.
+	return s.save(ctx, states.Plain(start))
+}
+
+func (*sinkBase) skipTo(ctx context.Context, expected states.Expected, to history.Point, guard skipped.Guard) (result, error) {
+	if guard != nil {
+		err := guard(ctx, expected.At)
+		if err != nil {
+			return result{}, err
+		}
+	}
+	return result{point: to, events: 1}, nil
+}
+
+func (s *sinkBase) save(ctx context.Context, next states.Entry) error {
+	err := s.keeper.Save(ctx, s.store, s.name, next)
+	if err != nil {
+		return errkind.FromStore(fmt.Errorf("save the checkpoint %v: %w", next.State.Encode(), err))
+	}
+	return nil
+}
+
+func (s *sinkBase) replace(ctx context.Context, next states.Entry, isExpected func(checkpoints.State) bool) error {
+	stored, err := states.Reload(ctx, s.store, s.name)
+	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
+		return err
+	}
+	if !isExpected(stored) {
+		return states.Moved(stored)
+	}
+	return s.save(ctx, next)
+}
+
+// call calls a handler without a transaction. e is its first event.
+func (s *sinkBase) call(ctx context.Context, e *eventstore.ResolvedEvent, handler func() error) error {
+	s.lease.BeginUse()
+	defer s.lease.EndUse()
+	err := s.lease.RenewIfIdle(ctx, s.store)
+	if err != nil {
+		return err
+	}
+	return s.calls.doFor(e, handler)
+}
+
+// eventSink is the sink of New. It handles one event at a time, and its methods may be called concurrently.
+type eventSink struct {
+	sinkBase
+	handle func(context.Context, eventstore.ResolvedEvent) error
+}
+
+func (s *eventSink) batching() batching {
+	return batching{maxEvents: 1, saveEvery: s.cfg.SaveEvery}
+}
+
+func (s *eventSink) apply(ctx, _ context.Context, _ states.Expected, events []eventstore.ResolvedEvent) (result, error) {
+	err := s.call(ctx, &events[0], func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) })
+	if err != nil {
+		return result{}, err
+	}
+	return result{point: history.After(&events[0]), events: 1, handled: 1}, nil
+}
+
+// batchSink is the sink of NewBatch.
+type batchSink struct {
+	sinkBase
+	handle   func(context.Context, []eventstore.ResolvedEvent) error
+	failedTo eventstore.Checkpoint // after the last batch that has failed; the events up to there are handled one at a time
+}
+
+func (s *batchSink) batching() batching {
+	return batching{maxEvents: s.cfg.SaveEvery, maxBytes: math.MaxInt, waitForMore: true, saveEvery: 1}
+}
+
+func (s *batchSink) apply(ctx, deliveryCtx context.Context, expected states.Expected, events []eventstore.ResolvedEvent) (result, error) {
+	last := events[len(events)-1].Checkpoint()
+	if last == s.failedTo {
+		events = events[:1]
+	}
+	err := s.call(ctx, &events[0], func() error { return s.handle(ctx, events) })
+	switch {
+	case err == nil:
+		return result{point: history.After(&events[len(events)-1]), events: len(events), handled: len(events)}, nil
+	case len(events) == 1, errkind.IsStoreError(err), finalError(ctx, err) != nil:
+		return result{}, err
+	}
+	s.failedTo = last
+	s.tracker.NoteFailure(problems.HandlerFails, err)
+	return s.apply(ctx, deliveryCtx, expected, events)
+}

@@ -1,0 +1,111 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+)
+
+// split gives the listener its partitions, in place of handling events. It runs under the lease of Config.Name.
+//
+// It copies the listener's state to each partition with a new epoch, and then stores the layout under Config.Name. That last write
+// is the one that counts: before it no partition runs, and after it no listener without partitions does.
+func (r *run) split(ctx context.Context) error {
+	err := r.holder.probe(ctx)
+	if err != nil {
+		return err
+	}
+	// Partitions of an earlier split may still be running, for example if a failover has lost its layout. They have an epoch that
+	// was stored with them, and also accept the one after it. So the new epoch skips that one.
+	epochs, err := r.storedEpochs(ctx)
+	if err != nil {
+		return err
+	}
+	epoch := slices.Max(epochs) + 2
+
+	// Without a lease, another instance may have finished a split before the epochs were read, and its partitions may have handled
+	// events. This split would set them back. So it makes sure that the listener is still whole. Any other split then has this
+	// epoch or a later one, which no write below replaces.
+	whole := checkpoints.State{At: r.point.Checkpoint, Held: r.holder.ref()}
+	isWhole := func(stored checkpoints.State) bool {
+		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
+		return stored == whole || isUnsaved
+	}
+	err = r.sink.replace(ctx, states.Entry{State: whole, Mark: r.point.Mark}, isWhole)
+	if err != nil {
+		return err
+	}
+	for number := range r.cfg.Partitions {
+		err = r.createPartition(ctx, number, epoch)
+		if err != nil {
+			return err
+		}
+	}
+
+	// A failover of the store may have lost the first of those writes and kept the later ones, which came after it.
+	epochs, err = r.storedEpochs(ctx)
+	if err != nil {
+		return err
+	}
+	if slices.Min(epochs) != epoch || slices.Max(epochs) != epoch {
+		return errkind.ErrCheckpointMoved
+	}
+	layout := checkpoints.Layout{Partitions: r.cfg.Partitions, First: epoch, Last: epoch + 1}
+	err = r.sink.replace(ctx, states.Entry{State: checkpoints.State{At: whole.At, Layout: layout}, Mark: r.point.Mark}, isWhole)
+	if err != nil {
+		return err
+	}
+	r.cfg.Logger.InfoContext(ctx, "a listener now has partitions", slog.String("listener", r.cfg.Name),
+		slog.Int("partitions", r.cfg.Partitions), slog.String("from", whole.At.String()))
+	return nil
+}
+
+// storedEpochs returns the epoch of each partition, which is 0 if it has no state.
+func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
+	epochs := make([]int, r.cfg.Partitions)
+	for number := range epochs {
+		e, err := r.keeper.Load(ctx, r.cfg.Store, settings.InPartition(r.cfg.Name, number))
+		if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
+			return nil, err
+		}
+		epochs[number] = e.State.Epoch
+	}
+	return epochs, nil
+}
+
+// createPartition stores the first state of a partition, with its share of the held events.
+func (r *run) createPartition(ctx context.Context, number, epoch int) error {
+	part := r.cfg.ForPartition(number)
+	ref, err := held.NewLog(part).Inherit(ctx, r.holder.set.Load())
+	if err != nil {
+		return err
+	}
+	to, err := r.sinks.open(part.CheckpointName(), r.cfg.Store)
+	if err != nil {
+		return err
+	}
+	first := states.Entry{State: checkpoints.State{At: r.point.Checkpoint, Held: ref, Epoch: epoch}, Mark: r.point.Mark}
+	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
+}
+
+// raiseEpoch gives a new partition the epoch in which it commits events, and loads its state again.
+//
+// A failover can lose the last write of the split after the partition has read it. The listener is then whole again, and the next
+// split delivers all events after its position. If the partition had committed some in between, they would be applied twice. So it
+// first raises its epoch, and then reads the layout again. A failover before that read is noticed. One after it that loses the
+// layout also loses the later write of the epoch, and the partition's commits are refused.
+func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
+	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
+	err := to.replace(ctx, own.Expected().Next(own.At, own.Held), func(stored checkpoints.State) bool { return stored == created })
+	if err != nil {
+		return states.Own{}, err
+	}
+	return r.keeper.LoadOwn(ctx, r.cfg, store)
+}

@@ -1,0 +1,269 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/logtopic"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+)
+
+// retrier is what the steps of a runner share: the rules for retries, and where failures are reported.
+type retrier struct {
+	cfg      *settings.Settings
+	tracker  *progress.Tracker
+	problems *problems.List
+	failures *skipped.Log
+}
+
+// step passes events to a sink, retries after a failure, and gives up as Config.OnFailure says. Runs, patches and
+// replays all call their handlers through it. A failure is that of the first event.
+type step struct {
+	*retrier
+	sink   sink
+	holder *holder // nil in a patch or a replay
+	// meanwhile is called between two attempts, unless it is nil.
+	meanwhile func(context.Context) error
+	// mustNotSkip is set in a patch under RetryThenHold, which has no way to keep a key in order.
+	mustNotSkip bool
+	layout      checkpoints.Layout
+	after       eventstore.Checkpoint // before the events
+	events      []eventstore.ResolvedEvent
+
+	result    result        // after a success
+	attempts  int           // calls of the handler that have failed
+	lastError error         // of the handler
+	isGivenUp bool          // the last attempt has failed; next, the event is recorded
+	recorded  skipped.Guard // of its record, once that is stored
+	waits     backoff.BackOff
+}
+
+// expected returns the state on which the next attempt builds. The held events can change between two attempts.
+func (s *step) expected() states.Expected {
+	var ref checkpoints.HeldRef
+	if s.holder != nil {
+		ref = s.holder.ref()
+	}
+	return states.Expected{Layout: s.layout, At: s.after, Held: ref}
+}
+
+// do makes attempts until an event is handled, skipped or held, or the work must end.
+func (s *step) do(ctx, deliveryCtx context.Context) error {
+	for {
+		failure := s.attempt(ctx, deliveryCtx)
+		if failure == nil {
+			s.problems.Solved(problems.HandlerFails)
+			return nil
+		}
+		err := interruption(ctx, deliveryCtx, failure)
+		if err != nil {
+			return err
+		}
+		wait, err := s.nextWait(failure)
+		if err == nil && wait > 0 {
+			err = pause.For(deliveryCtx, wait)
+		}
+		if err == nil && s.meanwhile != nil {
+			err = s.meanwhile(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// attempt calls the handler, or skips or holds an event that is given up. Errors of the store are not failures of an event,
+// so it waits until the store works.
+func (s *step) attempt(ctx, deliveryCtx context.Context) error {
+	if s.isGivenUp {
+		err := s.giveUp(ctx)
+		if !errors.Is(err, errFull) { // otherwise the handler is the only way on
+			return err
+		}
+	}
+	err := s.untilStoreWorks(ctx, deliveryCtx, func() (err error) {
+		s.result, err = s.apply(ctx, deliveryCtx)
+		if errkind.IsStoreError(err) {
+			s.nameEvent(problems.StoreFails)
+		}
+		return err
+	})
+	switch {
+	case err == nil:
+		s.problems.Solved(problems.HoldsTooMany)
+	case errors.Is(err, errFull):
+		s.noteProblem(problems.HoldsTooMany, err)
+	case interruption(ctx, deliveryCtx, err) == nil:
+		s.nameEvent(problems.HandlerFails)
+		s.tracker.NoteFailure(problems.HandlerFails, err)
+	}
+	return err
+}
+
+// apply passes the events to the sink, up to the first of a held key. If that is the very first, it holds events instead.
+func (s *step) apply(ctx, deliveryCtx context.Context) (result, error) {
+	expected := s.expected()
+	if !expected.Held.IsSet {
+		return s.sink.apply(ctx, deliveryCtx, expected, s.events)
+	}
+	p, free, err := s.holder.holdLater(ctx, s)
+	if free == 0 {
+		return p, err
+	}
+	return s.sink.apply(ctx, deliveryCtx, expected, s.events[:free])
+}
+
+// remember tells WaitFor which events the step has handled or given up on.
+func (s *step) remember() {
+	// The first events may have been handled by another process, and held ones are not handled yet.
+	passed := s.events[:s.result.events]
+	own := passed[len(passed)-s.result.handled-s.result.givenUp:]
+	s.tracker.Recent().Add(own, s.result.givenUp > 0)
+}
+
+func (s *step) nameEvent(p problems.Kind) {
+	s.problems.SetEvent(p, eventinfo.Target(&s.events[0]).String())
+}
+
+func (s *step) noteProblem(p problems.Kind, err error) {
+	s.nameEvent(p)
+	s.tracker.NoteProblem(p, err)
+}
+
+// giveUp records the first event, and moves the checkpoint past it.
+func (s *step) giveUp(ctx context.Context) (err error) {
+	if s.cfg.OnFailure.Holds && s.holder != nil {
+		s.result, err = s.holder.holdFailed(ctx, s)
+	} else {
+		err = s.skip(ctx)
+	}
+	switch {
+	case err == nil:
+		s.problems.Solved(problems.StoreFails)
+		s.problems.Solved(problems.HoldsTooMany)
+	case errors.Is(err, errFull):
+		s.noteProblem(problems.HoldsTooMany, err)
+	case errors.As(err, new(*eventstore.PanicError)): // of Config.Key
+		s.noteProblem(problems.HandlerFails, err)
+	case finalError(ctx, err) == nil:
+		s.noteProblem(problems.StoreFails, err)
+	}
+	return err
+}
+
+// skip keeps the record when it tries again. A commit without a reply may have worked, and a replay may have handled the event since.
+func (s *step) skip(ctx context.Context) (err error) {
+	if s.recorded == nil {
+		s.recorded, err = s.failures.Add(ctx, s.events[0], s.attempts, s.lastError)
+	}
+	if err == nil {
+		s.result, err = s.sink.skipTo(ctx, s.expected(), history.After(&s.events[0]), s.recorded)
+	}
+	if errors.Is(err, skipped.ErrVoid) {
+		s.recorded = nil
+	}
+	if err != nil {
+		return err
+	}
+	s.result.givenUp = 1
+	o := s.events[0].Original()
+	s.cfg.Logger.LogAttrs(logtopic.With(ctx, logtopic.SkippedEvent), slog.LevelWarn, "a listener gave up on an event",
+		slog.String("listener", s.cfg.Name),
+		slog.String("event", fmt.Sprintf("%d@%s", o.Number, o.Stream)), slog.Int("attempts", s.attempts),
+		slog.Any("err", s.lastError), slog.String("recorded_in", s.failures.Stream()), invoke.Stack(s.lastError))
+	return nil
+}
+
+// nextWait is called after a failed attempt. It returns how long to wait before the next one, or the error that ends
+// the work.
+func (s *step) nextWait(failure error) (time.Duration, error) {
+	if errors.Is(failure, errFull) {
+		return time.Second, nil
+	}
+	policy := s.cfg.OnFailure
+	if s.waits == nil {
+		s.waits = s.cfg.Backoff()
+		if policy.Attempts == 0 {
+			s.waits = pause.Endless(s.waits)
+		}
+	}
+	d := s.waits.NextBackOff()
+	if s.isGivenUp {
+		return d, nil // the event is lost if the link is not stored
+	}
+	s.attempts++
+	s.lastError = failure
+	hasAttemptsLeft := policy.Attempts == 0 || s.attempts < policy.Attempts
+	if d != backoff.Stop && hasAttemptsLeft {
+		return d, nil
+	}
+	if policy.Stream == "" || s.mustNotSkip {
+		return 0, s.handlerError(failure)
+	}
+	s.isGivenUp, s.waits = true, pause.Endless(s.cfg.Backoff())
+	return 0, nil
+}
+
+func (s *step) handlerError(failure error) error {
+	o := s.events[0].Original()
+	return s.cfg.HandlerError(o.Stream, o.Number, s.attempts, failure)
+}
+
+// interruption returns an error if a failed attempt must neither count nor be repeated, because the work ends or pauses.
+func interruption(ctx, deliveryCtx context.Context, failure error) error {
+	err := finalError(ctx, failure)
+	if err == nil && errkind.IsStoreError(failure) {
+		return deliveryCtx.Err()
+	}
+	return err
+}
+
+// finalError returns an error if the run must end, so that the failure is not retried.
+func finalError(ctx context.Context, failure error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err() // the failure may be caused by the end of ctx; the next run handles the events again
+	case errors.Is(failure, errkind.ErrCheckpointMoved), errors.Is(failure, errkind.ErrNoLease), errors.Is(failure, errBadStore), errors.Is(failure, held.ErrRecordMissing):
+		return failure
+	}
+	return nil
+}
+
+// untilStoreWorks calls f again after each error of the store. It returns the first other error, or the last one of the
+// store when deliveryCtx ends.
+func (r *retrier) untilStoreWorks(ctx, deliveryCtx context.Context, f func() error) error {
+	var waits backoff.BackOff
+	for {
+		err := f()
+		if !errkind.IsStoreError(err) || finalError(ctx, err) != nil {
+			if err == nil && waits != nil {
+				r.tracker.NoteStoreWorks()
+			}
+			return err
+		}
+		r.tracker.NoteFailure(problems.StoreFails, err)
+		if waits == nil {
+			waits = pause.Endless(r.cfg.Backoff())
+		}
+		if pause.For(deliveryCtx, waits.NextBackOff()) != nil {
+			return err
+		}
+	}
+}

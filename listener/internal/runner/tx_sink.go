@@ -1,0 +1,256 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sort"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/skipped"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// txWork passes events to the handler of NewTx or NewTxBatch, and returns how many it has handled. With an error these
+// are the events before the one that has failed, or none if that is not known. It may stop early once isDue returns true.
+type txWork[T any] func(ctx context.Context, tx T, events []eventstore.ResolvedEvent, calls *calls, isDue func() bool) (int, error)
+
+// txSink is the sink of NewTx and NewTxBatch. It handles events and stores the checkpoint in one transaction.
+type txSink[T any] struct {
+	sinkBase
+	tx   states.TxStore[T] // the same store
+	work txWork[T]
+
+	unsure *committed // the last transaction, if its commit has failed and may have taken effect all the same
+}
+
+// begin stores the checkpoint where the first run begins, unless that is the start of the stream. A transaction that
+// finds no checkpoint gets the zero Checkpoint, which is Start. If Config.From is Start, the listener can continue
+// from there. With any other From, it would look like a checkpoint that was moved back. With End, the next run and
+// other processes must begin at the same event, and not at a later end.
+//
+// The end of an empty stream is At(0), because that is the same event as Start but not the zero Checkpoint. So a
+// process that found no checkpoint in the store, and has subscribed at a later end, can see here that another process
+// was first.
+func (s *txSink[T]) begin(ctx context.Context, own *states.Own, start history.Point) error {
+	if own.Layout.IsSplit() { // starting over at the split would apply the partition's events twice
+		return errkind.StoreError(fmt.Errorf("the checkpoint %q was removed or replaced; restore it, or call Reset", s.name))
+	}
+	if own.At.Checkpoint.IsStart() {
+		return nil
+	}
+	if start.Checkpoint.IsStart() {
+		start.Checkpoint = eventstore.At(0)
+	}
+	err := s.replace(ctx, states.Plain(start), func(stored checkpoints.State) bool { return stored == checkpoints.State{} })
+	if err != nil && !errors.Is(err, errkind.ErrCheckpointMoved) {
+		return errkind.FromStore(fmt.Errorf("save the checkpoint %v: %w", start.Checkpoint, err))
+	}
+	return err
+}
+
+func (s *txSink[T]) replace(ctx context.Context, next states.Entry, isExpected func(checkpoints.State) bool) error {
+	var refusal error
+	err := states.Change(ctx, s.keeper, s.tx, s.name, func(_ T, stored checkpoints.State) (states.Entry, error) {
+		refusal = nil
+		if !isExpected(stored) {
+			refusal = states.Moved(stored)
+		}
+		return next, refusal
+	})
+	return cmp.Or(refusal, err) // instead of the error that the store has made of it
+}
+
+// save does nothing, because apply has stored the checkpoint.
+func (*txSink[T]) save(context.Context, states.Entry) error { return nil }
+
+// batching asks for enough events for a transaction that has grown, because they are read before that is decided.
+func (s *txSink[T]) batching() batching {
+	return batching{maxEvents: s.txSize.doubled(), maxBytes: maxTxBytes / max(s.cfg.Partitions, 1), readsAhead: true}
+}
+
+// apply commits as many of the events as fit into a transaction. An experiment decides who is at fault for a failure: it
+// tries again with fewer events, and blames one only if it fails alone while an empty transaction works.
+func (s *txSink[T]) apply(
+	ctx, deliveryCtx context.Context, expected states.Expected, events []eventstore.ResolvedEvent,
+) (result, error) {
+	events = events[:min(len(events), s.txSize.events)]
+	began := time.Now()
+	p, good, err := s.commit(ctx, deliveryCtx, expected, events)
+	if err == nil {
+		s.txSize.adapt(p.events, time.Since(began))
+	}
+	for err != nil {
+		s.txSize.events = 1
+		if errkind.IsStoreError(err) || finalError(ctx, err) != nil {
+			return p, err
+		}
+		if len(events) == 1 {
+			return p, s.confirm(ctx, expected, err)
+		}
+		s.tracker.NoteFailure(problems.HandlerFails, err)
+		events = events[:max(1, good)]
+		p, good, err = s.commit(ctx, deliveryCtx, expected, events)
+	}
+	return p, nil
+}
+
+// confirm returns the failure of an event if an empty transaction works, and otherwise the error of the store.
+func (s *txSink[T]) confirm(ctx context.Context, expected states.Expected, failure error) error {
+	_, err := s.skipTo(ctx, expected, history.Point{Checkpoint: expected.At}, nil)
+	switch {
+	case err == nil:
+		return failure
+	case finalError(ctx, err) != nil:
+		return err
+	}
+	return errkind.StoreError(err)
+}
+
+// commit handles events in one transaction. If the handler fails for an event, good is the number of events before it.
+func (s *txSink[T]) commit(
+	ctx, deliveryCtx context.Context, expected states.Expected, events []eventstore.ResolvedEvent,
+) (p result, good int, err error) {
+	p, err = s.inTx(ctx, expected, func(ctx context.Context, tx T, p *result) (err error) {
+		began := time.Now()
+		isDue := func() bool { return deliveryCtx.Err() != nil || time.Since(began) >= s.txSize.time }
+		_, err = events[0].Checkpoint().Compare(p.point.Checkpoint)
+		if err != nil {
+			return err // the checkpoint is that of another stream
+		}
+		// Another process may have handled the first events.
+		first := sort.Search(len(events), func(i int) bool { return !eventinfo.IsPassed(&events[i], p.point.Checkpoint) })
+		if first < len(events) {
+			p.handled, err = s.work(ctx, tx, events[first:], &s.calls, isDue)
+		}
+		p.events = first + p.handled
+		if err != nil {
+			good = p.events
+		} else if p.handled > 0 {
+			p.point = history.After(&events[p.events-1])
+		}
+		return err
+	})
+	return p, good, err
+}
+
+// guardTime limits how long a transaction waits for the server, because other writers may be waiting for its locks.
+const guardTime = 2 * time.Second
+
+func (s *txSink[T]) skipTo(ctx context.Context, expected states.Expected, to history.Point, guard skipped.Guard) (result, error) {
+	return s.inTx(ctx, expected, func(ctx context.Context, _ T, p *result) error {
+		if guard != nil {
+			ctx, cancel := context.WithTimeout(ctx, guardTime)
+			defer cancel()
+			err := guard(ctx, p.point.Checkpoint)
+			if err != nil {
+				return err
+			}
+		}
+		p.events = 1
+		if ordering.Before(p.point.Checkpoint, to.Checkpoint) { // otherwise another process was first
+			p.point = to
+		}
+		return nil
+	})
+}
+
+// commitHeld implements heldCommitter.
+func (s *txSink[T]) commitHeld(ctx context.Context, c *heldChange) (result, error) {
+	p, err := s.inTx(ctx, c.expected, func(ctx context.Context, tx T, p *result) (err error) {
+		// Another process has passed further events, and knew nothing of this change. It may have applied the ones that are held
+		// here.
+		if ordering.After(p.point.Checkpoint, c.expected.At) {
+			return states.Moved(checkpoints.State{At: p.point.Checkpoint})
+		}
+		if len(c.released) > 0 {
+			began := time.Now()
+			p.handled, err = s.work(ctx, tx, c.released, &s.calls, func() bool { return time.Since(began) >= s.txSize.time })
+		}
+		if err == nil {
+			p.point = c.to
+			p.held = c.set(p.handled).Ref()
+		}
+		return err
+	})
+	if err != nil && !errkind.IsStoreError(err) && finalError(ctx, err) == nil {
+		err = s.confirm(ctx, c.expected, err)
+	}
+	return p, err
+}
+
+// inTx is the commit of a listener with transactions. It locks the stored state, checks it, and calls do with it in p. Then it
+// commits what do has written together with the state that do leaves in p, so the store has both or neither.
+func (s *txSink[T]) inTx(ctx context.Context, expected states.Expected, do func(ctx context.Context, tx T, p *result) error) (result, error) {
+	// When ctx ends, the transaction has handled events that would otherwise be handled again. The current event and
+	// the commit need time, and drivers roll back when the context of a statement ends.
+	longer, cancel := timing.WithGrace(ctx, timing.LastSave)
+	defer cancel()
+	s.lease.BeginUse()
+	defer s.lease.EndUse()
+
+	var p result
+	var cause error // of the callback
+	var earlier, this *committed
+	err := states.Change(longer, s.keeper, s.tx, s.name, func(tx T, stored checkpoints.State) (states.Entry, error) {
+		// The reply to the last commit may have been lost. The stored state shows whether it took effect.
+		if s.unsure != nil && s.unsure.state == stored {
+			earlier = s.unsure
+		}
+		s.unsure = nil
+		this = new(committed)
+		p = result{point: history.Point{Checkpoint: stored.At}, held: stored.Held, isSaved: true}
+		cause = expected.Check(stored)
+		if cause == nil {
+			cause = do(context.WithValue(longer, committedKey{}, this), tx, &p)
+		}
+		next := expected.Next(p.point, p.held)
+		this.state = next.State
+		return next, cause
+	})
+	earlier.run(ctx, s.cfg.Logger, s.cfg.Name)
+	err = explainTx(err, cause, this != nil)
+	if err == nil {
+		this.run(ctx, s.cfg.Logger, s.cfg.Name)
+		return p, nil
+	}
+	if cause == nil && p.handled > 0 && errkind.IsStoreError(err) {
+		s.unsure = this
+	}
+	return result{}, err
+}
+
+// errBadStore ends Run, because the store will refuse the transaction of every event.
+var errBadStore = errors.New("transaction")
+
+// explainTx returns the error of a transaction, given those of InTx and of its callback. Only an error that is no
+// store error and not final can count against an event.
+func explainTx(err, cause error, wasCalled bool) error {
+	isFromStore := func(target error) bool { return errors.Is(err, target) && !errors.Is(cause, target) }
+	switch {
+	case isFromStore(eventstore.ErrArgument):
+		return fmt.Errorf("%w: %w", errBadStore, err)
+	case isFromStore(errkind.ErrFenced):
+		return errkind.FromStore(fmt.Errorf("transaction: %w", err))
+	case isFromStore(errkind.ErrStoreUnavailable):
+		return errkind.StoreError(fmt.Errorf("transaction: %w", err))
+	case cause != nil:
+		return cause // instead of the error that the store has made of it
+	case errors.Is(err, errkind.ErrCommitRefused):
+		return fmt.Errorf("transaction: %w", err)
+	case err != nil:
+		return errkind.StoreError(fmt.Errorf("transaction: %w", err))
+	case !wasCalled:
+		return fmt.Errorf("%w: InTx returned nil without calling its callback", errBadStore)
+	}
+	return nil
+}

@@ -1,0 +1,110 @@
+package runner
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// stuckAfter is about how long the checkpoint must stand still before a failing instance offers its lease.
+const stuckAfter = 28 * time.Second
+
+// startWatching starts the goroutines that notice what the loop of a run cannot. They call end if the run must end.
+func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
+	var watchers sync.WaitGroup
+	watchers.Go(func() { r.watchCalls(ctx, &r.sinks.calls, problems.HandlerHangs, errHangs) })
+	watchers.Go(func() { r.watchCalls(ctx, &r.saves, problems.SaveHangs, errSaveHangs) })
+	watchers.Go(func() { r.tracker.WatchEnd(ctx) })
+	_, isLeased := r.saved.store.(settings.Lease)
+	every := r.cfg.LeaseTTL / 3
+	if r.cfg.IsTx && !r.cfg.IsPartition() { // partitions learn of a reset together
+		every = min(every, timing.ResetCheck)
+	}
+	if isLeased || r.cfg.IsTx {
+		watchers.Go(func() {
+			err := r.saved.watch(ctx, every)
+			if err != nil {
+				end(err)
+			}
+		})
+	}
+	if r.sharesLease {
+		watchers.Go(func() {
+			isStuck := r.waitUntilStuck(ctx)
+			if isStuck {
+				end(errkind.ErrGiveWay)
+			}
+		})
+	}
+	return func() {
+		cancel()
+		watchers.Wait()
+	}
+}
+
+var (
+	errHangs     = fmt.Errorf("no handler call has returned for %v", timing.Hang)
+	errSaveHangs = fmt.Errorf("the store has not saved the checkpoint within %v", timing.Hang)
+)
+
+// watchCalls reports the problem p with err while the calls hang, until ctx ends.
+func (r *Runner) watchCalls(ctx context.Context, c *calls, p problems.Kind, err error) {
+	defer r.problems.Solved(p)
+	for ended, wasActive := c.ended.Load(), false; pause.For(ctx, timing.Hang) == nil; {
+		now := c.ended.Load()
+		if now == ended && wasActive {
+			r.problems.SetEvent(p, c.anyEvent())
+			r.tracker.NoteProblem(p, err)
+		} else {
+			r.problems.Solved(p)
+		}
+		ended, wasActive = now, c.active.Load() > 0
+	}
+}
+
+// A standby may be the release that can handle an event, so an instance that cannot lets it try. One that is stuck loses nothing
+// by offering its lease. One that only holds events would keep the other keys waiting, so it does that only when asked.
+
+// waitUntilStuck returns true once the listener has retried one event for stuckAfter, and false when ctx ends. It does not
+// interrupt attempts that have a limit, because their count would begin again.
+func (r *run) waitUntilStuck(ctx context.Context) bool {
+	var before eventstore.Checkpoint
+	for wasFailing := false; ; {
+		// The random part keeps two stuck instances from always passing the lease to each other.
+		wait := stuckAfter + rand.N(stuckAfter/7) // #nosec G404 -- it is not a secret
+		if pause.For(ctx, wait) != nil {
+			return false
+		}
+		isEndless := r.problems.Has(problems.HandlerFails) && r.cfg.OnFailure.Attempts == 0
+		isFailing := isEndless || r.problems.Has(problems.StoreFails) || r.problems.Has(problems.HoldsTooMany)
+		at := r.tracker.Snapshot().At.Checkpoint
+		if isFailing && wasFailing && at == before {
+			return true
+		}
+		before, wasFailing = at, isFailing
+	}
+}
+
+// askForTurn is called every minute while this instance waits for its first lease, so it drops errors.
+func (r *Runner) askForTurn(ctx context.Context) {
+	_ = invoke.Handler(func() error { // no caller could recover from a panic of the store in this goroutine
+		own, err := r.keeper.LoadOwn(bookkeeping.Mark(ctx), r.cfg, r.cfg.Store)
+		isOfTheWhole := r.cfg.IsPartition() && !own.Layout.IsSplit()
+		if err != nil || isOfTheWhole {
+			return err
+		}
+		return r.heldLog.AskForTurn(ctx, own.Held)
+	})
+}

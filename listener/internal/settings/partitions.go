@@ -1,0 +1,84 @@
+package settings
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// MaxPartitions is the limit of Config.Partitions.
+const MaxPartitions = 256
+
+// NoPartition gets the events that the handler does not.
+const NoPartition = MaxPartitions
+
+// maxKey is how many bytes of a key are stored.
+const maxKey = 200
+
+// ForPartition returns the settings of one partition, which picks the events of its keys.
+func (s *Settings) ForPartition(number int) *Settings {
+	part := *s
+	part.isPartition = true
+	part.partition = number
+	part.OnInit = nil
+	part.Logger = s.Logger.With(slog.Int("partition", number))
+	part.Pick = func(e eventstore.ResolvedEvent) bool { return s.PartitionFor(e) == number }
+	return &part
+}
+
+// IsPartition reports whether the settings come from ForPartition.
+func (s *Settings) IsPartition() bool { return s.isPartition }
+
+// Partition returns the number that ForPartition has got.
+func (s *Settings) Partition() int { return s.partition }
+
+// PartitionName returns a name such as "partition-3", or "" for a whole listener.
+func (s *Settings) PartitionName() string {
+	if !s.isPartition {
+		return ""
+	}
+	return PartitionName(s.partition)
+}
+
+// CheckpointName returns the name of the checkpoint and the lease.
+func (s *Settings) CheckpointName() string {
+	if !s.isPartition {
+		return s.Name
+	}
+	return InPartition(s.Name, s.partition)
+}
+
+// PartitionFor returns the partition of an event that Config.Where matches, or NoPartition. It calls Config.Pick and Config.Key,
+// which can panic.
+func (s *Settings) PartitionFor(e eventstore.ResolvedEvent) int {
+	isLeftOut := s.Pick != nil && !s.Pick(e)
+	if isLeftOut || s.IsOwnRecord(&e) {
+		return NoPartition
+	}
+	return s.PartitionOf(StoredKey(s.Key(e)))
+}
+
+// PartitionOf returns the partition of a key that comes from StoredKey.
+func (s *Settings) PartitionOf(storedKey string) int {
+	return int(int64(crc32.ChecksumIEEE([]byte(storedKey))) % int64(s.Partitions))
+}
+
+// PartitionName returns a name such as "partition-3".
+func PartitionName(number int) string { return "partition-" + strconv.Itoa(number) }
+
+// InPartition returns the name that a partition uses in place of the listener's checkpoint or stream.
+func InPartition(name string, number int) string { return name + "/" + PartitionName(number) }
+
+// StoredKey returns a result of Config.Key in a form that fits into a record.
+func StoredKey(key string) string {
+	if len(key) <= maxKey && utf8.ValidString(key) {
+		return key
+	}
+	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(key[:min(len(key), maxKey)], ""), sha256.Sum256([]byte(key)))
+}

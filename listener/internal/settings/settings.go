@@ -1,0 +1,108 @@
+// Package settings has the checked configuration of a listener or a partition, and says which events count for it.
+//
+// Settings never change once package listener has made them, so all parts share them without a lock. The names of checkpoints
+// and streams, and the partition of a key, are stored formats.
+package settings
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// Settings is a listener.Config with its defaults. The fields that both have are documented there.
+type Settings struct {
+	Client *eventstore.Client
+
+	Name, Stream string
+	Where        eventstore.Filter
+	Filter       *eventstore.Filter // the same as Where, or nil for all events
+	Pick         func(eventstore.ResolvedEvent) bool
+	Key          func(eventstore.ResolvedEvent) string
+	From         eventstore.Checkpoint // without a suffix
+	PageSize     int
+	CallOptions  []eventstore.CallOption
+
+	Store        Store
+	IsTx         bool // the handler runs in the transactions of Store
+	SaveEvery    int
+	SaveAfter    time.Duration
+	Owner        string
+	ReclaimLease bool
+	LeaseTTL     time.Duration
+
+	Parallel, Partitions int
+	OnFailure            Policy
+	Backoff              func() backoff.BackOff
+
+	OnInit     func(context.Context) error
+	OnCaughtUp func(context.Context)
+	OnNotice   func(subscription.Notice)
+	Report     bool
+	Logger     *slog.Logger
+
+	HasDefaultName, HasDefaultSaveEvery, HasDefaultKey bool
+
+	// These functions stand for declarations of package listener, which its parts cannot import.
+	Acquire        func(ctx context.Context, name, owner string, ttl time.Duration) (Lease, error) // nil if Store has no leases
+	Subscribe      func(context.Context, *history.Trail, subscription.Config) (Source, error)      // at the point of the trail
+	HandlerError   func(stream string, number int64, attempts int, err error) error
+	BeyondEndError func(checkpoint, end eventstore.Checkpoint) error
+
+	isPartition bool
+	partition   int
+}
+
+// DefaultSaveEvery is the default of Config.SaveEvery.
+const DefaultSaveEvery = 100
+
+// Policy is what a listener.Policy means.
+type Policy struct {
+	Attempts int    // 0 for no limit
+	Stream   string // for the events that it skips or parks; empty if the last attempt ends Run
+	Holds    bool   // it holds a failed event, and skips only those that the server removes
+}
+
+// Store is listener.Store.
+type Store interface {
+	Load(ctx context.Context, name string) (eventstore.Checkpoint, error)
+	Save(ctx context.Context, name string, at eventstore.Checkpoint) error
+}
+
+// Lease is listener.Lease.
+type Lease interface {
+	Store
+	Renew(ctx context.Context) error
+	Release(ctx context.Context) error
+}
+
+// Source delivers the events of the followed stream, from a subscription of its own or from a fan-out.
+type Source interface {
+	Recv(ctx context.Context) (eventstore.ResolvedEvent, error)
+	// Point returns the point after the last event that Recv has returned, or after later events that the filter does not
+	// pick. That can take a request. It must not be called during Recv.
+	Point(ctx context.Context) history.Point
+	Checkpoint() eventstore.Checkpoint
+	Stats() subscription.Stats
+	Close() error
+}
+
+// HasLeases reports whether the store is a listener.Leaser.
+func (s *Settings) HasLeases() bool { return s.Acquire != nil }
+
+// SavePause is the least time between two saves that a number of events causes while the listener catches up.
+func (s *Settings) SavePause() time.Duration {
+	if s.HasDefaultSaveEvery {
+		return time.Second
+	}
+	return 0
+}
+
+// ReplayName returns the name of the checkpoint of ReplayFailed.
+func (s *Settings) ReplayName() string { return s.Name + "/failed" }

@@ -1,0 +1,125 @@
+package skipped
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+// checkPage is how many records Check reads at a time. It needs only those that are newer than a write.
+const checkPage = 16
+
+// Kept is what is left of the records.
+type Kept struct {
+	first int64 // the number of the oldest record, or of the next one if there is none
+	count int64
+}
+
+// IsComplete reports whether no record is missing in the time that Check has looked at.
+func (k Kept) IsComplete() bool { return k.first == 0 }
+
+// Check returns ErrGivenUp if there is a record of the event from the time written on, or of an earlier one of its stream,
+// which may be a part of the same write. Otherwise it returns what is left of the records, or zero if they reach back to
+// before that time.
+func (l *Log) Check(ctx context.Context, event eventinfo.Name, written time.Time) (Kept, error) {
+	var kept Kept
+	for from := eventstore.End; ; {
+		page, err := l.cfg.Client.ReadPage(ctx, l.stream, from, checkPage, l.cfg.Call(), eventstore.Backward())
+		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
+			return Kept{}, err
+		}
+		if from.IsEnd() {
+			kept.first = page.Last + 1
+		}
+		for i := range page.Events {
+			e := &page.Events[i]
+			if e.Original().Created.Before(written) {
+				return Kept{}, nil
+			}
+			err := l.checkRecord(ctx, e, event, written)
+			if err != nil {
+				return Kept{}, err
+			}
+			kept.first, kept.count = e.Original().Number, kept.count+1
+		}
+		if page.End || err != nil {
+			return kept, nil //nolint:nilerr // a stream that does not exist has no records
+		}
+		from = page.Next
+	}
+}
+
+// checkRecord returns ErrGivenUp if e is the record of a failure that concerns the event, and was not replayed.
+func (l *Log) checkRecord(ctx context.Context, e *eventstore.ResolvedEvent, event eventinfo.Name, written time.Time) error {
+	f, ok := parseMetadata(e)
+	if !ok || f.Listener != l.cfg.Name {
+		return nil
+	}
+	failed := eventinfo.Target(e)
+	if f.Stream == event.Stream { // the written event can be a link itself
+		failed = eventinfo.Name{Stream: f.Stream, Number: f.Number}
+	}
+	// Without the time of the write, an earlier event may belong to any earlier write.
+	mayBeSameWrite := failed.Number < event.Number && !written.IsZero()
+	isConcerned := failed.Number == event.Number || mayBeSameWrite
+	if failed.Stream != event.Stream || !isConcerned {
+		return nil
+	}
+	replayed, err := l.Replayed(ctx)
+	if err != nil || ordering.After(replayed, eventinfo.Place(e)) {
+		return err // ReplayFailed cannot always remove the records that it has passed
+	}
+	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
+	if err != nil || voidsOf(&m).covers(&f, e.Link.Number) {
+		return err
+	}
+	return fmt.Errorf("%w: %d@%s is recorded in %q; fix the cause and call ReplayFailed: %s",
+		errkind.ErrGivenUp, failed.Number, failed.Stream, l.stream, f.Error)
+}
+
+// MayHaveLost reports whether a record from this time on may have been removed before ReplayFailed has handled it.
+func (l *Log) MayHaveLost(ctx context.Context, kept Kept, since time.Time) (bool, error) {
+	replayed, err := l.Replayed(ctx) // first, because ReplayFailed notes a loss before it passes it
+	if err != nil {
+		return false, err
+	}
+	isAllReplayed := kept.first <= ordering.NextNumber(replayed)
+	e, err := l.cfg.Client.ReadEvent(ctx, "$$"+l.stream, eventstore.End, l.cfg.Call(), eventstore.RawLinks())
+	if err != nil && !errkind.IsMissing(err) {
+		return false, err
+	}
+	var m eventstore.StreamMetadata
+	if err != nil || m.UnmarshalJSON(e.Original().Data) != nil {
+		return !isAllReplayed, nil //nolint:nilerr // nothing says when the records were removed
+	}
+	var lostUntil time.Time
+	if json.Unmarshal(m.Custom[lostUntilKey], &lostUntil) == nil && !lostUntil.Before(since) {
+		return true, nil
+	}
+	wasChanged := !e.Original().Created.Before(since)                 // the stream was truncated or deleted since
+	mayHaveExpired := m.MaxAge > 0 && time.Since(since) >= m.MaxAge/2 // the other half allows for the difference between the clocks
+	isFull := m.MaxCount > 0 && kept.count >= m.MaxCount
+	isTruncated := m.TruncateBefore > kept.first && !m.SoftDeleted()
+	mayHaveRemoved := wasChanged || mayHaveExpired || isFull || isTruncated
+	return !isAllReplayed && mayHaveRemoved, nil
+}
+
+// lostUntilKey is a key in the metadata of a stream with failures. Records up to this time were removed before
+// ReplayFailed has handled them. Its checkpoint passes such records too, so it does not show that.
+const lostUntilKey = "failuresLostUntil"
+
+// NoteLost stores that the records before this one were lost.
+func (l *Log) NoteLost(ctx context.Context, before *eventstore.Event) error {
+	err := l.setCustom(ctx, lostUntilKey, func(*eventstore.StreamMetadata) any { return before.Created })
+	if err != nil {
+		return fmt.Errorf("record in the metadata of %q that it has lost records: %w", before.Stream, err)
+	}
+	return nil
+}

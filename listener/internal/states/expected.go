@@ -1,0 +1,54 @@
+package states
+
+import (
+	"fmt"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+)
+
+// Expected is the state on which a run builds its next commit.
+type Expected struct {
+	Layout checkpoints.Layout // in which the run began
+	At     eventstore.Checkpoint
+	Held   checkpoints.HeldRef
+}
+
+// Check returns errkind.ErrCheckpointMoved unless the run may replace a stored state. It is called before every commit. The stored
+// position may be later than expected, because another process may have handled the same events first.
+func (e Expected) Check(stored checkpoints.State) error {
+	// A split or a reset has happened since the run began. Its commit would repeat the work of the partitions, or add rows to a
+	// read model that was just emptied.
+	if !e.Layout.Admits(stored) {
+		return Moved(stored)
+	}
+	// A failover has lost the last commits, or someone has moved the checkpoint back. The rows of those events are gone, so a
+	// later position would skip them.
+	order, err := stored.At.Compare(e.At)
+	if err != nil {
+		return err
+	}
+	if order < 0 {
+		return fmt.Errorf("%w back from %q to %q", errkind.ErrCheckpointMoved, e.At, stored.At)
+	}
+	// Handling held events does not move the position. So only the reference shows that such a commit was lost, or that another
+	// process has made it.
+	if stored.Held != e.Held {
+		return fmt.Errorf("%w: its held events are %q instead of %q", errkind.ErrCheckpointMoved, stored.Held, e.Held)
+	}
+	return nil
+}
+
+// Next returns the entry with which the run commits a position and its held events.
+func (e Expected) Next(at history.Point, held checkpoints.HeldRef) Entry {
+	return Entry{State: checkpoints.State{At: at.Checkpoint, Held: held, Epoch: e.Layout.Last}, Mark: at.Mark}
+}
+
+// Moved returns errkind.ErrCheckpointMoved for a stored state that the caller did not expect.
+func Moved(stored checkpoints.State) error { return moved(stored.Encode()) }
+
+func moved(stored eventstore.Checkpoint) error {
+	return fmt.Errorf("%w: it is %q now", errkind.ErrCheckpointMoved, stored)
+}

@@ -1,0 +1,88 @@
+package states
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+)
+
+type storeCallKey struct{}
+
+// storeCall carries an ID through one call of a store. It is in the context, so that it also passes through stores that wrap
+// others and know nothing of IDs.
+type storeCall struct {
+	saving  history.Point
+	isAsked atomic.Bool // the store has called IDToSave
+	loaded  atomic.Pointer[string]
+}
+
+func (c *storeCall) in(ctx context.Context) context.Context {
+	return context.WithValue(ctx, storeCallKey{}, c)
+}
+
+// IDToSave implements listener.CheckpointID.
+func IDToSave(ctx context.Context) string {
+	call, isListener := ctx.Value(storeCallKey{}).(*storeCall)
+	if !isListener {
+		return ""
+	}
+	call.isAsked.Store(true)
+	return call.saving.ID()
+}
+
+// ReportID implements listener.ReportCheckpointID.
+func ReportID(ctx context.Context, id string) {
+	call, isListener := ctx.Value(storeCallKey{}).(*storeCall)
+	if isListener {
+		call.loaded.Store(&id)
+	}
+}
+
+// unstoredIDs has the IDs of a checkpoint whose store does not keep them. A save that has failed may have been applied.
+type unstoredIDs struct{ saved, failed history.Point }
+
+// markOf returns the mark of a checkpoint that a call has loaded, or zero if neither the store nor the keeper has it.
+func (k *Keeper) markOf(name string, stored eventstore.Checkpoint, call *storeCall) history.Mark {
+	id := call.loaded.Load()
+	if id != nil && *id != "" {
+		return history.Parse(stored, *id).Mark
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	known := k.unstored[name]
+	switch stored {
+	case known.saved.Checkpoint:
+		return known.saved.Mark
+	case known.failed.Checkpoint:
+		return known.failed.Mark
+	}
+	return history.Mark{}
+}
+
+// noteSave keeps an ID in memory if the store has not asked for it. err is that of the save.
+func (k *Keeper) noteSave(ctx context.Context, name string, call *storeCall, err error) {
+	k.mu.Lock()
+	known := k.unstored[name]
+	known.failed = call.saving
+	if err == nil {
+		known.saved = call.saving
+	}
+	k.unstored[name] = known
+	if call.isAsked.Load() {
+		delete(k.unstored, name)
+	}
+	k.mu.Unlock()
+
+	isDropped := err == nil && !call.isAsked.Load() && !call.saving.Mark.IsZero()
+	if !isDropped {
+		return
+	}
+	hasLogged := k.hasLogged.Swap(true)
+	if !hasLogged {
+		k.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "the listener's store does not keep checkpoint IDs, "+
+			"so a restore of the server cannot be detected across restarts; see listener.CheckpointID", slog.String("listener", k.cfg.Name))
+	}
+}

@@ -1,0 +1,161 @@
+// Package states loads, compares and replaces the states that a listener keeps in its store, together with their IDs.
+//
+//   - A checkpoint has a suffix only on its way to or from the store. The other packages get a checkpoints.State.
+//   - A state that this release does not understand is an error. Only Reset replaces one.
+//   - A run commits only on top of the state that it expects; see Expected.
+//   - A partition's state counts only while the listener's layout admits its epoch.
+package states
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/txcontext"
+)
+
+// Entry is a state with the mark of the history before its position. The store keeps the mark as the checkpoint's ID.
+type Entry struct {
+	State checkpoints.State
+	Mark  history.Mark
+}
+
+// Plain returns the entry of a position that has no held events and no partitions.
+func Plain(at history.Point) Entry {
+	return Entry{State: checkpoints.State{At: at.Checkpoint}, Mark: at.Mark}
+}
+
+// Point returns the position with its mark.
+func (e *Entry) Point() history.Point { return history.Point{Checkpoint: e.State.At, Mark: e.Mark} }
+
+// encode returns the point for the store. Its ID begins with the whole checkpoint, so it needs the suffix too.
+func (e *Entry) encode() history.Point {
+	return history.Point{Checkpoint: e.State.Encode(), Mark: e.Mark}
+}
+
+// TxStore is listener.TxStore.
+type TxStore[T any] interface {
+	settings.Store
+	InTx(ctx context.Context, name string, do func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error
+}
+
+// Keeper makes the calls of the store for a listener and all its partitions. It remembers the IDs that the store does not keep.
+// Its methods are safe for concurrent use. Their store is Config.Store or a lease of it.
+type Keeper struct {
+	cfg       *settings.Settings // of the whole listener
+	hasLogged atomic.Bool        // that the store does not keep IDs
+
+	mu       sync.Mutex
+	unstored map[string]unstoredIDs // by the name of the checkpoint
+}
+
+// NewKeeper takes the settings of the whole listener.
+func NewKeeper(cfg *settings.Settings) *Keeper {
+	return &Keeper{cfg: cfg, unstored: make(map[string]unstoredIDs)}
+}
+
+// Load returns the entry with this name. If there is none, it returns the zero Entry and errkind.ErrNoCheckpoint.
+func (k *Keeper) Load(ctx context.Context, store settings.Store, name string) (Entry, error) {
+	var call storeCall
+	stored, err := store.Load(call.in(ctx), name)
+	if err != nil {
+		return Entry{}, err
+	}
+	state, err := checkpoints.Decode(stored)
+	if err != nil {
+		return Entry{}, fmt.Errorf("under the name %q, %w", name, err)
+	}
+	return Entry{State: state, Mark: k.markOf(name, stored, &call)}, nil
+}
+
+// Save replaces the entry with this name, whatever it is.
+func (k *Keeper) Save(ctx context.Context, store settings.Store, name string, e Entry) error {
+	call := storeCall{saving: e.encode()}
+	err := store.Save(call.in(ctx), name, call.saving.Checkpoint)
+	k.noteSave(ctx, name, &call, err)
+	return err
+}
+
+// Reload returns the state that a caller is about to replace, without its mark. As in Change, a state that is not understood is
+// errkind.ErrCheckpointMoved.
+func Reload(ctx context.Context, store settings.Store, name string) (checkpoints.State, error) {
+	stored, err := store.Load(ctx, name)
+	if err != nil {
+		return checkpoints.State{}, err
+	}
+	state, err := checkpoints.Decode(stored)
+	if err != nil {
+		return checkpoints.State{}, moved(stored)
+	}
+	return state, nil
+}
+
+// Change calls do in a transaction with the stored state, which is zero if there is none, and commits the entry that do returns.
+// A state that is not understood has changed since the caller loaded it, so the error is errkind.ErrCheckpointMoved.
+func Change[T any](
+	ctx context.Context, k *Keeper, store TxStore[T], name string, do func(tx T, stored checkpoints.State) (Entry, error),
+) error {
+	var call storeCall
+	isMoved := false
+	err := store.InTx(k.txContext(call.in(ctx)), name, func(tx T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		isMoved = false
+		state, err := checkpoints.Decode(stored)
+		if err != nil {
+			return stored, moved(stored)
+		}
+		next, err := do(tx, state)
+		call.saving = next.encode()
+		isMoved = err == nil && next.State != state
+		return call.saving.Checkpoint, err
+	})
+	if isMoved {
+		k.noteSave(ctx, name, &call, err)
+	}
+	return err
+}
+
+// txContext returns the context for a transaction that the listener begins. A handler must not get it.
+func (k *Keeper) txContext(ctx context.Context) context.Context {
+	return txcontext.With(ctx, txcontext.Listener{IdleLimit: k.cfg.LeaseTTL, HoldsEvents: k.cfg.OnFailure.Holds})
+}
+
+// remover is listener.Remover.
+type remover interface {
+	Remove(ctx context.Context, name string) error
+}
+
+// Remove removes a state from Config.Store. In a store that cannot do that, it becomes the zero State.
+func (k *Keeper) Remove(ctx context.Context, name string) error {
+	store, canRemove := k.cfg.Store.(remover)
+	if canRemove {
+		return store.Remove(ctx, name)
+	}
+	return k.cfg.Store.Save(ctx, name, eventstore.Start)
+}
+
+// Probe returns an error if Config.Store drops the suffix of a checkpoint, which would lose held events and epochs. It saves a
+// sample next to the state with this name.
+func (k *Keeper) Probe(ctx context.Context, name string) error {
+	name += "/held"
+	sample := checkpoints.State{At: eventstore.At(0), Held: checkpoints.HeldRef{IsSet: true}, Epoch: k.cfg.Partitions}.Encode()
+	err := k.cfg.Store.Save(ctx, name, sample)
+	if err != nil {
+		return fmt.Errorf("save the checkpoint %q: %w", name, err)
+	}
+	loaded, err := k.cfg.Store.Load(ctx, name)
+	if err != nil || loaded != sample {
+		return errors.Join(err, fmt.Errorf("the store returned %q for %q; RetryThenHold and Partitions need one that keeps the result of MarshalText",
+			loaded, sample))
+	}
+	store, canRemove := k.cfg.Store.(remover)
+	if canRemove {
+		_ = store.Remove(ctx, name) // it does no harm if it stays
+	}
+	return nil
+}

@@ -1,0 +1,121 @@
+package states
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+var errResetBegun = errors.New("a reset has begun; if its process has ended, call Reset again")
+
+// Own is the state that counts for a listener or a partition.
+type Own struct {
+	At      history.Point
+	Held    checkpoints.HeldRef
+	Epoch   int                // of a partition
+	Layout  checkpoints.Layout // of the whole listener
+	Missing error              // why no state counts; At is then where to begin
+}
+
+// LoadOwn loads the state of the listener or the partition that has these settings. Until the listener is split, that of a
+// partition is the state of the whole.
+func (k *Keeper) LoadOwn(ctx context.Context, cfg *settings.Settings, store settings.Store) (Own, error) {
+	if !cfg.IsPartition() {
+		return k.loadWhole(ctx, store)
+	}
+	whole, err := k.LoadWhole(ctx) // the lease of a partition cannot load another name
+	if err != nil {
+		return whole, err
+	}
+	return k.loadPartition(ctx, store, cfg.Partition(), &whole)
+}
+
+// LoadWhole loads the state under Config.Name.
+func (k *Keeper) LoadWhole(ctx context.Context) (Own, error) { return k.loadWhole(ctx, k.cfg.Store) }
+
+// LoadPartition is LoadOwn for a caller that needs many partitions, and has called LoadWhole once.
+func (k *Keeper) LoadPartition(ctx context.Context, number int, whole *Own) (Own, error) {
+	return k.loadPartition(ctx, k.cfg.Store, number, whole)
+}
+
+// Positions returns the stored position of each partition, or only that of the listener if it has none.
+func (k *Keeper) Positions(ctx context.Context) ([]eventstore.Checkpoint, error) {
+	whole, err := k.LoadWhole(ctx)
+	if err != nil {
+		return nil, err
+	}
+	positions := make([]eventstore.Checkpoint, max(k.cfg.Partitions, 1))
+	for number := range positions {
+		own, err := k.LoadPartition(ctx, number, &whole)
+		if err != nil {
+			return nil, err
+		}
+		positions[number] = own.At.Checkpoint
+	}
+	return positions, nil
+}
+
+func (k *Keeper) loadWhole(ctx context.Context, store settings.Store) (Own, error) {
+	e, err := k.Load(ctx, store, k.cfg.Name)
+	if errors.Is(err, errkind.ErrNoCheckpoint) {
+		return Own{At: history.Point{Checkpoint: k.cfg.From}, Missing: err}, nil
+	}
+	if err == nil {
+		err = k.checkWhole(e.State)
+	}
+	if err != nil {
+		return Own{}, fmt.Errorf("load the checkpoint: %w", err)
+	}
+	return Own{At: e.Point(), Held: e.State.Held, Layout: e.State.Layout}, nil
+}
+
+func (k *Keeper) checkWhole(stored checkpoints.State) error {
+	switch {
+	case stored.Epoch != 0:
+		return fmt.Errorf("%q %w for a whole listener, because it covers only one partition; rebuild the read model",
+			stored.Encode(), checkpoints.ErrInvalid)
+	case stored.Layout.IsSplit() && stored.Layout.Partitions != k.cfg.Partitions:
+		return fmt.Errorf("%w from %d to %d: set Config.Partitions to %[2]d, or stop all instances and then call Reset; "+
+			"to keep the data, stop the writers, let it catch up, and save the checkpoint of the last event with Store.Save instead",
+			errkind.ErrPartitions, stored.Layout.Partitions, k.cfg.Partitions)
+	}
+	return nil
+}
+
+func (k *Keeper) loadPartition(ctx context.Context, store settings.Store, number int, whole *Own) (Own, error) {
+	own := *whole
+	if !whole.Layout.IsSplit() {
+		return own, nil
+	}
+	e, err := k.Load(ctx, store, settings.InPartition(k.cfg.Name, number))
+	switch {
+	case errors.Is(err, errkind.ErrNoCheckpoint):
+		own.Missing = err
+	case err != nil:
+		return Own{}, fmt.Errorf("load the checkpoint: %w", err)
+	case e.State.Epoch > whole.Layout.Last:
+		return Own{}, errResetBegun
+	case !whole.Layout.Admits(e.State):
+		// Without transactions, a partition of an earlier split can save once more after this split has written its state.
+		own.Missing = fmt.Errorf("%q has another epoch", e.State.Encode())
+	default:
+		own = Own{At: e.Point(), Held: e.State.Held, Epoch: e.State.Epoch, Layout: whole.Layout}
+	}
+	return own, nil
+}
+
+// NeedsRaise reports whether a partition still has the epoch that the split gave it, in which it must not commit events.
+func (o *Own) NeedsRaise() bool { return o.Epoch == o.Layout.First && o.Epoch < o.Layout.Last }
+
+// Expected returns what the first commit of a run builds on. Its layout leaves out the epoch of the split.
+func (o *Own) Expected() Expected {
+	in := o.Layout
+	in.First = min(in.First+1, in.Last)
+	return Expected{Layout: in, At: o.At.Checkpoint, Held: o.Held}
+}

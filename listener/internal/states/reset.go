@@ -1,0 +1,93 @@
+package states
+
+import (
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// Reset calls deleteData and stores from in one transaction, once no partition can commit any more.
+//
+// A transaction locks only one name, so the partitions are stopped one by one, and a failover of the store can lose some of those
+// commits. A partition would then continue, and add its rows to the emptied read model. So each pass first stores the number of a
+// new round in the listener's state. The data is deleted only after a pass that has found all partitions stopped, and only if the
+// store still has its round. A failover loses the latest commits first, so the store then has all earlier ones too.
+func Reset[T any](ctx context.Context, k *Keeper, store TxStore[T], from eventstore.Checkpoint, deleteData func(T) error) error {
+	ctx = k.txContext(ctx)
+	name := k.cfg.Name
+	var found checkpoints.State   // under the listener's name, with the round of this pass
+	var stopped checkpoints.State // found of the last pass, if no partition was running in it
+	for {
+		isDone := false
+		err := store.InTx(ctx, name, func(tx T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			found, _ = checkpoints.Decode(stored)                                        // a reset also replaces a state that is not understood
+			areStopped := found.Layout == stopped.Layout && found.Round >= stopped.Round // another Reset may have added rounds
+			isDone = areStopped || !found.Layout.IsSplit()
+			if isDone {
+				return from, deleteData(tx)
+			}
+			found.Round++
+			return found.Encode(), nil
+		})
+		if err == nil && isDone {
+			return nil
+		}
+		wereRunning := false
+		if err == nil {
+			wereRunning, err = stopPartitions(ctx, store, name, found.Layout)
+		}
+		if err != nil {
+			return errors.Join(err, continuePartitions(ctx, store, name, found.Layout))
+		}
+		stopped = found
+		if wereRunning {
+			stopped = checkpoints.State{}
+		}
+	}
+}
+
+// stopPartitions raises the epochs of the partitions out of their layout. It leaves an earlier epoch as it is, because that must
+// not become valid if the reset fails.
+func stopPartitions[T any](ctx context.Context, store TxStore[T], name string, in checkpoints.Layout) (wereRunning bool, _ error) {
+	for number := range in.Partitions {
+		err := store.InTx(ctx, settings.InPartition(name, number), func(_ T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			state, notUnderstood := checkpoints.Decode(stored)
+			if !in.Admits(state) {
+				return stored, nil
+			}
+			wereRunning = true
+			state.Epoch = in.Last + 1
+			if notUnderstood != nil {
+				// The state loses the part that was not understood, so it must stay out of the layout if the reset fails.
+				state.Epoch++
+			}
+			return state.Encode(), nil
+		})
+		if err != nil {
+			return wereRunning, err
+		}
+	}
+	return wereRunning, nil
+}
+
+// continuePartitions extends the layout to the raised epochs after a reset has failed, also if ctx has ended.
+func continuePartitions[T any](ctx context.Context, store TxStore[T], name string, stopped checkpoints.Layout) error {
+	if !stopped.IsSplit() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
+	defer cancel()
+	return store.InTx(ctx, name, func(_ T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		state, err := checkpoints.Decode(stored)
+		if err != nil || state.Layout != stopped {
+			return stored, nil //nolint:nilerr // the reset has not begun, or it has taken effect after all
+		}
+		state.Layout.Last++
+		state.Round = 0
+		return state.Encode(), nil
+	})
+}

@@ -1,0 +1,102 @@
+// Package timing has the time limits that several parts of a listener share, and the contexts that end their work.
+//
+// Every wait of a listener ends with its context. So nothing but WhileOpen checks whether the client is closed, and nothing but
+// WithGrace lets work outlast Run's context.
+package timing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+)
+
+// Limits and intervals.
+const (
+	// LastSave is how long the save at the end of a run may take. A transaction that has begun by then has the same time.
+	LastSave = 5 * time.Second
+	// Hang is how long a handler, a save or a consumer may block before that is reported.
+	Hang = time.Minute
+	// ResetCheck is how often an idle listener with transactions looks whether another process has reset it.
+	ResetCheck = time.Second
+	// PassOthers is the longest time between two saves of a checkpoint that has only passed events that are not picked. Such a save
+	// records no work, but the next run reads fewer events. On $all, each save of a StreamStore is such an event itself.
+	PassOthers = 30 * time.Second
+
+	// FirstPoll and LastPoll are the shortest and the longest pause between two looks at the store or the server.
+	FirstPoll = 5 * time.Millisecond
+	LastPoll  = 200 * time.Millisecond
+
+	// FollowerLag is how long a listener waits for a record that a follower of a cluster may not have yet.
+	FollowerLag = 10 * time.Second
+	// FollowerPoll is the longest pause between two reads of that record.
+	FollowerPoll = time.Second
+)
+
+// WhileOpen calls work with a context that also ends when the client is closed. The error then matches
+// eventstore.ErrClosed.
+func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Context) error) error {
+	open, end := context.WithCancel(ctx)
+	isClosed := false
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for state := range c.Watch(open) {
+			isClosed = state.Phase == eventstore.Closed
+		}
+		end()
+	})
+	defer watcher.Wait()
+	defer end() // also if work panics
+	err := work(open)
+	wasEnded := open.Err() != nil
+	end()
+	watcher.Wait()
+	switch {
+	case !wasEnded || !isClosed || errors.Is(err, eventstore.ErrClosed):
+		return err
+	case UnlessEnded(open, err) == nil:
+		return eventstore.ErrClosed
+	}
+	return fmt.Errorf("%w: %w", eventstore.ErrClosed, err)
+}
+
+// WithGrace returns a context that ends d after ctx, or with ctx if the reason is that the lease is lost.
+func WithGrace(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		if errors.Is(context.Cause(ctx), errkind.ErrNoLease) || pause.For(longer, d) == nil {
+			cancel(context.Cause(ctx))
+		}
+	})
+	return longer, func() { stop(); cancel(context.Canceled) }
+}
+
+// UnlessEnded returns nil if err was caused by the end of ctx, which ends Run without an error. This includes a
+// connection that was lost at that moment. err can come from another context than ctx, for example when a pause has
+// cancelled one before the deadline of the other.
+func UnlessEnded(ctx context.Context, err error) error {
+	if err == nil || ctx.Err() == nil {
+		return err
+	}
+	for _, end := range []error{context.Canceled, context.DeadlineExceeded, eventstore.ErrConnectionLost} {
+		if errors.Is(err, end) {
+			return nil
+		}
+	}
+	return err
+}
+
+// Await waits for a channel, or returns the error of ctx.
+func Await(ctx context.Context, changed <-chan struct{}) error {
+	select {
+	case <-changed:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

@@ -1,0 +1,217 @@
+package waitfor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+// A checkpoint also passes events that were removed before the listener read them. So WaitFor returns nil only if the
+// listener remembers the event, or if the event and its link still exist after the checkpoint has passed them.
+
+const (
+	// doubtTimeout is how long WaitFor waits for an event or a link that seems to be removed. The listener may have
+	// received it before, or the projection may not have written the link yet.
+	doubtTimeout = 10 * time.Second
+	// restoreTimeout is how long WaitFor waits for the server to restore a deleted stream that has the event.
+	restoreTimeout = time.Second
+	// recheckEvery is how often a call that is waiting checks that what it waits for still exists.
+	recheckEvery = 5 * time.Second
+)
+
+var (
+	// errRemoved says that WaitFor must look for its event again, because what it has waited for was removed.
+	errRemoved = errors.New("removed during the wait")
+	// errDoubtful ends the wait for an event or a link that has not turned up.
+	errDoubtful = errors.New("not found")
+	// errDeleted is the reason why an event that was written cannot be read.
+	errDeleted = fmt.Errorf("%w: it was deleted or truncated, or has expired", eventstore.ErrEventNotFound)
+)
+
+// doubt limits the wait, unless the event turns up.
+func (w *waiter) doubt(d time.Duration) {
+	if w.doubtUntil.IsZero() {
+		w.doubtUntil = time.Now().Add(d)
+	}
+}
+
+// recallDoubtful gives their places to the waiters in doubt whose events the listener remembers.
+func (g *waiting) recallDoubtful(list []*waiter) {
+	for _, w := range list {
+		if w.doubtUntil.IsZero() {
+			continue
+		}
+		e, ok := g.tracker.Recent().Recall(w.event, w.created)
+		if ok {
+			w.found(e.Place, e.Place)
+			w.doubtUntil, w.passedBy = time.Time{}, eventstore.Start
+			if w.created.IsZero() {
+				w.created = e.Created
+			}
+		}
+	}
+}
+
+// recordRef refers to a record of a stream or of $all.
+type recordRef struct {
+	stream      string
+	at          eventstore.Checkpoint
+	needsTarget bool // the record is a link, and counts only if its target exists too
+}
+
+// ownRecord returns the event of the waiter in its own stream.
+func (w *waiter) ownRecord() recordRef {
+	return recordRef{stream: w.event.Stream, at: eventstore.At(w.event.Number)}
+}
+
+// awaitedBy returns the record that a call waits for. It is zero if the wait is in doubt, and so ends by itself.
+func (g *waiting) awaitedBy(w *waiter) recordRef {
+	switch {
+	case !w.doubtUntil.IsZero():
+		return recordRef{}
+	case w.isFound:
+		return recordRef{g.cfg.Stream, w.place, w.place == w.record && g.followsLinks(w)}
+	}
+	return w.ownRecord()
+}
+
+// isAwaitedRemoved reports whether the record that a call waits for was removed, so that the checkpoint may never pass it.
+// It returns false if the server cannot be asked.
+func (g *waiting) isAwaitedRemoved(ctx context.Context, w *waiter) bool {
+	g.mu.Lock()
+	r := w.awaited
+	g.mu.Unlock()
+	if r.stream == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(bookkeeping.Mark(ctx), recheckEvery)
+	defer cancel()
+	hasRecord, hasTarget, err := g.exists(ctx, r)
+	isRemoved := !hasRecord || !hasTarget
+	return err == nil && isRemoved
+}
+
+// exists reads a record. hasTarget is the same as hasRecord, unless the record needs its target.
+func (g *waiting) exists(ctx context.Context, r recordRef) (hasRecord, hasTarget bool, err error) {
+	opts := []eventstore.ReadOption{g.cfg.Call()}
+	if !r.needsTarget {
+		opts = append(opts, eventstore.RawLinks())
+	}
+	e, err := g.cfg.Client.ReadEvent(ctx, r.stream, r.at, opts...)
+	if errkind.IsMissing(err) {
+		return false, false, nil
+	}
+	if err != nil {
+		return false, false, err
+	}
+	return true, !r.needsTarget || e.Event != nil, nil
+}
+
+// followsLinks reports whether the listener gets the event of a waiter through a link.
+func (g *waiting) followsLinks(w *waiter) bool {
+	return g.cfg.Stream != eventstore.AllStreams && g.cfg.Stream != w.event.Stream
+}
+
+// checkNotGivenUp returns ErrGivenUp if the listener has given up on the event of a waiter or on an earlier one of the same
+// write, and ErrUnconfirmed if the record of that may be lost. isHandled says that the listener remembers handling it.
+func (g *waiting) checkNotGivenUp(ctx context.Context, w *waiter, isHandled bool) error {
+	stream := g.cfg.OnFailure.Stream
+	if stream == "" {
+		return nil
+	}
+	kept, err := g.failures.Check(ctx, w.event, w.created)
+	if err != nil || kept.IsComplete() {
+		return err
+	}
+	number, isGivenUp := g.tracker.Recent().RecallGivenUp(w.event, w.created)
+	if isHandled && !isGivenUp {
+		return nil
+	}
+	isLost, err := g.failures.MayHaveLost(ctx, kept, w.created)
+	switch {
+	case err != nil || !isLost:
+		return err
+	case isGivenUp:
+		return fmt.Errorf("%w: the record of %d@%s was removed from %q, so ReplayFailed cannot handle it; use RunPatch",
+			errkind.ErrGivenUp, number, w.event.Stream, stream)
+	}
+	return fmt.Errorf("%w: the event may have been skipped or parked, because %q has lost records that ReplayFailed has not handled; "+
+		"do not truncate or delete that stream, or set $maxAge or $maxCount on it", errkind.ErrUnconfirmed, stream)
+}
+
+// checkNotRemoved returns ErrUnconfirmed unless the event of a waiter and its link still exist.
+func (g *waiting) checkNotRemoved(ctx context.Context, w *waiter) error {
+	r := recordRef{g.cfg.Stream, w.record, g.followsLinks(w)}
+	if w.record.IsStart() { // the search has not read as far as the event
+		r = w.ownRecord()
+	} else if g.cfg.Stream == eventstore.AllStreams && g.cfg.OnFailure.Stream != "" {
+		// The log keeps a deleted event, but ReplayFailed may have passed its record to the handler without it.
+		replayed, err := g.failures.Replayed(ctx)
+		if err != nil {
+			return err
+		}
+		if !replayed.IsStart() {
+			r = w.ownRecord()
+		}
+	}
+	hasRecord, hasTarget, err := g.exists(ctx, r)
+	switch {
+	case err != nil:
+		return err
+	case !hasRecord && r.needsTarget:
+		return g.unconfirmed(w.removed)
+	case !hasTarget:
+		return g.unconfirmed(cmp.Or(w.removed, errDeleted))
+	case r.needsTarget || !g.followsLinks(w):
+		return nil
+	}
+	// Streams lose their oldest events. So the link exists if an older one does.
+	for first, err := range g.cfg.Client.ReadStream(ctx, g.cfg.Stream, eventstore.Start, g.cfg.Call(), eventstore.Limit(1)) {
+		if err != nil && !errkind.IsMissing(err) {
+			return err
+		}
+		if err != nil {
+			break
+		}
+		if first.Original().Number == 0 || w.isNotBefore(&first) {
+			return nil
+		}
+	}
+	return g.unconfirmed(nil)
+}
+
+// isNotBefore reports whether the event of the waiter is known to be the target of a link, or later in the log.
+func (w *waiter) isNotBefore(link *eventstore.ResolvedEvent) bool {
+	target := eventinfo.Target(link)
+	if target.Stream == w.event.Stream {
+		return target.Number <= w.event.Number
+	}
+	hasOlderTarget := link.Event != nil && link.Event.Created.Before(w.created)
+	return link.Original().Created.Before(w.created) || hasOlderTarget
+}
+
+// isBefore reports whether the event of the waiter is known to be earlier in the log than the target of a link.
+func (w *waiter) isBefore(link *eventstore.ResolvedEvent) bool {
+	target := eventinfo.Target(link)
+	if target.Stream == w.event.Stream {
+		return target.Number > w.event.Number
+	}
+	return link.Event != nil && link.Event.Created.After(w.created)
+}
+
+// unconfirmed returns ErrUnconfirmed. removed says why the event cannot be read, and is nil if only its link is missing.
+func (g *waiting) unconfirmed(removed error) error {
+	const advice = "query the read model to find out"
+	if removed != nil {
+		return fmt.Errorf("%w: %w; %s", errkind.ErrUnconfirmed, removed, advice)
+	}
+	return fmt.Errorf("%w: %q has lost links through truncation, expiry or deletion, and the link to this event was not found; %s",
+		errkind.ErrUnconfirmed, g.cfg.Stream, advice)
+}
