@@ -132,7 +132,10 @@ linters:
         text: SA1019.*server-side filter can lose events
       # Listener.Status takes no context, and has its own time limit.
       - linters: [contextcheck]
-        text: Status->refresh
+        text: Activity->refresh
+      # A run keeps the context of its delivery, which is derived from the one that its methods get.
+      - path: (^|/)listener/internal/runner/
+        linters: [contextcheck]
       # A sample closes its server and its client also when their context has ended.
       - path: (^|/)tests/compat/formats/
         linters: [contextcheck]

@@ -38,7 +38,7 @@ func (r *run) retryHeld(ctx context.Context) error {
 	h.lock()
 	defer h.unlock()
 	if len(h.untried) == 0 {
-		if r.sharesLease && h.writer.IsAskedForTurn(r.deliveryCtx) { //nolint:contextcheck // deliveryCtx is derived from ctx
+		if r.sharesLease && h.writer.IsAskedForTurn(r.deliveryCtx) {
 			return errkind.ErrGiveWay
 		}
 		for _, key := range h.set.Load().Keys() {
@@ -74,7 +74,7 @@ func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err err
 	change := &heldChange{expected: r.expected(), to: r.point, set: func(handled int) *held.Set {
 		return set.Without(key, max(handled, 1)) // the handler does not get an event that was removed
 	}}
-	change.released, err = h.writer.ReadAgain(r.deliveryCtx, set, events) //nolint:contextcheck // deliveryCtx is derived from ctx
+	change.released, err = h.writer.ReadAgain(r.deliveryCtx, set, events)
 	if err == nil {
 		err = r.changeHeld(ctx, change)
 	}

@@ -88,7 +88,7 @@ func newParallel(r *run) *parallel {
 	}
 }
 
-func (p *parallel) loop(ctx context.Context) error { //nolint:contextcheck // deliveryCtx is derived from ctx
+func (p *parallel) loop(ctx context.Context) error {
 	receiving, stopReceiving := context.WithCancel(p.deliveryCtx)
 	p.onNotice = func(n subscription.Notice) { p.send(receiving, receivedItem{notice: &n}) }
 	var others sync.WaitGroup

@@ -79,7 +79,7 @@ func (r *run) loop(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		err = r.gather() //nolint:contextcheck // waitCtx is derived from ctx
+		err = r.gather()
 		switch {
 		case r.deliveryCtx.Err() != nil:
 			if len(r.next.events) == 0 && r.next.err == nil { // otherwise they are delivered again
@@ -119,7 +119,7 @@ func (r *run) handleBatch(ctx context.Context) error {
 	handle := func() error { return r.handleEvents(ctx, events) }
 	var err error
 	if r.readsAhead() && len(notices) == 0 {
-		err = r.readAhead(r.sink.batching(), handle) //nolint:contextcheck // deliveryCtx is derived from ctx
+		err = r.readAhead(r.sink.batching(), handle)
 	} else {
 		err = handle()
 	}

@@ -157,7 +157,7 @@ func (r *Runner) runOnce(ctx, deliveryCtx context.Context, store settings.Store,
 	defer end(nil)
 	run := r.newRun(deliveryCtx, store, to, &own)
 	defer run.unsubscribe()
-	err = run.subscribe(ctx, end) //nolint:contextcheck // deliveryCtx is derived from ctx
+	err = run.subscribe(ctx, end)
 	if err != nil {
 		return timing.UnlessEnded(deliveryCtx, err), nil
 	}
@@ -285,7 +285,7 @@ func (r *run) finish(ctx context.Context, err error) (runErr, saveErr error) {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
 	saveErr = r.saveAtTheEnd(last)
-	err = timing.UnlessEnded(r.deliveryCtx, err) //nolint:contextcheck // deliveryCtx is derived from ctx
+	err = timing.UnlessEnded(r.deliveryCtx, err)
 	if err != nil && errors.Is(saveErr, errkind.ErrNoLease) {
 		saveErr = nil // another instance has the lease and continues; Run must return err
 	}

@@ -121,7 +121,7 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 	}
 	marking, cancel := timing.WithGrace(r.deliveryCtx, lastMark)
 	defer cancel()
-	to := r.sub.Point(marking) //nolint:contextcheck // deliveryCtx is derived from ctx
+	to := r.sub.Point(marking)
 	if !ordering.After(to.Checkpoint, r.point.Checkpoint) {
 		return nil
 	}

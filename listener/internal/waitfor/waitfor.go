@@ -83,23 +83,23 @@ func (w *Waits) WaitFor(ctx context.Context, stream string, number int64) error 
 	})
 }
 
-func (g *Waits) checkArguments(stream string, number int64) error {
+func (w *Waits) checkArguments(stream string, number int64) error {
 	switch {
 	case stream == "" || stream == eventstore.AllStreams:
 		return fmt.Errorf("%w: name the stream to which the event was appended", eventstore.ErrArgument)
 	case number < -1:
 		return fmt.Errorf("%w: the number must be at least -1", eventstore.ErrArgument)
 	}
-	err := filters.CheckPattern(g.cfg.Filter)
+	err := filters.CheckPattern(w.cfg.Filter)
 	if err != nil {
 		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
 	}
-	return g.checkFollows(stream)
+	return w.checkFollows(stream)
 }
 
 // checkFollows returns ErrNotFollowed if the name of a stream shows that the listener gets none of its events.
-func (g *Waits) checkFollows(stream string) error {
-	followed := g.cfg.Stream
+func (w *Waits) checkFollows(stream string) error {
+	followed := w.cfg.Stream
 	category, isCategory := strings.CutPrefix(followed, "$ce-")
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
@@ -109,12 +109,12 @@ func (g *Waits) checkFollows(stream string) error {
 	default:
 		return fmt.Errorf("%w: it follows %q", errkind.ErrNotFollowed, followed)
 	}
-	if g.cfg.Filter == nil || stream == followed {
+	if w.cfg.Filter == nil || stream == followed {
 		return nil
 	}
-	m, err := g.cfg.Filter.Message()
+	m, err := w.cfg.Filter.Message()
 	anyEvent := &eventstore.Event{Stream: stream, Type: index.EventType(index.Of(m))}
-	if err == nil && m.GetContext() == pb.Filter_StreamId && !g.cfg.Filter.Match(anyEvent) {
+	if err == nil && m.GetContext() == pb.Filter_StreamId && !w.cfg.Filter.Match(anyEvent) {
 		err = fmt.Errorf("%w: Config.Where excludes its stream", errkind.ErrNotFollowed)
 	}
 	return err
