@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
@@ -434,4 +435,22 @@ func TestAPartitionCommitsNothingOnceAResetHasBegun(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		require.Empty(t, m.behind())
 	})
+}
+
+func TestPauseInAHandlerReturnsTheCheckpointOfItsPartition(t *testing.T) {
+	for _, n := range []int{0, 1, 6} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			write(t, c, 0, 6)
+			var l *listener.Listener
+			var at eventstore.Checkpoint
+			l = newOfKind(t, "plain", c, listener.Config{Stream: "s", Partitions: n}, func(ctx context.Context, e eventstore.ResolvedEvent) (err error) {
+				if e.Event.Number == 4 {
+					at, err = l.Pause(ctx)
+				}
+				return err
+			})
+			require.NoError(t, runFor(t, l, time.Minute))
+			require.Equal(t, eventstore.After(3), at, "%d partitions", n)
+		})
+	}
 }

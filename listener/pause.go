@@ -24,14 +24,24 @@ import (
 // after being suspended for that long can interrupt the pause for a moment.
 //
 // The handler may call Pause with the context that it was given. Pause then immediately returns the checkpoint before
-// the current event, and the listener pauses once the handler returns. With any other context, the call would deadlock.
+// the current event, and the listener pauses once the handler returns. With partitions that is the checkpoint of the event's
+// partition, and the others may be behind it. With any other context, the call would deadlock.
 func (l *Listener) Pause(ctx context.Context) (eventstore.Checkpoint, error) {
-	at := l.head.Tracker().Snapshot().At.Checkpoint
 	l.pauses.Request(true)
 	if l.pauses.IsInside(ctx) {
-		return at, nil
+		return l.runnerOf(ctx).Tracker().Snapshot().At.Checkpoint, nil
 	}
 	return l.awaitPause(ctx)
+}
+
+// runnerOf returns the runner whose handler has got ctx.
+func (l *Listener) runnerOf(ctx context.Context) *runner.Runner {
+	for _, part := range l.parts {
+		if part.Pauses().IsInside(ctx) {
+			return part
+		}
+	}
+	return l.head
 }
 
 // awaitPause waits until the listener handles no events, or until it is resumed, and returns the checkpoint.
