@@ -38,6 +38,8 @@ func TestBrokenStoresFail(t *testing.T) {
 		{errorReplaced, "transactions", "InTx wraps that error"},
 		{noRollback, "transactions with a lease", "InTx rolls back"},
 		{readsBeforeLock, "concurrent transactions", "InTx locks the checkpoint"},
+		{txDropsSuffix, "suffixes in transactions", "keeps all of MarshalText"},
+		{txDropsSuffix, "suffixes in transactions with a lease", "keeps all of MarshalText"},
 		{contextHidden, "load and save", "matches the error of the context"},
 		{contextIgnored, "waiting for a transaction", "return when their context ends"},
 	} {
@@ -50,6 +52,16 @@ func TestBrokenStoresFail(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Such a store works for every listener without held events or partitions.
+func TestAStoreNeedNotKeepSuffixes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t, noSuffixes)
+		for _, c := range effects.checks(s) {
+			require.NoError(t, newSuite(t, s, s).verify(t.Context(), c), c.name)
+		}
+	})
 }
 
 // The second store is too slow for the shortest lease.

@@ -9,12 +9,13 @@ import (
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/listener"
 )
 
 const owner = "pod (lease of 1s)" // resembles text that a store may add to an owner
 
-var checkpoints = []eventstore.Checkpoint{
+var positions = []eventstore.Checkpoint{
 	eventstore.After(0), eventstore.After(41), eventstore.At(0), eventstore.Start,
 	eventstore.AfterPosition(eventstore.Position{Commit: 1<<60 + 7, Prepare: 1<<60 + 5}),
 }
@@ -23,6 +24,7 @@ func storeChecks(s listener.Store) []check {
 	checks := []check{
 		{name: "load and save", run: func(f *trial) { f.loadAndSave(s) }},
 		{name: "names", run: (*trial).names},
+		{name: "suffixes", run: func(f *trial) { f.suffixes(s.Save) }},
 		{name: "checkpoint IDs", run: func(f *trial) { f.ids(listen(struct{ listener.Store }{s}), func() {}) }},
 	}
 	if !is[listener.Leaser](s) {
@@ -30,6 +32,7 @@ func storeChecks(s listener.Store) []check {
 	}
 	return append(checks,
 		check{name: "load and save with a lease", run: (*trial).leased},
+		check{name: "suffixes with a lease", run: func(f *trial) { f.suffixes(f.acquire(s, long).Save) }},
 		check{name: "checkpoint IDs with a lease", run: func(f *trial) { f.ids(listen(s), func() {}) }},
 		check{name: "release", run: (*trial).release, isTimed: true},
 		check{name: "renewal and expiry", run: (*trial).expiry, isTimed: true},
@@ -56,7 +59,7 @@ func (f *trial) loadAndSave(s listener.Store) {
 	f.loads(s, eventstore.Checkpoint{}, listener.ErrNoCheckpoint)
 	f.rule("Load returns exactly the last checkpoint that any process has saved, even Start or an earlier one, so it must " +
 		"not use a cache. The store's Save is safe for concurrent use, works while a lease is held, and does not end it.")
-	for _, at := range checkpoints {
+	for _, at := range positions {
 		f.together(4, func(_ int, other listener.Store) { f.NoError(other.Save(f.ctx, f.name, eventstore.After(9))) })
 		f.loads(s, eventstore.After(9), nil)
 		f.NoError(s.Save(f.ctx, f.name, at))
@@ -95,6 +98,30 @@ func (f *trial) names() {
 		got, err := f.other.Load(f.ctx, name)
 		f.NoError(err, "name %q", name)
 		f.Equal(want, got, "name %q", name)
+	}
+}
+
+// suffixes checks one way to save a checkpoint. A store that drops every suffix passes, because a listener tries Save and Load
+// before it depends on one. It cannot try the other ways, or every length.
+func (f *trial) suffixes(save func(context.Context, string, eventstore.Checkpoint) error) {
+	f.rule("A store whose Save keeps the suffix of a checkpoint keeps all of MarshalText, also with a lease and in InTx, or fails.")
+	at := eventstore.AfterPosition(eventstore.Position{Commit: 1<<60 + 7, Prepare: 1<<60 + 5})
+	short := checkpoints.State{At: eventstore.At(0), Held: checkpoints.HeldRef{IsSet: true}}.Encode()
+	seat := checkpoints.Seat{ID: "0123456789abcdef", Partitions: make([]int, 256)}
+	err := f.store.Save(f.ctx, f.name, short)
+	loaded, _ := f.store.Load(f.ctx, f.name)
+	if err != nil || loaded != short {
+		return
+	}
+	for _, want := range []eventstore.Checkpoint{
+		checkpoints.State{At: at, Held: checkpoints.HeldRef{IsSet: true, Record: 17, Index: 3, Count: 40}, Epoch: 2}.Encode(),
+		checkpoints.State{At: at, Layout: checkpoints.Layout{Partitions: 256, First: 2, Last: 3}, Round: 1}.Encode(),
+		seat.Encode(1),
+	} {
+		err = save(f.ctx, f.name, want)
+		if err == nil {
+			f.loads(f.store, want, nil)
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -31,6 +32,8 @@ const (
 	errorReplaced     fault = "the error of do is replaced"
 	noRollback        fault = "effects are not rolled back"
 	readsBeforeLock   fault = "InTx reads the checkpoint before it locks"
+	noSuffixes        fault = "every suffix is dropped"
+	txDropsSuffix     fault = "InTx drops the suffix"
 	contextHidden     fault = "the error of the context is replaced"
 	contextIgnored    fault = "the wait for the lock ignores the context"
 )
@@ -108,6 +111,9 @@ func (s *store) Load(ctx context.Context, name string) (eventstore.Checkpoint, e
 
 func (s *store) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	return s.change(ctx, name, func(r *row) error {
+		if s.fault == noSuffixes {
+			at = checkpoints.WithoutSuffix(at)
+		}
 		r.at, r.id = &at, listener.CheckpointID(ctx)
 		return nil
 	})
@@ -143,6 +149,9 @@ func (s *store) transact(ctx context.Context, r *row, do txFunc) error {
 		at = *r.at
 	}
 	next, err := do(tx, at)
+	if s.fault == txDropsSuffix || s.fault == noSuffixes {
+		next = checkpoints.WithoutSuffix(next)
+	}
 	switch {
 	case err != nil && s.fault == errorReplaced:
 		return errors.New("rolled back")

@@ -20,6 +20,7 @@ var errHandler = errors.New("the handler has failed")
 func (e Effects[T]) checks(s listener.Store) []check {
 	checks := append(storeChecks(s),
 		check{name: "transactions", run: func(f *trial) { e.atomicity(f, s) }},
+		check{name: "suffixes in transactions", run: func(f *trial) { e.suffixes(f, s) }},
 		check{name: "concurrent transactions", run: e.isolation},
 		check{name: "checkpoint IDs in transactions", run: func(f *trial) { e.ids(f, struct{ listener.TxStore[T] }{s.(listener.TxStore[T])}) }},
 	)
@@ -28,6 +29,7 @@ func (e Effects[T]) checks(s listener.Store) []check {
 	}
 	return append(checks,
 		check{name: "transactions with a lease", run: func(f *trial) { e.atomicity(f, f.acquire(s, long)) }},
+		check{name: "suffixes in transactions with a lease", run: func(f *trial) { e.suffixes(f, f.acquire(s, long)) }},
 		check{name: "checkpoint IDs in transactions with a lease", run: func(f *trial) { e.ids(f, s) }},
 		check{name: "a transaction that outlasts its lease", run: e.outlast, isTimed: true},
 		check{name: "waiting for a transaction", run: e.blocked, isTimed: true},
@@ -40,6 +42,12 @@ func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next ev
 	f.True(is[listener.TxStore[T]](s), "the lease of a TxStore[T] must be a TxStore[T] too, but %T is not", s)
 	return s.(listener.TxStore[T]).InTx(ctx, f.name, func(tx T, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 		return next, errors.Join(e.Put(ctx, tx, f.name, next.String()), then(tx))
+	})
+}
+
+func (e Effects[T]) suffixes(f *trial, s listener.Store) {
+	f.suffixes(func(ctx context.Context, _ string, at eventstore.Checkpoint) error {
+		return s.(listener.TxStore[T]).InTx(ctx, f.name, func(T, eventstore.Checkpoint) (eventstore.Checkpoint, error) { return at, nil })
 	})
 }
 
@@ -65,7 +73,7 @@ func (e Effects[T]) atomicity(f *trial, s listener.Store) {
 	f.loads(s, eventstore.Checkpoint{}, listener.ErrNoCheckpoint)
 	f.rule("InTx passes do the stored checkpoint. It commits the effects together with the checkpoint that do returns, " +
 		"even if that is unchanged or earlier. The store's InTx works while a lease is held, and does not end it.")
-	for _, next := range checkpoints {
+	for _, next := range positions {
 		f.NoError(e.put(f.ctx, f, s, next, commit))
 		e.has(f, next)
 	}
