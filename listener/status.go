@@ -126,7 +126,8 @@ func (h *Held) String() string {
 //
 // Behind, Progress, Remaining and Held describe the read model, whichever instance is building it. So while this instance is not
 // subscribed, Status reads the store and the server as [Listener.Check] does. It does that at most once per second, and gives
-// up after a second. Otherwise it does not block.
+// up after a second. Once the listener knows that the server or the store is down, Status does not wait for those reads, and
+// returns the last known figures. Otherwise it does not block.
 //
 // With [Config.Partitions], these fields and Checkpoint are those of the slowest partition, wherever it runs, and Held has the keys
 // of all. The counters, the state and the problem are those of this instance's partitions. Lag is -1 unless it runs all of them.

@@ -3,20 +3,28 @@ package observe
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/held"
 	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
 const (
 	refreshTimeout  = time.Second // half of it is for the store
 	refreshInterval = time.Second
 	refreshRest     = 5 // after a slow refresh, the next one waits this many times as long as it took
+
+	// outageWait is how long Status waits for a refresh during an outage. A store that still works can answer in that time.
+	outageWait = time.Millisecond
 )
+
+var errReconnecting = errors.New("the client is reconnecting")
 
 // Activity implements Listener.Status. It measures the read model unless this instance runs all of it.
 func (v *View) Activity() progress.Activity {
@@ -45,8 +53,11 @@ func (v *View) ownActivity() progress.Activity {
 }
 
 // refresh measures the read model for Status, unless the listener is subscribed or another call has just done that.
+//
+// A health page calls Status for one listener after the other, and is needed most during an outage. So a refresh that would
+// probably wait for its timeout runs in the background, and the next call gets its result.
 func (v *View) refresh() {
-	now, began := v.head.Tracker.Snapshot(), time.Now()
+	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
 		return
 	}
@@ -54,27 +65,59 @@ func (v *View) refresh() {
 	if !isFree {
 		return
 	}
-	defer v.refreshing.Unlock()
-	if now.Changed == v.state && began.Before(v.freshUntil) {
+	if now.Changed == v.state && time.Now().Before(v.freshUntil) {
+		v.refreshing.Unlock()
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
-	defer cancel()
-	m, err := v.measure(ctx, func(ctx context.Context) (*progress.Model, error) { return v.loadOrGuess(ctx, &now), nil })
-	v.head.Tracker.NoteMeasured(&now, v.summarize(&m, began, err))
-	v.state = now.Changed
-	v.freshUntil = time.Now().Add(max(refreshInterval, refreshRest*time.Since(began)))
+	if !v.knowsOfOutage() {
+		defer v.refreshing.Unlock()
+		v.refreshNow(context.Background(), &now)
+		return
+	}
+
+	v.head.Tracker.NoteMeasured(&now, &progress.Measurement{Oldest: time.Now(), Failed: true}) // until the refresh says otherwise
+	waiting, end := context.WithTimeout(context.Background(), outageWait)
+	go func() {
+		defer end()
+		defer v.refreshing.Unlock()
+		_ = timing.WhileOpen(context.Background(), v.cfg.Client, func(ctx context.Context) error {
+			v.refreshNow(ctx, &now)
+			return nil
+		})
+	}()
+	<-waiting.Done()
 }
 
-// loadOrGuess returns the last known model if the store fails, so that Status.Behind still grows with new events.
-func (v *View) loadOrGuess(ctx context.Context, now *progress.Snapshot) *progress.Model {
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout/2)
+// knowsOfOutage reports whether the server or the store has stopped answering. v.refreshing must be locked.
+func (v *View) knowsOfOutage() bool {
+	return v.hasTimedOut || v.isReconnecting() || v.head.Tracker.Problems().StoreSeemsDown()
+}
+
+func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == eventstore.Reconnecting }
+
+// refreshNow gives the tracker a measurement. v.refreshing must be locked.
+func (v *View) refreshNow(ctx context.Context, now *progress.Snapshot) {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	model, err := v.loadModel(ctx)
-	if err != nil {
-		return cmp.Or(now.Model(), &progress.Model{At: history.Point{Checkpoint: v.cfg.From}, Held: held.None})
-	}
-	return model
+	var loadErr error
+	m, err := v.measure(ctx, func(ctx context.Context) (model *progress.Model, _ error) {
+		ctx, cancel := context.WithTimeout(ctx, refreshTimeout/2)
+		defer cancel()
+		model, loadErr = v.loadModel(ctx)
+		if loadErr != nil { // with the last known model, Status.Behind still grows with new events
+			model = cmp.Or(now.Model(), &progress.Model{At: history.Point{Checkpoint: v.cfg.From}, Held: held.None})
+		}
+		if v.isReconnecting() {
+			return model, errReconnecting
+		}
+		return model, nil
+	})
+	v.head.Tracker.NoteMeasured(now, v.summarize(&m, began, err))
+	took := time.Since(began)
+	v.hasTimedOut = cmp.Or(loadErr, err) != nil && took >= refreshTimeout/2
+	v.state = now.Changed
+	v.freshUntil = time.Now().Add(max(refreshInterval, refreshRest*took))
 }
 
 // summarize returns what the tracker keeps of a measurement.

@@ -40,9 +40,10 @@ type View struct {
 	parts  []Runner
 	finder finder
 
-	refreshing sync.Mutex      // guards the fields below
-	state      <-chan struct{} // Snapshot.Changed at the last refresh
-	freshUntil time.Time
+	refreshing  sync.Mutex      // guards the fields below
+	state       <-chan struct{} // Snapshot.Changed at the last refresh
+	freshUntil  time.Time
+	hasTimedOut bool // the last refresh
 }
 
 // New takes the runner under Config.Name, and those of the partitions if there are any.

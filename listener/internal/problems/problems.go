@@ -106,6 +106,14 @@ func (l *List) First() (s Summary) {
 // Has reports whether a problem exists.
 func (l *List) Has(p Kind) bool { return l.exist.Load()&(1<<p) != 0 }
 
+// StoreSeemsDown reports whether the store fails, or has told a standby nothing new for longer than the other's lease lasts.
+func (l *List) StoreSeemsDown() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isSilent := l.Has(LeaseTaken) && !l.leaseUntil.IsZero() && time.Now().After(l.leaseUntil)
+	return isSilent || l.Has(StoreFails) || l.Has(LeaseFails)
+}
+
 // SetEvent names the event of a problem that is about to be reported.
 func (l *List) SetEvent(p Kind, name string) {
 	l.mu.Lock()
