@@ -23,8 +23,8 @@ import (
 // The listener must follow the stream, its category, the event's type or [eventstore.AllStreams]. Otherwise, or if
 // [Config.Where] excludes the stream, the error is [ErrNotFollowed]. An event that is excluded by [Config.Pick] or an
 // event type filter, or that precedes Config.From, counts as handled once the events before it are. With
-// [Config.Partitions] and your own Config.Key, or for a link, WaitFor waits for the earlier events of all partitions. If Where has a pattern that only the server can
-// evaluate, such as a lookahead, the error is [eventstore.ErrArgument].
+// [Config.Partitions] and your own Config.Key, or for a link, WaitFor waits for the earlier events of all partitions. If Where has
+// a pattern that only the server can evaluate, such as a lookahead, the error is [eventstore.ErrArgument].
 //
 // If Where selects an index, WaitFor also waits for the server to index the event. It returns ErrNotFollowed if the
 // index or an [eventstore.Category] cannot contain the event. The client cannot tell whether a user-defined index has

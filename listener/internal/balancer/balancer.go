@@ -175,8 +175,9 @@ func (b *balancer) assign(ctx context.Context, isPaused bool) {
 		if isElsewhere || isReturned {
 			b.isOffered[number].Store(false)
 		}
-		mayStart := slices.Contains(own.Partitions, number) && !own.IsPaused && !isElsewhere
-		mayRun := b.workers.IsRunning(number) || (mayStart && !b.isOffered[number].Load())
+		// A partition starts only after the own seat has claimed it, so that another instance can see the claim.
+		mayStart := slices.Contains(own.Partitions, number) && !own.IsPaused && !isElsewhere && !b.isOffered[number].Load()
+		mayRun := b.workers.IsRunning(number) || mayStart
 		var job checkpoints.Layout
 		if isOwn && mayRun && !isPaused {
 			job = b.layout
@@ -191,7 +192,9 @@ func (b *balancer) nextSeat(isPaused bool) seat {
 	next := seat{ID: b.seats.own.ID, TTL: b.cfg.LeaseTTL.Milliseconds(), IsStarting: !b.hasStarted.Load(), Pauses: b.pauses(), IsPaused: isPaused}
 	var healthy, failing, leaving []int
 	for number, part := range b.Partitions {
-		isOwn, isRunning, status := slices.Contains(b.share, number), b.workers.IsRunning(number), part.Tracker().Status()
+		isOwn := slices.Contains(b.share, number)
+		isRunning := b.workers.IsRunning(number)
+		status := part.Tracker().Status()
 		switch {
 		case b.isOffered[number].Load():
 			next.Offers = append(next.Offers, number)

@@ -50,7 +50,7 @@ func Place(e *eventstore.ResolvedEvent) eventstore.Checkpoint {
 }
 
 // Stream returns the stream of an event. For a link it is the stream of its target, also when the target cannot be
-// read. Stream is the default of Config.Key.
+// read. This is the default of Config.Key.
 func Stream(e eventstore.ResolvedEvent) string {
 	if e.Event != nil {
 		return e.Event.Stream

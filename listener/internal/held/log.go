@@ -72,7 +72,8 @@ func (l *Log) listedBy(ctx context.Context, record eventstore.Checkpoint) (*Set,
 		if !errors.Is(err, ErrRecordMissing) || time.Since(began) >= timing.FollowerLag {
 			return set, err
 		}
-		if pause.For(ctx, waits.NextBackOff()) != nil {
+		ended := pause.For(ctx, waits.NextBackOff())
+		if ended != nil {
 			return nil, pause.ContextError(ctx, err)
 		}
 	}

@@ -95,7 +95,8 @@ func (h *Holder) Run(ctx context.Context) error {
 		if time.Since(began) > h.cfg.LeaseTTL {
 			waits = pause.Endless(h.cfg.Backoff()) // the losses were not in quick succession
 		}
-		if pause.For(ctx, waits.NextBackOff()) != nil {
+		ended := pause.For(ctx, waits.NextBackOff())
+		if ended != nil {
 			return nil //nolint:nilerr // as above
 		}
 	}

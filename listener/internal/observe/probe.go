@@ -69,21 +69,24 @@ func (v *View) catchUp(ctx context.Context) error {
 	var goal *finding // the first one
 	var reason error
 	longest := timing.LastPoll * time.Duration(min(1+len(v.parts)/2, 5)) // it loads a checkpoint for each partition
-	for polls := pause.Doubling(timing.FirstPoll, longest); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
+	polls := pause.Doubling(timing.FirstPoll, longest)
+	for ctx.Err() == nil {
 		now := v.head.Tracker.Snapshot()
 		m, err := v.measure(ctx, v.loadModel)
 		if err == nil {
 			goal = cmp.Or(goal, &m.finding)
 			err = v.lacks(ctx, &m, goal)
 		}
+		isPanic := errors.As(err, new(*eventstore.PanicError))
 		switch {
-		case err == nil, errkind.IsFinal(err), errkind.IsOtherHistory(err), errors.Is(err, errors.ErrUnsupported), errors.As(err, new(*eventstore.PanicError)):
+		case err == nil, isPanic, errkind.IsFinal(err), errkind.IsOtherHistory(err), errors.Is(err, errors.ErrUnsupported):
 			return err
 		case !now.IsRunning && now.RunErr != nil && !v.cfg.HasLeases():
 			return fmt.Errorf("the listener has failed: %w", now.RunErr)
 		case reason == nil || ctx.Err() == nil: // an interrupted read says less than the one before it
 			reason = err
 		}
+		_ = pause.For(ctx, polls.NextBackOff())
 	}
 	if reason == nil {
 		return ctx.Err()

@@ -134,7 +134,8 @@ func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
 		Commit  int64 `json:"$c"`
 		Prepare int64 `json:"$p"` // -1 before the first event
 	}{Prepare: -1}
-	if json.Unmarshal(e.Metadata, &tag) != nil || tag.Prepare < 0 {
+	err := json.Unmarshal(e.Metadata, &tag)
+	if err != nil || tag.Prepare < 0 {
 		return eventstore.Start, false
 	}
 	return eventstore.AfterPosition(eventstore.Position(tag)), true

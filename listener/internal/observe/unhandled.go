@@ -166,7 +166,8 @@ func (f *finder) verify(ctx context.Context, at history.Point) error {
 		if time.Since(began) >= timing.FollowerLag {
 			return err
 		}
-		if pause.For(ctx, waits.NextBackOff()) != nil {
+		ended := pause.For(ctx, waits.NextBackOff())
+		if ended != nil {
 			return pause.ContextError(ctx, err)
 		}
 	}

@@ -148,7 +148,9 @@ func (l *List) Report(p Kind, err error) {
 	if !isDue {
 		return
 	}
-	log, name, what := l.cfg.Logger, slog.String("listener", l.cfg.Name), slog.String("problem", p.String())
+	log := l.cfg.Logger
+	name := slog.String("listener", l.cfg.Name)
+	what := slog.String("problem", p.String())
 	began, then := slog.Time("since", since), slog.String("next", next)
 	ctx := logtopic.With(context.Background(), topics[p])
 	switch {

@@ -74,7 +74,9 @@ func (t *Tracker) NoteMeasured(before *Snapshot, m *Measurement) {
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
-	at, end, isCaughtUp := s.Checkpoint, b.end, b.isEmpty
+	at := s.Checkpoint
+	end := b.end
+	isCaughtUp := b.isEmpty
 	if t.sub != nil {
 		stats := t.sub.Stats()
 		s.Heard, s.Lag = stats.Heard, stats.Lag
@@ -125,7 +127,9 @@ func (t *Tracker) AddTaken(e *eventstore.ResolvedEvent) {
 	b := &t.backlog
 	b.taken++
 	if !b.isBusy {
-		b.isBusy, b.oldest, b.first = true, e.Original().Created, e.Checkpoint()
+		b.isBusy = true
+		b.oldest = e.Original().Created
+		b.first = e.Checkpoint()
 	}
 }
 

@@ -80,7 +80,10 @@ func (t *Tracker) status() Status {
 	}
 	if t.now.IsRunning {
 		first := t.problems.First()
-		s.Problem, s.ProblemSince, s.Next, s.Stuck = first.What, first.Since, first.Next, first.Stuck
+		s.Problem = first.What
+		s.ProblemSince = first.Since
+		s.Next = first.Next
+		s.Stuck = first.Stuck
 	}
 	t.describeBacklog(&s)
 	return s
@@ -146,7 +149,10 @@ func (s *Status) add(p *Status) {
 	}
 	isMild := s.Problem == "" || s.Problem == problems.EventsHeld.String()
 	if isMild && p.Problem != "" {
-		s.Problem, s.ProblemSince, s.Next, s.Stuck = p.Problem, p.ProblemSince, p.Next, p.Stuck
+		s.Problem = p.Problem
+		s.ProblemSince = p.ProblemSince
+		s.Next = p.Next
+		s.Stuck = p.Stuck
 		s.LastError = p.LastError
 	}
 }

@@ -168,7 +168,9 @@ func continueFrom(last, next *checkpoints.Record) {
 		d.Furthest = &reached
 	}
 	if was.Stuck != "" && d.Problem == "" && d.State != checkpoints.CaughtUp { // the lease changes hands, or the listener has restarted
-		d.Problem, d.Stuck, d.Error = was.Problem, was.Stuck, cmp.Or(d.Error, was.Error)
+		d.Problem = was.Problem
+		d.Stuck = was.Stuck
+		d.Error = cmp.Or(d.Error, was.Error)
 	}
 }
 

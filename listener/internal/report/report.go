@@ -96,7 +96,9 @@ func (r *reporter) reportChange(ctx context.Context) {
 	isIdle := seen.State == "" && !seen.isBusy && seen.Problem == r.reported.problem && seen.handled == r.reported.handled
 	switch {
 	case seen.isStandby && r.view.Head().Tracker.Problems().Has(problems.LeaseFails):
-		seen.State, seen.Problem, seen.Error = checkpoints.Waiting, problems.LeaseFails.String(), shortError(s.LastError)
+		seen.State = checkpoints.Waiting
+		seen.Problem = problems.LeaseFails.String()
+		seen.Error = shortError(s.LastError)
 	case seen.isStandby:
 		seen.State = checkpoints.Waiting
 	case isIdle && r.reported.state == checkpoints.CaughtUp: // it is passing events that are left out, or reconnecting

@@ -105,7 +105,7 @@ func (c *calls) anyEvent() string {
 	return ""
 }
 
-// do calls a handler. If it returns ErrStoreUnavailable, the error is a storeError, which is no failure of an event.
+// do calls a handler. If it returns ErrStoreUnavailable, the error is a store error, which is no failure of an event.
 func (c *calls) do(handler func() error) error {
 	c.active.Add(1)
 	defer c.end()

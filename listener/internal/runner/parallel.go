@@ -121,7 +121,9 @@ func (p *parallel) loop(ctx context.Context) error {
 			p.stopRetryTimers()
 			return p.endErr
 		}
-		in, due, stop := p.received, p.waitCtx.Done(), p.deliveryCtx.Done()
+		in := p.received
+		due := p.waitCtx.Done()
+		stop := p.deliveryCtx.Done()
 		if p.isEnding || len(p.pending) >= p.cfg.Parallel*pendingPerWorker {
 			in = nil
 		}
@@ -164,7 +166,9 @@ func (p *parallel) retryHeldIfFree(ctx context.Context) <-chan time.Time {
 // being handled when ctx has ended.
 func (p *parallel) checkContexts(ctx context.Context) {
 	if p.deliveryCtx.Err() != nil && !p.skipRetries {
-		p.endErr, p.isEnding, p.skipRetries = p.deliveryCtx.Err(), true, true
+		p.endErr = p.deliveryCtx.Err()
+		p.isEnding = true
+		p.skipRetries = true
 	}
 	if ctx.Err() != nil {
 		p.skipReady = true
@@ -267,7 +271,10 @@ func (p *parallel) takeReceived(item receivedItem) {
 
 // fail ends the loop after the events that are being handled.
 func (p *parallel) fail(err error) {
-	p.endErr, p.isEnding, p.skipRetries, p.skipReady = err, true, true, true
+	p.endErr = err
+	p.isEnding = true
+	p.skipRetries = true
+	p.skipReady = true
 }
 
 // finish is called when the first event of a queue was handled or has failed.

@@ -30,7 +30,10 @@ func (r *run) saveIfDue(ctx context.Context, hasExpired bool) error {
 // hasEnoughToSave reports whether so many events are handled that the checkpoint is saved before the timer expires. A save
 // to a disk takes longer than a hundred fast calls of a handler, so a listener that catches up saves less often.
 func (r *run) hasEnoughToSave() bool {
-	return r.sinceSave >= r.sink.batching().saveEvery && (r.isCaughtUp || time.Since(r.savedAt) >= r.cfg.SavePause())
+	if r.sinceSave < r.sink.batching().saveEvery {
+		return false
+	}
+	return r.isCaughtUp || time.Since(r.savedAt) >= r.cfg.SavePause()
 }
 
 // countUnsaved counts handled events whose checkpoint is not saved, and starts the save timer with the first one.

@@ -240,7 +240,9 @@ func finalError(ctx context.Context, failure error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err() // the failure may be caused by the end of ctx; the next run handles the events again
-	case errors.Is(failure, errkind.ErrCheckpointMoved), errors.Is(failure, errkind.ErrNoLease), errors.Is(failure, errBadStore), errors.Is(failure, held.ErrRecordMissing):
+	case errors.Is(failure, errkind.ErrCheckpointMoved), errors.Is(failure, errkind.ErrNoLease):
+		return failure // the next run begins at the stored state
+	case errors.Is(failure, errBadStore), errors.Is(failure, held.ErrRecordMissing):
 		return failure
 	}
 	return nil
@@ -262,7 +264,8 @@ func (r *retrier) untilStoreWorks(ctx, deliveryCtx context.Context, f func() err
 		if waits == nil {
 			waits = pause.Endless(r.cfg.Backoff())
 		}
-		if pause.For(deliveryCtx, waits.NextBackOff()) != nil {
+		ended := pause.For(deliveryCtx, waits.NextBackOff())
+		if ended != nil {
 			return err
 		}
 	}

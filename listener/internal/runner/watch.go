@@ -84,7 +84,8 @@ func (r *run) waitUntilStuck(ctx context.Context) bool {
 	for wasFailing := false; ; {
 		// The random part keeps two stuck instances from always passing the lease to each other.
 		wait := stuckAfter + rand.N(stuckAfter/7) // #nosec G404 -- it is not a secret
-		if pause.For(ctx, wait) != nil {
+		ended := pause.For(ctx, wait)
+		if ended != nil {
 			return false
 		}
 		isEndless := r.problems.Has(problems.HandlerFails) && r.cfg.OnFailure.Attempts == 0

@@ -96,11 +96,15 @@ func (l *Log) MayHaveLost(ctx context.Context, kept Kept, since time.Time) (bool
 		return false, err
 	}
 	var m eventstore.StreamMetadata
-	if err != nil || m.UnmarshalJSON(e.Original().Data) != nil {
+	if err == nil {
+		err = m.UnmarshalJSON(e.Original().Data)
+	}
+	if err != nil {
 		return !isAllReplayed, nil //nolint:nilerr // nothing says when the records were removed
 	}
 	var lostUntil time.Time
-	if json.Unmarshal(m.Custom[lostUntilKey], &lostUntil) == nil && !lostUntil.Before(since) {
+	err = json.Unmarshal(m.Custom[lostUntilKey], &lostUntil)
+	if err == nil && !lostUntil.Before(since) {
 		return true, nil
 	}
 	wasChanged := !e.Original().Created.Before(since)                 // the stream was truncated or deleted since

@@ -1,7 +1,7 @@
 // Package timing has the time limits that several parts of a listener share, and the contexts that end their work.
 //
-// Every wait of a listener ends with its context. So nothing but WhileOpen checks whether the client is closed, and nothing but
-// WithGrace lets work outlast Run's context.
+// Every wait of a listener ends with its context. So nothing but WhileOpen checks whether the client is closed. Work that must
+// outlast its context, such as the last save, always has a time limit.
 package timing
 
 import (
@@ -69,11 +69,15 @@ func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Cont
 func WithGrace(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
-		if errors.Is(context.Cause(ctx), errkind.ErrNoLease) || pause.For(longer, d) == nil {
-			cancel(context.Cause(ctx))
+		if !errors.Is(context.Cause(ctx), errkind.ErrNoLease) {
+			_ = pause.For(longer, d)
 		}
+		cancel(context.Cause(ctx))
 	})
-	return longer, func() { stop(); cancel(context.Canceled) }
+	return longer, func() {
+		stop()
+		cancel(context.Canceled)
+	}
 }
 
 // UnlessEnded returns nil if err was caused by the end of ctx, which ends Run without an error. This includes a

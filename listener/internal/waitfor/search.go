@@ -163,7 +163,9 @@ func (s *search) see(name eventinfo.Name, e *eventstore.ResolvedEvent) {
 		case w.removed == nil:
 			w.record, w.doubtUntil = eventinfo.Place(e), time.Time{}
 		case e.All && filters.Matches(s.cfg.Filter, e): // the log has it until a scavenge
-			w.record, w.doubtUntil, w.created = eventinfo.Place(e), time.Time{}, e.Original().Created
+			w.record = eventinfo.Place(e)
+			w.doubtUntil = time.Time{}
+			w.created = e.Original().Created
 		}
 	}
 	s.seen = append(s.seen, s.missing[name]...)

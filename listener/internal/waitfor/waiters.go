@@ -47,7 +47,9 @@ type waiter struct {
 }
 
 func (w *waiter) found(place, end eventstore.Checkpoint) {
-	w.place, w.end, w.isFound = place, end, true
+	w.place = place
+	w.end = end
+	w.isFound = true
 }
 
 func (w *waiter) isPassedBy(at eventstore.Checkpoint) bool {

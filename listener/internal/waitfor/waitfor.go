@@ -151,7 +151,8 @@ func (g *waiting) waitForEvent(ctx context.Context, name eventinfo.Name) (isLink
 // checkpoint has moved back before the event.
 func (g *waiting) awaitRelease(ctx context.Context, w *waiter) (hasChanged bool, _ error) {
 	var reason error
-	for polls := pause.Doubling(timing.FirstPoll, timing.LastPoll); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
+	polls := pause.Doubling(timing.FirstPoll, timing.LastPoll)
+	for ctx.Err() == nil {
 		var set *held.Set
 		position, err := g.view.Locate(bookkeeping.Mark(ctx), g.runner)
 		if err == nil {
@@ -170,6 +171,7 @@ func (g *waiting) awaitRelease(ctx context.Context, w *waiter) (hasChanged bool,
 			}
 		}
 		hasChanged = true
+		_ = pause.For(ctx, polls.NextBackOff())
 	}
 	if reason == nil {
 		return false, ctx.Err()
@@ -205,7 +207,9 @@ func (g *waiting) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, 
 	if likeIndex && !g.cfg.Filter.Match(event) {
 		return nil, fmt.Errorf("%w: Config.Where excludes its type %q", errkind.ErrNotFollowed, event.Type)
 	}
-	w.created, w.position, w.isLink = event.Created, written.Position, event.Type == eventinfo.LinkType
+	w.created = event.Created
+	w.position = written.Position
+	w.isLink = event.Type == eventinfo.LinkType
 	return w, nil
 }
 
@@ -242,7 +246,8 @@ func (g *waiting) readWritten(ctx context.Context, name eventinfo.Name) (*events
 				return nil, errDeleted
 			}
 		case time.Since(began) >= timing.FollowerLag:
-			return nil, fmt.Errorf("%w: after %v the stream still has only %s", eventstore.ErrEventNotFound, timing.FollowerLag, eventinfo.Count(page.Last+1, "event"))
+			return nil, fmt.Errorf("%w: after %v the stream still has only %s",
+				eventstore.ErrEventNotFound, timing.FollowerLag, eventinfo.Count(page.Last+1, "event"))
 		}
 		err = pause.For(ctx, waits.NextBackOff())
 		if err != nil {
