@@ -35,6 +35,21 @@ var layers = []layer{
 	}},
 }
 
+// listenerLayers divides the parts of a listener. Those that handle events and those that answer questions share only what is below
+// both, so a question can never wait for a handler or change what is stored. A new package is shared until it is listed here.
+var listenerLayers = []layer{
+	{name: "shared", packages: []string{"listener/internal/..."}},
+	{name: "handling", packages: listenerParts("pausing", "lease", "runner", "balancer")},
+	{name: "answering", packages: listenerParts("observe", "waitfor", "report"), only: []string{"shared"}},
+}
+
+func listenerParts(names ...string) (patterns []string) {
+	for _, name := range names {
+		patterns = append(patterns, "listener/internal/"+name+"/...")
+	}
+	return patterns
+}
+
 // reserved lists modules that only some packages and their tests may import.
 var reserved = map[string][]string{
 	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief", "internal/cli/program"},
@@ -56,6 +71,15 @@ func TestImportsFollowTheLayers(t *testing.T) {
 	}
 }
 
+// A package that was renamed would silently become a shared one.
+func TestTheListedPartsOfAListenerExist(t *testing.T) {
+	for _, l := range listenerLayers {
+		for _, pattern := range l.packages {
+			require.DirExists(t, filepath.Join(root, filepath.Dir(pattern)))
+		}
+	}
+}
+
 func TestPlantedImportsAreFound(t *testing.T) {
 	for _, c := range []struct{ pkg, imports, want string }{
 		{"conn", module, "conn may not import ."},
@@ -63,6 +87,9 @@ func TestPlantedImportsAreFound(t *testing.T) {
 		{"listener", module + "/server", "listener may not import server"},
 		{"server", module + "/conn", "server may not import conn"},
 		{"server", "github.com/alecthomas/kong/x", "server may not import github.com/alecthomas/kong/x"},
+		{"listener/internal/runner", module + "/listener/internal/observe", "listener/internal/runner may not import listener/internal/observe"},
+		{"listener/internal/waitfor", module + "/listener/internal/lease", "listener/internal/waitfor may not import listener/internal/lease"},
+		{"listener/internal/new", module + "/listener/internal/runner", "listener/internal/new may not import listener/internal/runner"},
 		{"util", "fmt", "util is in no layer"},
 	} {
 		require.Equal(t, []string{c.want}, checkImports(t, &listed{ImportPath: module + "/" + c.pkg, Imports: []string{"fmt", c.imports}}))
@@ -88,7 +115,8 @@ func checkImports(t *testing.T, p *listed) (problems []string) {
 	require.NoError(t, err)
 	for _, path := range slices.Concat(p.Imports, ignored) {
 		imported, isOurs := ours(path)
-		if isOurs && !mayImport(layers, name, imported) {
+		isAllowed := mayImport(layers, name, imported) && mayImport(listenerLayers, name, imported)
+		if isOurs && !isAllowed {
 			problems = append(problems, name+" may not import "+imported)
 		}
 	}

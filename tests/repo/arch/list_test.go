@@ -25,9 +25,10 @@ const (
 
 // listed is the output of go list for a package.
 type listed struct {
-	ImportPath, Dir                    string
+	ImportPath, Dir, Export            string
 	Standard                           bool
 	Imports, TestImports, XTestImports []string
+	GoFiles                            []string
 	IgnoredGoFiles                     []string // excluded by build constraints on this platform
 }
 
@@ -101,14 +102,14 @@ func skipped(name string) bool {
 	return name == "testdata" || name == "node_modules" || strings.HasPrefix(name, ".") || strings.HasPrefix(name, "_")
 }
 
-// list runs go list in the folder of a module. It only reads source files. With -e it also lists packages that are
+// list runs go list in the folder of a module. With -e it also lists packages that are
 // missing or broken, because the compiler reports these. It downloads nothing for nested modules.
 func list(t *testing.T, dir string, args ...string) []listed {
 	t.Helper()
-	args = append([]string{"list", "-e", "-json=ImportPath,Dir,Standard,Imports,TestImports,XTestImports,IgnoredGoFiles"}, args...)
+	args = append([]string{"list", "-e", "-json=ImportPath,Dir,Export,Standard,GoFiles,Imports,TestImports,XTestImports,IgnoredGoFiles"}, args...)
 	cmd := exec.CommandContext(t.Context(), "go", args...)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "GOWORK=off", "GOPROXY=off", "GOFLAGS=")
+	cmd.Env = append(os.Environ(), "GOWORK=off", "GOPROXY=off")
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
