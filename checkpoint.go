@@ -20,7 +20,7 @@ type Checkpoint struct {
 	after    bool
 	raw      bool     // the Next of a backward read. After a transaction, Commit is the end of the transaction
 	position Position // for an event number, the number is in Commit
-	note     string   // package listener sets and reads it through the text form
+	note     string   // package checkpoints sets and reads it through the text form
 }
 
 type checkpointKind uint8

@@ -40,7 +40,8 @@ type Config struct {
 	// same Stream and Where, and you must run it. The listener reads stored events itself, and live ones too while the
 	// fan-out is not running. By default each listener has its own subscription.
 	Fanout *Fanout
-	// From is where the listener starts if the store has no checkpoint. End delivers only new events. Default: Start.
+	// From is where the listener starts if the store has no checkpoint. End delivers only new events. Only the position
+	// counts, and not the suffix that a loaded checkpoint can have. Default: Start.
 	From eventstore.Checkpoint
 	// Store holds the checkpoint. It must be nil for NewTx, which takes its store as an argument. Default:
 	// [MemoryStore], so that every process starts at From.
