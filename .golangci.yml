@@ -132,7 +132,7 @@ linters:
         text: SA1019.*server-side filter can lose events
       # Listener.Status takes no context, and has its own time limit.
       - linters: [contextcheck]
-        text: Activity->refresh
+        text: activity->refresh
       # A run keeps the context of its delivery, which is derived from the one that its methods get.
       - path: (^|/)listener/internal/runner/
         linters: [contextcheck]

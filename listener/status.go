@@ -131,7 +131,7 @@ func (h *Held) String() string {
 //
 // With [Config.Partitions], these fields and Checkpoint are those of the slowest partition, wherever it runs, and Held has the keys
 // of all. The counters, the state and the problem are those of this instance's partitions. Lag is -1 unless it runs all of them.
-func (l *Listener) Status() Status { return statusOf(l.view.Activity().Status) }
+func (l *Listener) Status() Status { return statusOf(l.view.Status()) }
 
 func statusOf(s progress.Status) Status {
 	return Status{

@@ -120,3 +120,54 @@ func TestStatusWaitsOnlyOnceForASilentStore(t *testing.T) {
 		require.Equal(t, eventstore.After(2), l.Status().Checkpoint)
 	})
 }
+
+// failsToAcquire is a store whose first call of Acquire fails. It does not say who has the lease.
+type failsToAcquire struct {
+	*slowLoads
+	hasFailed atomic.Bool
+}
+
+func (s *failsToAcquire) Acquire(ctx context.Context, _, _ string, _ time.Duration) (listener.Lease, error) {
+	hasFailed := s.hasFailed.Swap(true)
+	if hasFailed {
+		<-ctx.Done()
+	}
+	return nil, listener.ErrStoreUnavailable
+}
+
+// A standby keeps the problem until it gets the lease. Its figures would always be those of the call before.
+func TestOneErrorOfTheStoreIsNoLastingOutage(t *testing.T) {
+	for quiet, staleCalls := range map[time.Duration]int64{time.Second: 1, time.Hour: 0} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			store := &failsToAcquire{slowLoads: &slowLoads{Store: listener.MemoryStore()}}
+			store.delay.Store(int64(3 * time.Millisecond))
+			l := stuckAt(t, c, listener.Config{Stream: "s", Store: store}, nil)
+			keepRunning(t, l)
+			time.Sleep(quiet)
+			for number := range int64(4) {
+				write(t, c, int(number), 1)
+				require.NoError(t, store.Save(t.Context(), "s", eventstore.After(number)))
+				s := l.Status()
+				if number >= staleCalls {
+					require.Equal(t, eventstore.After(number), s.Checkpoint)
+					require.Zero(t, s.Behind)
+				}
+				time.Sleep(time.Minute)
+			}
+		})
+	}
+}
+
+func TestAReportWaitsForTheStoreAfterAnOutage(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 5)
+		store := &slowLoads{Store: listener.MemoryStore()}
+		l := stuckAt(t, c, listener.Config{Name: "l", Stream: "s", Store: store, Partitions: 1, Report: true}, nil)
+		store.delay.Store(int64(time.Hour))
+		l.Status()
+		store.delay.Store(int64(3 * time.Millisecond))
+		require.NoError(t, runFor(t, l, time.Minute))
+		report, _ := lastReport(t, c, "l")
+		require.Equal(t, eventstore.After(4), *report.Checkpoint)
+	})
+}

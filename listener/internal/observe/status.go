@@ -22,21 +22,32 @@ const (
 
 	// outageWait is how long Status waits for a refresh during an outage. A store that still works can answer in that time.
 	outageWait = time.Millisecond
+	// outageMemory is how long one failure counts as a sign of an outage. It is longer than the interval of a usual monitor.
+	outageMemory = 5 * time.Minute
 )
 
 var errReconnecting = errors.New("the client is reconnecting")
 
-// Activity implements Listener.Status. It measures the read model unless this instance runs all of it.
-func (v *View) Activity() progress.Activity {
+// Status implements Listener.Status.
+//
+// A health page calls it for one listener after the other, and is needed most during an outage. So it does not wait for a refresh
+// that would probably time out. That runs in the background, and the next call gets its result.
+func (v *View) Status() progress.Status { return v.activity(v.knowsOfOutage).Status }
+
+// Activity is Status for a report, which can wait.
+func (v *View) Activity() progress.Activity { return v.activity(func() bool { return false }) }
+
+// activity measures the read model unless this instance runs all of it.
+func (v *View) activity(mustNotWait func() bool) progress.Activity {
 	if len(v.parts) == 0 {
-		v.refresh()
+		v.refresh(mustNotWait)
 		return v.ownActivity()
 	}
 	own := v.ownActivity()
 	if own.IsSubscribed {
 		return own
 	}
-	v.refresh()
+	v.refresh(mustNotWait)
 	return own.WithModelOf(v.head.Tracker)
 }
 
@@ -52,11 +63,8 @@ func (v *View) ownActivity() progress.Activity {
 	return progress.Sum(v.head.Tracker, trackers)
 }
 
-// refresh measures the read model for Status, unless the listener is subscribed or another call has just done that.
-//
-// A health page calls Status for one listener after the other, and is needed most during an outage. So a refresh that would
-// probably wait for its timeout runs in the background, and the next call gets its result.
-func (v *View) refresh() {
+// refresh measures the read model, unless the listener is subscribed or another call has just done that.
+func (v *View) refresh(mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
 		return
@@ -69,7 +77,7 @@ func (v *View) refresh() {
 		v.refreshing.Unlock()
 		return
 	}
-	if !v.knowsOfOutage() {
+	if !mustNotWait() {
 		defer v.refreshing.Unlock()
 		v.refreshNow(context.Background(), &now)
 		return
@@ -90,7 +98,10 @@ func (v *View) refresh() {
 
 // knowsOfOutage reports whether the server or the store has stopped answering. v.refreshing must be locked.
 func (v *View) knowsOfOutage() bool {
-	return v.hasTimedOut || v.isReconnecting() || v.head.Tracker.Problems().StoreSeemsDown()
+	failedAt := v.head.Tracker.Problems().StoreFailedAt()
+	hasFailedSinceRefresh := failedAt.After(v.endedAt) && time.Since(failedAt) < outageMemory
+	hasJustTimedOut := v.hasTimedOut && time.Since(v.endedAt) < outageMemory
+	return v.isReconnecting() || hasFailedSinceRefresh || hasJustTimedOut
 }
 
 func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == eventstore.Reconnecting }
@@ -116,6 +127,7 @@ func (v *View) refreshNow(ctx context.Context, now *progress.Snapshot) {
 	v.head.Tracker.NoteMeasured(now, v.summarize(&m, began, err))
 	took := time.Since(began)
 	v.hasTimedOut = cmp.Or(loadErr, err) != nil && took >= refreshTimeout/2
+	v.endedAt = time.Now()
 	v.state = now.Changed
 	v.freshUntil = time.Now().Add(max(refreshInterval, refreshRest*took))
 }

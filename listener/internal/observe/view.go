@@ -2,8 +2,8 @@
 // process, or not at all.
 //
 //   - It never writes to the store or the server, and never waits for a runner.
-//   - View.Locate is the only choice between what a runner has in memory and what the store has.
-//   - A position counts only once it is known to belong to the history of the server.
+//   - Every position comes from locate, which chooses between what a runner has in memory and what the store has.
+//   - Check and CatchUp count a position only once it is known to belong to the history of the server.
 package observe
 
 import (
@@ -43,7 +43,8 @@ type View struct {
 	refreshing  sync.Mutex      // guards the fields below
 	state       <-chan struct{} // Snapshot.Changed at the last refresh
 	freshUntil  time.Time
-	hasTimedOut bool // the last refresh
+	endedAt     time.Time // of the last refresh
+	hasTimedOut bool      // the last refresh
 }
 
 // New takes the runner under Config.Name, and those of the partitions if there are any.

@@ -70,6 +70,7 @@ type List struct {
 	mu         sync.Mutex // guards the fields below
 	reminders  [kinds]throttle.Reminder
 	since      [kinds]time.Time // when each problem began
+	reported   [kinds]time.Time // when it was last reported
 	events     [kinds]string    // on which the listener is stuck, if a problem has one
 	wasUnnamed [kinds]bool      // the last warning has named no event
 	emptyErr   error            // why the stream has no events
@@ -106,12 +107,23 @@ func (l *List) First() (s Summary) {
 // Has reports whether a problem exists.
 func (l *List) Has(p Kind) bool { return l.exist.Load()&(1<<p) != 0 }
 
-// StoreSeemsDown reports whether the store fails, or has told a standby nothing new for longer than the other's lease lasts.
-func (l *List) StoreSeemsDown() bool {
+// StoreFailedAt returns when the store last failed, or when a standby should have heard from it again. It is zero if the store
+// has answered since.
+func (l *List) StoreFailedAt() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	isSilent := l.Has(LeaseTaken) && !l.leaseUntil.IsZero() && time.Now().After(l.leaseUntil)
-	return isSilent || l.Has(StoreFails) || l.Has(LeaseFails)
+	knowsOwner := l.Has(LeaseTaken) && !l.leaseUntil.IsZero() // so this call of Acquire has had an answer
+	switch {
+	case knowsOwner && time.Now().After(l.leaseUntil):
+		return l.leaseUntil
+	case knowsOwner:
+		return time.Time{}
+	case l.Has(StoreFails):
+		return l.reported[StoreFails]
+	case l.Has(LeaseFails):
+		return l.reported[LeaseFails]
+	}
+	return time.Time{}
 }
 
 // SetEvent names the event of a problem that is about to be reported.
@@ -137,6 +149,7 @@ func (l *List) Report(p Kind, err error) {
 	isDue, since := l.reminders[p].Due()
 	isNew := !since.Equal(l.since[p])
 	l.since[p] = since
+	l.reported[p] = time.Now()
 	next, event := l.next(p), l.events[p]
 	isNamedNow := l.wasUnnamed[p] && event != "" // a batch has failed before the listener knew why
 	isDue = isDue || isNamedNow
