@@ -97,7 +97,7 @@ func TestARunningListenerNeverOverwritesAStateThatItDoesNotUnderstand(t *testing
 	})
 }
 
-// The reset has rewritten the state without the unknown text.
+// A reset rewrites the states before it deletes anything, and cannot keep the unknown text.
 func TestAFailedResetDoesNotMakeAnUnknownStateValid(t *testing.T) {
 	for _, name := range []string{"l", "l/partition-0"} {
 		withTeam(t, "tx", func(t *testing.T, m *team) {
@@ -106,11 +106,27 @@ func TestAFailedResetDoesNotMakeAnUnknownStateValid(t *testing.T) {
 			m.requireCaughtUp(l)
 			stop()
 			addToStored(t, m.cfg.Store, name, ", key 7")
-			require.ErrorIs(t, listener.Reset(t.Context(), l, func(context.Context, *txData) error { return context.Canceled }), context.Canceled)
-			require.ErrorContains(t, checkBriefly(t, l, time.Hour), "call Reset again", name)
+			for range 3 {
+				require.ErrorIs(t, listener.Reset(t.Context(), l, func(context.Context, *txData) error { return context.Canceled }), context.Canceled)
+				require.ErrorContains(t, checkBriefly(t, l, time.Hour), notValid, name)
+			}
 
 			require.NoError(t, listener.Reset(t.Context(), l, m.clear))
 			l, _ = m.start("b")
+			m.requireCaughtUp(l)
+		})
+	}
+}
+
+// Neither a layout nor an epoch can be read here, so the reset leaves the partition's state to the next split.
+func TestAResetGetsRidOfPartitionsThatAreNotUnderstood(t *testing.T) {
+	for _, whole := range []string{"start with shards 6", "start with partitions 6 epochs 2-3 (in use: do not clear)"} {
+		withTeam(t, "tx", func(t *testing.T, m *team) {
+			m.round()
+			require.NoError(t, m.cfg.Store.Save(t.Context(), "l", checkpointOf(t, whole)))
+			require.NoError(t, m.cfg.Store.Save(t.Context(), "l/partition-0", checkpointOf(t, "start with shard 7")))
+			require.NoError(t, listener.Reset(t.Context(), m.instance("job"), m.clear))
+			l, _ := m.start("a")
 			m.requireCaughtUp(l)
 		})
 	}

@@ -27,6 +27,10 @@ type State struct {
 	Epoch  int    // of a partition; 0 for any other state
 	Layout Layout // of a listener that is split into partitions
 	Round  int    // of a reset that has not finished; only with a Layout
+
+	// IsPartial comes with the error of Decode. The state then equals none that a listener expects, and stays invalid if a reset
+	// stores it with another epoch or round.
+	IsPartial bool
 }
 
 // HeldRef names the events that a listener holds. The zero value says that it holds none.
@@ -41,13 +45,15 @@ type HeldRef struct {
 type Layout struct{ Partitions, First, Last int }
 
 const (
-	heldWord = " held "
-	tagWord  = " with "
+	heldWord     = " held "
+	tagWord      = " with "
+	tagSeparator = ", "
 
 	epochTag = "epoch %d"
 	// Releases without partitions quote the checkpoint in an error that advises to clear it.
-	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
-	roundTag  = ", reset %d" // follows layoutTag
+	layoutTag  = "partitions %d epochs %d-%d (in use: do not clear)"
+	roundTag   = "reset %d" // follows layoutTag
+	partialTag = "partly unknown"
 )
 
 // Encode returns the checkpoint that a store gets.
@@ -56,20 +62,27 @@ func (s State) Encode() eventstore.Checkpoint {
 	if s.Held.IsSet {
 		suffix = heldWord + s.Held.String()
 	}
+	var tags []string
 	switch {
 	case s.Layout.IsSplit():
-		suffix += tagWord + fmt.Sprintf(layoutTag, s.Layout.Partitions, s.Layout.First, s.Layout.Last)
+		tags = append(tags, fmt.Sprintf(layoutTag, s.Layout.Partitions, s.Layout.First, s.Layout.Last))
 		if s.Round != 0 {
-			suffix += fmt.Sprintf(roundTag, s.Round)
+			tags = append(tags, fmt.Sprintf(roundTag, s.Round))
 		}
 	case s.Epoch != 0:
-		suffix += tagWord + fmt.Sprintf(epochTag, s.Epoch)
+		tags = append(tags, fmt.Sprintf(epochTag, s.Epoch))
+	}
+	if s.IsPartial {
+		tags = append(tags, partialTag)
+	}
+	if len(tags) > 0 {
+		suffix += tagWord + strings.Join(tags, tagSeparator)
 	}
 	return withSuffix(s.At, suffix)
 }
 
-// Decode accepts only what Encode writes. Its error matches ErrInvalid, and comes with the parts that it has understood, so
-// that a reset can replace the state. Nothing else may rely on those.
+// Decode accepts only what Encode writes for a state that is not partial. Its error matches ErrInvalid, and comes with the parts
+// that it has understood, so that a reset can replace the state.
 func Decode(stored eventstore.Checkpoint) (State, error) {
 	at, held, tag := cutSuffix(stored)
 	if at == stored {
@@ -78,6 +91,7 @@ func Decode(stored eventstore.Checkpoint) (State, error) {
 	s := State{At: at, Held: parseHeld(held), Epoch: parseEpoch(tag)}
 	s.Layout, s.Round = parseLayout(tag)
 	if s.Encode() != stored {
+		s.IsPartial = true
 		return s, fmt.Errorf("%q %w for this release; if a later one has written it, run that one, and otherwise rebuild the read model",
 			stored, ErrInvalid)
 	}
@@ -139,7 +153,7 @@ func parseEpoch(tag string) (epoch int) {
 }
 
 func parseLayout(tag string) (in Layout, round int) {
-	_, _ = fmt.Sscanf(tag, layoutTag+roundTag, &in.Partitions, &in.First, &in.Last, &round)
+	_, _ = fmt.Sscanf(tag, layoutTag+tagSeparator+roundTag, &in.Partitions, &in.First, &in.Last, &round)
 	if in.Partitions < 1 || in.First < 1 || in.Last < in.First {
 		return Layout{}, 0
 	}

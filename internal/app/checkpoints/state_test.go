@@ -55,6 +55,7 @@ var (
 		"after 5 with partitions 8":          {At: five},
 		"at 7 with {}":                       {At: eventstore.At(7)},
 		split + ", reset 0":                  stored[split],
+		split + ", partly unknown":           stored[split],
 		split + ", key 7":                    stored[split],
 		"start with partitions 0 epochs 2-3": {},
 		"start with partitions 8 epochs 3-2": {},
@@ -81,6 +82,7 @@ func TestDecodeRefusesOtherSuffixes(t *testing.T) {
 		got, err := checkpoints.Decode(parse(t, text))
 		require.ErrorIs(t, err, checkpoints.ErrInvalid, text)
 		require.ErrorContains(t, err, text)
+		understood.IsPartial = true
 		require.Equal(t, understood, got, text)
 	}
 }
@@ -128,15 +130,15 @@ func FuzzDecode(f *testing.F) {
 			return // no store can return it
 		}
 		s, err := checkpoints.Decode(loaded)
-		require.Equal(t, err == nil, s.Encode() == loaded, "only what Encode writes is accepted: %v", err)
+		require.Equal(t, s.IsPartial, err != nil)
+		require.True(t, s.IsPartial || s.Encode() == loaded, "only what Encode writes is accepted")
 		order, err := s.At.Compare(loaded)
 		require.NoError(t, err)
 		require.Zero(t, order, "the position is always understood")
 		require.NotRegexp(t, " (held|with) ", s.At.String())
 
-		again, err := checkpoints.Decode(s.Encode())
-		require.NoError(t, err, "a reset can store what was understood")
-		require.Equal(t, s, again)
+		again, _ := checkpoints.Decode(s.Encode())
+		require.Equal(t, s, again, "a reset can store what was understood, and a partial state stays partial")
 	})
 }
 

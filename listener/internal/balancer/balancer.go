@@ -1,6 +1,6 @@
 // Package balancer decides which partitions of a listener run in this process, and starts and ends their runners.
 //
-//   - It only advises. If two instances run the same partition, its lease and its epoch still let only one of them commit.
+//   - It only advises. If two instances run the same partition, its lease and the check of its state keep the rows right.
 //   - An instance acts only on what its own seat said before it read the others. So of two that decide at the same time, one sees
 //     the other.
 //   - While the store fails, the runners continue under their leases.

@@ -1,7 +1,7 @@
 // Package errkind has the errors that the parts of a listener pass to each other, and says what each kind means for a run:
 //
 //   - A store error is retried without limit, and never counts against an event.
-//   - A final error ends Run, because a retry would get the same answer.
+//   - A final error would stay the same in a retry. It ends Run if it keeps a run from starting.
 //   - ErrNoLease, ErrCheckpointMoved and ErrGiveWay end the present run. The next one begins at the stored state.
 //   - Any other error of a handler is a failure of its event, to which Config.OnFailure applies.
 package errkind

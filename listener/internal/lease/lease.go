@@ -2,8 +2,9 @@
 //
 //   - The store's check of the token is what keeps two instances from committing. The timers here only end the context of a
 //     handler in time, so a wrong clock cannot cause a wrong row in a transaction.
-//   - That context ends, with errkind.ErrNoLease as its cause, a fifth of Config.LeaseTTL before the lease can expire.
-//   - A lease that may be lost is not released, and no checkpoint is saved with it.
+//   - That context ends, with errkind.ErrNoLease as its cause, a fifth of Config.LeaseTTL before the lease can expire. The exception
+//     is an idle partition, which lets its lease expire, and checks it before the next event.
+//   - Work that has ended with errkind.ErrNoLease is followed by a new wait for the lease.
 package lease
 
 import (

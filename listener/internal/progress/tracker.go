@@ -1,7 +1,7 @@
 // Package progress has what a runner publishes in memory. The packages that handle events write to its Tracker, and those that
 // answer questions read it, so neither needs the other.
 //
-//   - A tracker never calls a handler or the store, and nothing that is stored depends on it.
+//   - A tracker never calls a handler or the store, and no runner takes its position from one.
 //   - A Snapshot is from one moment. Its held events are those at its checkpoint or later, so an event that the checkpoint has
 //     passed is handled, skipped or in that set.
 //   - Snapshot.Changed is closed when the state changes, but not when the checkpoint moves. OnUpdate tells of both.

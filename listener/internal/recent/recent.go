@@ -1,7 +1,7 @@
 // Package recent remembers the last events that a runner has handled or given up on in this process. With them, WaitFor has an
 // answer although the server has removed an event, its link, or the record of its failure.
 //
-// It never remembers an event that the runner is going to get again, and keeps no page of events in memory.
+// Each subscription first makes it forget the events that come again. It keeps no page of events in memory.
 package recent
 
 import (

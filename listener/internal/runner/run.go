@@ -202,8 +202,8 @@ func (r *run) voidFailures(ctx context.Context) error {
 	}
 	before, err := r.failures.EndAhead(ctx, r.point.Checkpoint)
 	if err == nil && before > 0 {
-		// This happens under the lock of the state, and from the stored position. Otherwise another process could skip an event
-		// in between, and lose its record.
+		// With transactions, this happens under the lock of the state and from the stored position. Otherwise another process
+		// could pass a skipped event in between, and its record would be void although nobody gets the event again.
 		_, err = r.sink.skipTo(ctx, r.expected(), r.point, func(ctx context.Context, at eventstore.Checkpoint) error {
 			return r.failures.MakeVoid(ctx, before, at)
 		})

@@ -1,9 +1,10 @@
 // Package runner follows a stream under one name and one lease, calls the handler, and commits. A listener has one Runner under
 // Config.Name, and one for each partition. runner.go has the main path from top to bottom.
 //
-//   - A run begins at the stored state, and trusts nothing that an earlier run has left in memory.
+//   - A run takes its position and its held events from the stored state, and never from an earlier run.
 //   - The checkpoint passes an event only after it is handled, or recorded as skipped or held.
-//   - Every commit checks the stored state first. If that is not the expected one, the run ends and the next one loads it.
+//   - Every transaction checks the stored state first, and so does a save that replaces one that the run has seen. If it is not
+//     the expected one, the run ends and the next one loads it.
 //   - Only a failure of the handler counts against an event, and never one of the store.
 //
 // Many methods take two contexts. ctx is that of the handler. deliveryCtx also ends when a pause begins or the run must end: no

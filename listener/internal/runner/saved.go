@@ -64,17 +64,15 @@ func (s *lastSaved) check(ctx context.Context) error {
 	if errors.Is(err, errkind.ErrNoCheckpoint) {
 		stored, err = checkpoints.State{At: s.cfg.From}, nil
 	}
-	if err != nil && !errors.Is(err, errkind.ErrCheckpointMoved) {
+	if err != nil {
 		return errkind.FromStore(fmt.Errorf("load the checkpoint: %w", err))
 	}
-	if err == nil {
-		// References to held events have no order. They can be compared only if no save was under way since before the load.
-		expected := stored.Held
-		if ref != nil && ref == s.holder.storedRef.Load() {
-			expected = *ref
-		}
-		err = states.Expected{Layout: s.layout, At: *at, Held: expected}.Check(stored)
+	// References to held events have no order. They can be compared only if no save was under way since before the load.
+	expectedRef := stored.Held
+	if ref != nil && ref == s.holder.storedRef.Load() {
+		expectedRef = *ref
 	}
+	err = states.Expected{Layout: s.layout, At: *at, Held: expectedRef}.Check(stored)
 	if !errors.Is(err, errkind.ErrCheckpointMoved) {
 		return nil
 	}

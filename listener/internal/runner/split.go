@@ -67,15 +67,16 @@ func (r *run) split(ctx context.Context) error {
 	return nil
 }
 
-// storedEpochs returns the epoch of each partition, which is 0 if it has no state.
+// storedEpochs returns the epoch of each partition, which is 0 if it has no state. While the listener is whole, those states are
+// only left over, so it does not matter if they are partial.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
-		e, err := r.keeper.Load(ctx, r.cfg.Store, settings.InPartition(r.cfg.Name, number))
+		stored, err := states.Reload(ctx, r.cfg.Store, settings.InPartition(r.cfg.Name, number))
 		if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
 			return nil, err
 		}
-		epochs[number] = e.State.Epoch
+		epochs[number] = stored.Epoch
 	}
 	return epochs, nil
 }

@@ -100,8 +100,9 @@ func (r *run) waitUntilStuck(ctx context.Context) bool {
 
 // askForTurn is called every minute while this instance waits for its first lease, so it drops errors.
 func (r *Runner) askForTurn(ctx context.Context) {
+	ctx = bookkeeping.Mark(ctx)
 	_ = invoke.Handler(func() error { // no caller could recover from a panic of the store in this goroutine
-		own, err := r.keeper.LoadOwn(bookkeeping.Mark(ctx), r.cfg, r.cfg.Store)
+		own, err := r.keeper.LoadOwn(ctx, r.cfg, r.cfg.Store)
 		isOfTheWhole := r.cfg.IsPartition() && !own.Layout.IsSplit()
 		if err != nil || isOfTheWhole {
 			return err

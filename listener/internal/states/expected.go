@@ -20,8 +20,8 @@ type Expected struct {
 // position may be later than expected, because another process may have handled the same events first.
 func (e Expected) Check(stored checkpoints.State) error {
 	// A split or a reset has happened since the run began. Its commit would repeat the work of the partitions, or add rows to a
-	// read model that was just emptied.
-	if !e.Layout.Admits(stored) {
+	// read model that was just emptied. Or a later release has stored something that this one would destroy.
+	if !e.Layout.Admits(stored) || stored.IsPartial {
 		return Moved(stored)
 	}
 	// A failover has lost the last commits, or someone has moved the checkpoint back. The rows of those events are gone, so a
@@ -47,8 +47,6 @@ func (e Expected) Next(at history.Point, held checkpoints.HeldRef) Entry {
 }
 
 // Moved returns errkind.ErrCheckpointMoved for a stored state that the caller did not expect.
-func Moved(stored checkpoints.State) error { return moved(stored.Encode()) }
-
-func moved(stored eventstore.Checkpoint) error {
-	return fmt.Errorf("%w: it is %q now", errkind.ErrCheckpointMoved, stored)
+func Moved(stored checkpoints.State) error {
+	return fmt.Errorf("%w: it is %q now", errkind.ErrCheckpointMoved, stored.Encode())
 }

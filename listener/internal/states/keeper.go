@@ -1,7 +1,7 @@
 // Package states loads, compares and replaces the states that a listener keeps in its store, together with their IDs.
 //
 //   - A checkpoint has a suffix only on its way to or from the store. The other packages get a checkpoints.State.
-//   - A state that this release does not understand is an error. Only Reset replaces one.
+//   - A state that this release does not understand cannot be loaded, and no run expects it. Reset replaces it.
 //   - A run commits only on top of the state that it expects; see Expected.
 //   - A partition's state counts only while the listener's layout admits its epoch.
 package states
@@ -82,33 +82,25 @@ func (k *Keeper) Save(ctx context.Context, store settings.Store, name string, e 
 	return err
 }
 
-// Reload returns the state that a caller is about to replace, without its mark. As in Change, a state that is not understood is
-// errkind.ErrCheckpointMoved.
+// Reload returns the state that a caller is about to compare and replace, without its mark. It may be partial.
 func Reload(ctx context.Context, store settings.Store, name string) (checkpoints.State, error) {
 	stored, err := store.Load(ctx, name)
 	if err != nil {
 		return checkpoints.State{}, err
 	}
-	state, err := checkpoints.Decode(stored)
-	if err != nil {
-		return checkpoints.State{}, moved(stored)
-	}
+	state, _ := checkpoints.Decode(stored)
 	return state, nil
 }
 
-// Change calls do in a transaction with the stored state, which is zero if there is none, and commits the entry that do returns.
-// A state that is not understood has changed since the caller loaded it, so the error is errkind.ErrCheckpointMoved.
+// Change calls do in a transaction with the stored state, and commits the entry that do returns. The state is zero if there is none,
+// and may be partial.
 func Change[T any](
 	ctx context.Context, k *Keeper, store TxStore[T], name string, do func(tx T, stored checkpoints.State) (Entry, error),
 ) error {
 	var call storeCall
 	isMoved := false
 	err := store.InTx(k.txContext(call.in(ctx)), name, func(tx T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-		isMoved = false
-		state, err := checkpoints.Decode(stored)
-		if err != nil {
-			return stored, moved(stored)
-		}
+		state, _ := checkpoints.Decode(stored)
 		next, err := do(tx, state)
 		call.saving = next.encode()
 		isMoved = err == nil && next.State != state

@@ -18,13 +18,13 @@ import (
 // store still has its round. A failover loses the latest commits first, so the store then has all earlier ones too.
 func Reset[T any](ctx context.Context, k *Keeper, store TxStore[T], from eventstore.Checkpoint, deleteData func(T) error) error {
 	ctx = k.txContext(ctx)
-	r := reset[T]{store: store, name: k.cfg.Name}
+	name := k.cfg.Name
 	var found checkpoints.State   // under the listener's name, with the round of this pass
 	var stopped checkpoints.State // found of the last pass, if no partition was running in it
 	for {
 		isDone := false
-		err := store.InTx(ctx, r.name, func(tx T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-			found = r.decode(stored)
+		err := store.InTx(ctx, name, func(tx T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			found, _ = checkpoints.Decode(stored)                                        // a reset is also the way to get rid of a partial state
 			areStopped := found.Layout == stopped.Layout && found.Round >= stopped.Round // another Reset may have added rounds
 			isDone = areStopped || !found.Layout.IsSplit()
 			if isDone {
@@ -38,10 +38,10 @@ func Reset[T any](ctx context.Context, k *Keeper, store TxStore[T], from eventst
 		}
 		wereRunning := false
 		if err == nil {
-			wereRunning, err = r.stopPartitions(ctx, found.Layout)
+			wereRunning, err = stopPartitions(ctx, store, name, found.Layout)
 		}
 		if err != nil {
-			return errors.Join(err, r.continuePartitions(ctx, found.Layout))
+			return errors.Join(err, continuePartitions(ctx, store, name, found.Layout))
 		}
 		stopped = found
 		if wereRunning {
@@ -50,26 +50,12 @@ func Reset[T any](ctx context.Context, k *Keeper, store TxStore[T], from eventst
 	}
 }
 
-// reset is the state of one call of Reset.
-type reset[T any] struct {
-	store      TxStore[T]
-	name       string
-	hasGuessed bool // it has met a state that it did not understand
-}
-
-// decode also accepts a state that is not understood, because Reset is the way to get rid of it.
-func (r *reset[T]) decode(stored eventstore.Checkpoint) checkpoints.State {
-	state, err := checkpoints.Decode(stored)
-	r.hasGuessed = r.hasGuessed || err != nil
-	return state
-}
-
 // stopPartitions raises the epochs of the partitions out of their layout. It leaves an earlier epoch as it is, because that must
 // not become valid if the reset fails.
-func (r *reset[T]) stopPartitions(ctx context.Context, in checkpoints.Layout) (wereRunning bool, _ error) {
+func stopPartitions[T any](ctx context.Context, store TxStore[T], name string, in checkpoints.Layout) (wereRunning bool, _ error) {
 	for number := range in.Partitions {
-		err := r.store.InTx(ctx, settings.InPartition(r.name, number), func(_ T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-			state := r.decode(stored)
+		err := store.InTx(ctx, settings.InPartition(name, number), func(_ T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			state, _ := checkpoints.Decode(stored)
 			if !in.Admits(state) {
 				return stored, nil
 			}
@@ -84,17 +70,16 @@ func (r *reset[T]) stopPartitions(ctx context.Context, in checkpoints.Layout) (w
 	return wereRunning, nil
 }
 
-// continuePartitions extends the layout to the raised epochs after a reset has failed, also if ctx has ended. A state that was
-// not understood has lost a part by now, so then the partitions wait for the next Reset.
-func (r *reset[T]) continuePartitions(ctx context.Context, stopped checkpoints.Layout) error {
-	if !stopped.IsSplit() || r.hasGuessed {
+// continuePartitions extends the layout to the raised epochs after a reset has failed, also if ctx has ended.
+func continuePartitions[T any](ctx context.Context, store TxStore[T], name string, stopped checkpoints.Layout) error {
+	if !stopped.IsSplit() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
-	return r.store.InTx(ctx, r.name, func(_ T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-		state := r.decode(stored)
-		if state.Layout != stopped || r.hasGuessed { // the reset has taken effect after all, or another process has changed the state
+	return store.InTx(ctx, name, func(_ T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		state, _ := checkpoints.Decode(stored)
+		if state.Layout != stopped { // the reset has taken effect after all
 			return stored, nil
 		}
 		state.Layout.Last++
