@@ -79,7 +79,10 @@ func notHandled(body []byte) error {
 	case pb.NotHandled_NotReady:
 		return withReason(ErrNotReady, m.GetAdditionalInfo())
 	case pb.NotHandled_TooBusy:
-		return withReason(ErrBusy, m.GetAdditionalInfo())
+		if len(m.GetAdditionalInfo()) > 0 { // a bridge has no other reply for a call that timed out, as when packets are dropped
+			return withReason(fmt.Errorf("the call got no answer from the server, because the network has failed or %w", ErrBusy), m.GetAdditionalInfo())
+		}
+		return ErrBusy
 	case pb.NotHandled_NotLeader:
 		return newLeaderHint(ErrNotLeader, m.GetAdditionalInfo())
 	case pb.NotHandled_IsReadOnly:
