@@ -181,6 +181,11 @@ func (l *Listener) run(ctx context.Context) error {
 		return err
 	}
 	defer release()
+	watching, stopWatching := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { l.head.Tracker().Problems().WatchServer(watching) })
+	defer watcher.Wait()
+	defer stopWatching()
 	if l.parts == nil {
 		return l.head.Run(ctx, runner.Host{OnNotice: l.cfg.OnNotice, OnCaughtUp: l.cfg.OnCaughtUp})
 	}

@@ -297,6 +297,7 @@ func TestTheCallbacksOfPartitions(t *testing.T) {
 
 func TestAFailureOfOnePartitionEndsRun(t *testing.T) {
 	withTeam(t, "plain", func(t *testing.T, m *team) {
+		m.cfg.Key = func(e eventstore.ResolvedEvent) string { return e.Event.Stream }
 		m.round()
 		m.failFor("order-1", "a")
 		err := runFor(t, m.instance("a", func(cfg *listener.Config) { cfg.OnFailure = listener.RetryThenStop(2) }), time.Minute)

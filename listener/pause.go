@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
@@ -17,7 +18,8 @@ import (
 // pauses. If no event is being handled, Pause returns the checkpoint immediately.
 //
 // The listener stays paused until [Listener.Resume] is called, even across Stop and another Run, and it keeps its
-// lease. If it is not running, the next Run starts paused.
+// lease. If it is not running, the next Run starts paused. On a standby, Pause does not affect the active instance, and logs a
+// warning.
 //
 // With [Config.Partitions], all instances pause for as long as this one is running and paused. Pause waits for them, and returns the
 // earliest checkpoint. The context of a handler that has not returned after Config.LeaseTTL is canceled. An instance that wakes up
@@ -30,6 +32,9 @@ func (l *Listener) Pause(ctx context.Context) (eventstore.Checkpoint, error) {
 	l.pauses.Request(true)
 	if l.pauses.IsInside(ctx) {
 		return l.runnerOf(ctx).Tracker().Snapshot().At.Checkpoint, nil
+	}
+	if l.parts == nil && l.head.Tracker().Snapshot().State == progress.Waiting {
+		l.cfg.Logger.WarnContext(ctx, "a standby is paused, but the active instance keeps handling events", slog.String("listener", l.cfg.Name))
 	}
 	return l.awaitPause(ctx)
 }
@@ -101,9 +106,13 @@ func (l *Listener) Patch(ctx context.Context, from, until eventstore.Checkpoint,
 // RunPatch calls h for a range of stored events, for example to correct what a bug in the regular handler wrote. It
 // calls h on the caller's goroutine, one event at a time, and retries failures according to [Config.OnFailure].
 //
-// RunPatch works in any state and does not need the lease. The listener is paused during the patch and then resumes
-// from its own checkpoint, which the patch does not change. Concurrent patches run one after the other. The listener's
-// handler must not call RunPatch.
+// The listener is paused during the patch and then resumes from its own checkpoint, which the patch does not change.
+// Concurrent patches run one after the other. The listener's handler must not call RunPatch.
+//
+// No other instance may handle events meanwhile, because the patch would overwrite their rows with older ones. So with a
+// [Leaser] the patch holds the lease. Call it on the active instance, on any running one if there are partitions, or while none
+// is running. Otherwise it fails after one and a half times Config.LeaseTTL, without calling h. A user who may not write the
+// lease gets only a warning.
 //
 // RunPatch returns the checkpoint after the last event that h handled, even with an error. If ctx is done, it returns
 // the context's error after the current event. To continue after an error, pass that checkpoint as From, or name the
@@ -111,7 +120,8 @@ func (l *Listener) Patch(ctx context.Context, from, until eventstore.Checkpoint,
 //
 // With [PatchConfig.Name], the progress is saved as often as a listener's checkpoint, so after a crash h receives the
 // events since the last save again. A resumed patch keeps the range of the first call, even if the listener has
-// advanced since. On completion the progress is removed, and the next call with that name starts a new patch. Run a
+// advanced since, so h must then not overwrite what later events have written. The same goes for an Until before the
+// listener's checkpoint. On completion the progress is removed, and the next call with that name starts a new patch. Run a
 // named patch in only one instance.
 func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (eventstore.Checkpoint, error) {
 	if h == nil {
@@ -123,7 +133,7 @@ func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (ev
 		if err != nil {
 			return err
 		}
-		at, err = l.head.Patch(ctx, runner.PatchConfig(cfg), checkpoint, h)
+		at, err = l.head.Patch(ctx, runner.PatchConfig(cfg), checkpoint, l.parts, h)
 		return err
 	})
 	if err != nil {

@@ -151,7 +151,6 @@ func TestNothingToCatchUpWith(t *testing.T) {
 			{Stream: "truncated"},
 			{Stream: "$ce-emptied"},
 			{Stream: "$ce-broken"},
-			{Stream: "account-1", From: eventstore.End},
 			{Stream: "account-1", From: eventstore.After(7)},
 		} {
 			l := stuckAt(t, c, cfg, nil)

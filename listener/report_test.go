@@ -75,7 +75,7 @@ func TestIdleListenersReportNothing(t *testing.T) {
 			require.NoError(t, err)
 			return e.Checkpoint()
 		}
-		time.Sleep(20 * time.Second)
+		time.Sleep(time.Minute)
 		before := end()
 		time.Sleep(3 * time.Minute)
 		require.Equal(t, before, end())
@@ -95,7 +95,11 @@ func TestIdleListenersReportNothing(t *testing.T) {
 		}
 		require.Equal(t, idle, numbers())
 		_, number := lastReport(t, c, "all")
-		require.InDelta(t, 50, number, 5, "a busy listener reports every 2 s")
+		require.InDelta(t, 5, number, 1, "a listener that keeps up reports every 30 s")
+		for range 300 {
+			appendTo(t, c, "other", "other")
+			time.Sleep(time.Second)
+		}
 		page, err := c.ReadPage(t.Context(), "listener_report-all", eventstore.Start, 100)
 		require.NoError(t, err)
 		require.Len(t, page.Events, checkpoints.Kept)

@@ -3,6 +3,7 @@ package checkpoints
 import (
 	"bytes"
 	"strings"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 )
@@ -13,13 +14,22 @@ const (
 	ReportCategory = "listener_report"
 	// ReportPrefix is followed by the name of the listener.
 	ReportPrefix = ReportCategory + "-"
+	// CalmReportInterval is how long a listener that has caught up and has no problem waits before it reports further progress.
+	CalmReportInterval = 30 * time.Second
 )
 
 // HeldType is the type of the records that list the events which a listener holds.
 const HeldType = "listener-held"
 
-// IsBookkeeping reports whether an event of $all belongs to a report or a list of held events. No listener receives those.
-func IsBookkeeping(e *eventstore.Event) bool { return e.Type == HeldType || isReport(e) }
+// RemovedType is the type of a failure record whose event the server has removed. It has the data of a link, but must not be one:
+// the system projections of real servers up to 5.0 fault on a link to a deleted stream when they restart.
+const RemovedType = "$listener-removed"
+
+// IsBookkeeping reports whether an event of $all belongs to a report, a list of held events or such a record. No listener receives
+// those.
+func IsBookkeeping(e *eventstore.Event) bool {
+	return e.Type == HeldType || e.Type == RemovedType || isReport(e)
+}
 
 // isReport reports whether an event of $all is a report, the metadata of its stream, or a link to one of them.
 func isReport(e *eventstore.Event) bool {

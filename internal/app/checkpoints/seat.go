@@ -13,11 +13,15 @@ type Seat struct {
 	TTL        int64  `json:"ttlMilliseconds,omitzero"`
 	Partitions []int  `json:"partitions,omitzero"` // that it claims, followed by those that it is giving up
 	Offers     []int  `json:"offers,omitzero"`     // stuck partitions, for the next instance
-	IsStarting bool   `json:"starting,omitzero"`   // OnInit has not returned, so it gets no partitions
+	IsStarting bool   `json:"starting,omitzero"`   // it gets no partitions: OnInit has not returned, or it is strained
 	Pauses     bool   `json:"pauses,omitzero"`     // it asks all instances to pause
 	IsPaused   bool   `json:"paused,omitzero"`     // it has ended all its workers
 	HasProblem bool   `json:"problem,omitzero"`    // only with Config.Report
 	Handled    int64  `json:"handled,omitzero"`    // Status.Handled
+
+	// 2c300d75 ignores these:
+	IsStrained bool   `json:"strained,omitzero"` // it cannot keep up, or reach the event store
+	View       string `json:"view,omitzero"`     // a checksum of the layout and all seats, if this instance reads them for the others
 }
 
 // Encode returns the checkpoint that a store gets with this write.

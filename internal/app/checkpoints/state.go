@@ -17,21 +17,31 @@ var ErrInvalid = errors.New("is not a valid checkpoint")
 //	after 5
 //	after 5 held 17-3-40
 //	after 5 held 17 with epoch 2
-//	after 5 with partitions 8 epochs 2-3 (in use: do not clear), reset 1
+//	after 5 with partitions 8 epochs 2-3 (in use: do not clear), reset 1, own key
 //
 // Release 2c300d75 ignores text after "with" that it does not know, and trusts the position. So never put anything there that it
 // must not overlook.
 type State struct {
 	At     eventstore.Checkpoint // without a suffix
 	Held   HeldRef
-	Epoch  int    // of a partition; 0 for any other state
-	Layout Layout // of a listener that is split into partitions
-	Round  int    // of a reset that has not finished; only with a Layout
+	Epoch  int     // of a partition; 0 for any other state
+	Layout Layout  // of a listener that is split into partitions
+	Round  int     // of a reset that has not finished; only with a Layout
+	Key    KeyKind // with which the listener was split; only with a Layout
 
 	// IsPartial comes with the error of Decode. The state then equals none that a listener expects, and stays invalid if a reset
 	// stores it with another epoch or round.
 	IsPartial bool
 }
+
+// KeyKind says whether a listener has a Config.Key. It is empty in what 2c300d75 has stored.
+type KeyKind string
+
+// The kinds of key.
+const (
+	DefaultKey KeyKind = "default key"
+	OwnKey     KeyKind = "own key"
+)
 
 // HeldRef names the events that a listener holds. The zero value says that it holds none.
 type HeldRef struct {
@@ -69,6 +79,9 @@ func (s State) Encode() eventstore.Checkpoint {
 		if s.Round != 0 {
 			tags = append(tags, fmt.Sprintf(roundTag, s.Round))
 		}
+		if s.Key != "" {
+			tags = append(tags, string(s.Key))
+		}
 	case s.Epoch != 0:
 		tags = append(tags, fmt.Sprintf(epochTag, s.Epoch))
 	}
@@ -90,6 +103,11 @@ func Decode(stored eventstore.Checkpoint) (State, error) {
 	}
 	s := State{At: at, Held: parseHeld(held), Epoch: parseEpoch(tag)}
 	s.Layout, s.Round = parseLayout(tag)
+	for _, kind := range []KeyKind{DefaultKey, OwnKey} {
+		if s.Layout.IsSplit() && strings.Contains(tag, tagSeparator+string(kind)) {
+			s.Key = kind
+		}
+	}
 	if s.Encode() != stored {
 		s.IsPartial = true
 		return s, fmt.Errorf("%q %w for this release; if a later one has written it, run that one, and otherwise rebuild the read model",

@@ -22,7 +22,7 @@ const split = "after 5 with partitions 8 epochs 2-3 (in use: do not clear)"
 var (
 	five = eventstore.After(5)
 
-	// stored has the forms that 2c300d75 writes.
+	// stored has the forms that 2c300d75 writes, and those with a kind of key, which it ignores.
 	stored = map[string]state{
 		"start":                        {},
 		"after 5":                      {At: five},
@@ -34,6 +34,8 @@ var (
 		"start with epoch 2":           {Epoch: 2},
 		"after C:9/P:8 with epoch 2":   {At: eventstore.AfterPosition(eventstore.Position{Commit: 9, Prepare: 8}), Epoch: 2},
 		split:                          {At: five, Layout: layout{Partitions: 8, First: 2, Last: 3}},
+		split + ", default key":        {At: five, Layout: layout{Partitions: 8, First: 2, Last: 3}, Key: checkpoints.DefaultKey},
+		split + ", reset 4, own key":   {At: five, Layout: layout{Partitions: 8, First: 2, Last: 3}, Round: 4, Key: checkpoints.OwnKey},
 		split + ", reset 4":            {At: five, Layout: layout{Partitions: 8, First: 2, Last: 3}, Round: 4},
 	}
 
@@ -114,6 +116,7 @@ func randomState(r *rand.Rand) state {
 		first := 1 + number()
 		s.Layout = layout{Partitions: 1 + number(), First: first, Last: first + number()}
 		s.Round = number()
+		s.Key = []checkpoints.KeyKind{"", checkpoints.DefaultKey, checkpoints.OwnKey}[r.IntN(3)]
 	}
 	return s
 }

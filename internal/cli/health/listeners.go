@@ -210,10 +210,12 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	s.counters = map[string]int64{"position": counterOf(l.Reached())}
 	isRunning := l.isReport() || l.isHeld()
 	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == ""
+	// Such a listener reports a lag or a problem at once, but its progress only from time to time.
+	isCalm := l.isReport() && d.Problem == "" && time.Since(l.written) < checkpoints.CalmReportInterval+2*watchTime
 	switch {
 	case d.State == checkpoints.Starting && l.Checkpoint == nil: // it may be a feed, whose generations have the checkpoints
 		return s
-	case d.Picks && isCaughtUp:
+	case d.Picks && isCaughtUp, isCalm && isCaughtUp:
 		s.Lag = new(int64)
 		return s
 	case isCaughtUp:

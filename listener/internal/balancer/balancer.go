@@ -3,6 +3,7 @@
 //   - It only advises. If two instances run the same partition, its lease and the check of its state keep the rows right.
 //   - An instance acts only on what its own seat said before it read the others. So of two that decide at the same time, one sees
 //     the other.
+//   - One instance, the lookout, reads all seats. While nothing changes, the others read only its seat.
 //   - While the store fails, the runners continue under their leases.
 package balancer
 
@@ -39,6 +40,9 @@ type Listener struct {
 // head takes the place of a partition's number for Listener.Head.
 const head = -1
 
+// longestWait is the longest time between two steps. It is that of the default Config.LeaseTTL.
+const longestWait = 1500 * time.Millisecond
+
 // balancer is the state of one call of Run. Only the goroutine of Run calls its methods, apart from those that workers and helpers run.
 type balancer struct {
 	Listener
@@ -48,10 +52,12 @@ type balancer struct {
 	workers *shares.Coordinator[int, checkpoints.Layout] // a worker ends when the layout changes
 	pages   *sharedpages.Cache
 
-	layout    checkpoints.Layout // as it was last read
-	share     []int              // the partitions that this instance should have
-	delivery  context.Context    //nolint:containedctx // ends when a pause begins, and is nil once all instances have paused
-	hasFailed bool               // the last step
+	layout     checkpoints.Layout // as it was last read
+	share      []int              // the partitions that this instance should have
+	delivery   context.Context    //nolint:containedctx // ends when a pause begins, and is nil once all instances have paused
+	hasFailed  bool               // the last step
+	isSettled  bool               // the last step had nothing to change or to wait for
+	strainedAt time.Time          // when this instance last could not keep up
 
 	hasStarted atomic.Bool // OnInit has returned
 	isOffered  []atomic.Bool
@@ -95,19 +101,16 @@ func (b *balancer) step(ctx context.Context) (time.Duration, <-chan struct{}, er
 
 // coordinate reads the store, starts and ends workers, and writes the own seat. It returns how long the next step can wait.
 func (b *balancer) coordinate(ctx context.Context) (wait time.Duration, _ error) {
-	wait = min(b.cfg.LeaseTTL/10, timing.ResetCheck)
+	wait = min(b.cfg.LeaseTTL/10, longestWait)
+	usual := wait
 	b.resumeIfAsked(ctx)
 	asking, cancel := context.WithTimeout(bookkeeping.Mark(ctx), b.cfg.LeaseTTL/2)
 	defer cancel()
 	wasSplitting := b.workers.IsRunning(head)
-	whole, err := b.Keeper.LoadWhole(asking)
-	if err == nil {
-		err = b.seats.read(asking)
-	}
+	err := b.read(asking)
 	if err != nil {
 		return wait, err
 	}
-	b.layout = whole.Layout
 	b.share = b.seats.share()
 
 	switch {
@@ -136,7 +139,37 @@ func (b *balancer) coordinate(ctx context.Context) (wait time.Duration, _ error)
 	case !b.layout.IsSplit(): // another instance may be splitting it
 		wait /= 2
 	}
+	b.isSettled = wait == usual && err == nil
 	return wait, err
+}
+
+// read reads the layout and the seats, unless the lookout says that they are the same as before.
+func (b *balancer) read(ctx context.Context) error {
+	wasSettled := b.isSettled
+	b.isSettled = false
+	if wasSettled {
+		isSame, err := b.seats.isConfirmed(ctx, b.layout)
+		if isSame || err != nil {
+			return err
+		}
+	}
+	whole, err := b.Keeper.LoadWhole(ctx)
+	if err == nil {
+		err = b.seats.read(ctx)
+	}
+	if err == nil {
+		b.layout = whole.Layout
+	}
+	return err
+}
+
+// isStrained reports whether this instance could not keep up or reach the event store during the last timing.Turn.
+func (b *balancer) isStrained() bool {
+	isBehind := slices.ContainsFunc(b.Partitions, func(part *runner.Runner) bool { return part.Tracker().IsStrained() })
+	if isBehind || b.tracker.IsStrained() {
+		b.strainedAt = time.Now()
+	}
+	return time.Since(b.strainedAt) < timing.Turn
 }
 
 func (b *balancer) pauses() bool { return b.delivery == nil || b.delivery.Err() != nil }
@@ -178,6 +211,17 @@ func (b *balancer) assign(ctx context.Context, isPaused bool) {
 		// A partition starts only after the own seat has claimed it, so that another instance can see the claim.
 		mayStart := slices.Contains(own.Partitions, number) && !own.IsPaused && !isElsewhere && !b.isOffered[number].Load()
 		mayRun := b.workers.IsRunning(number) || mayStart
+		if own.IsStrained && own.IsStarting && b.workers.IsRunning(number) {
+			b.Partitions[number].Pauses().Request(true)
+		}
+		// A worker that is told to end cancels its handler after a while. One that only makes way for another lets it finish.
+		pauses := b.Partitions[number].Pauses()
+		if b.workers.IsRunning(number) && pauses.IsPaused() && !isPaused {
+			if pauses.IsDelivering() {
+				continue
+			}
+			mayRun = false
+		}
 		var job checkpoints.Layout
 		if isOwn && mayRun && !isPaused {
 			job = b.layout
@@ -190,6 +234,16 @@ func (b *balancer) assign(ctx context.Context, isPaused bool) {
 // first, since a new instance may have the fix.
 func (b *balancer) nextSeat(isPaused bool) seat {
 	next := seat{ID: b.seats.own.ID, TTL: b.cfg.LeaseTTL.Milliseconds(), IsStarting: !b.hasStarted.Load(), Pauses: b.pauses(), IsPaused: isPaused}
+	// A strained instance leaves all its partitions to the others, but only if one of them is not strained too. Otherwise an
+	// overload would take away the capacity when it is needed most.
+	next.IsStrained = b.isStrained()
+	hasRelief := b.seats.others(func(other *seat) bool { return !other.IsStarting && !other.IsStrained })
+	if next.IsStrained && hasRelief {
+		next.IsStarting = true
+	}
+	if b.seats.lookout() < 0 {
+		next.View = b.seats.view(b.layout)
+	}
 	var healthy, failing, leaving []int
 	for number, part := range b.Partitions {
 		isOwn := slices.Contains(b.share, number)

@@ -115,7 +115,11 @@ func (s *seats) save(ctx context.Context, index int, before eventstore.Checkpoin
 	if !s.cfg.HasLeases() {
 		return nil
 	}
-	return s.cfg.Store.Save(ctx, s.name(index), (*checkpoints.Seat)(next).Encode(ordering.NextNumber(before)+1))
+	return s.cfg.Store.Save(ctx, s.name(index), s.encode(before, next))
+}
+
+func (*seats) encode(before eventstore.Checkpoint, next *seat) eventstore.Checkpoint {
+	return (*checkpoints.Seat)(next).Encode(ordering.NextNumber(before) + 1)
 }
 
 // write replaces the own seat if it has changed, and otherwise a little less often than a lease is renewed.
@@ -131,6 +135,7 @@ func (s *seats) write(ctx context.Context, next *seat) (hasChanged bool, _ error
 		return false, fmt.Errorf("tell the other instances about this one: %w", err)
 	}
 	s.own, s.written = *next, began
+	s.all[s.index].stored = s.encode(s.all[s.index].stored, next) // the next step may not read it
 	return hasChanged, nil
 }
 

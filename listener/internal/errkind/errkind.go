@@ -42,6 +42,9 @@ var ErrGiveWay = errors.New("a standby may try")
 // ErrPartitions means that Config.Partitions differs from the stored number.
 var ErrPartitions = fmt.Errorf("%w: the number of partitions cannot change", eventstore.ErrArgument)
 
+// ErrKey means that Config.Key was added or removed although the stored state depends on it.
+var ErrKey = fmt.Errorf("%w: Config.Key cannot be added or removed", eventstore.ErrArgument)
+
 type storeError struct{ err error }
 
 func (e storeError) Error() string { return e.err.Error() }

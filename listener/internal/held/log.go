@@ -1,7 +1,6 @@
 package held
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,15 +17,22 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// MaxChanges is the most changes that one record has.
-const MaxChanges = 100
+// maxChanges is the most changes that one record has.
+const maxChanges = 100
 
 // Log has the records of a listener or a partition. Its methods are safe for concurrent use.
 type Log struct {
 	cfg     *settings.Settings
-	whole   records             // of the listener
-	records records             // of the partition, or else the same
-	last    atomic.Pointer[Set] // of the last record that a reference has named; nil before the first
+	whole   records                  // of the listener
+	records records                  // of the partition, or else the same
+	last    atomic.Pointer[lastRead] // nil before the first
+}
+
+// lastRead has the events of the last record that a reference has named. It holds for one connection, because the server may be
+// restored before the next, and then has other records with the same numbers.
+type lastRead struct {
+	set        *Set
+	connection int64
 }
 
 // NewLog makes no request.
@@ -59,7 +65,11 @@ func (l *Log) Named(ctx context.Context, ref checkpoints.HeldRef) (*Set, error) 
 
 // listedBy returns the events of a record. It waits for a follower of a cluster that does not have the record yet.
 func (l *Log) listedBy(ctx context.Context, record eventstore.Checkpoint) (*Set, error) {
-	known := cmp.Or(l.last.Load(), None)
+	known, connection := None, l.cfg.Client.Transport().Connection()
+	last := l.last.Load()
+	if last != nil && last.connection == connection {
+		known = last.set
+	}
 	if known.record == record {
 		return known, nil
 	}
@@ -67,7 +77,7 @@ func (l *Log) listedBy(ctx context.Context, record eventstore.Checkpoint) (*Set,
 	for began := time.Now(); ; {
 		set, _, err := l.records.read(ctx, record, known)
 		if err == nil {
-			l.last.Store(set)
+			l.last.Store(&lastRead{set, connection})
 		}
 		if !errors.Is(err, ErrRecordMissing) || time.Since(began) >= timing.FollowerLag {
 			return set, err
@@ -88,7 +98,7 @@ func (l *Log) Inherit(ctx context.Context, whole *Set) (ref checkpoints.HeldRef,
 		}
 	}
 	last := eventstore.Start
-	for changes := range slices.Chunk(own, MaxChanges) {
+	for changes := range slices.Chunk(own, maxChanges) {
 		var err error
 		last, err = l.append(ctx, eventstore.Any, last, changes...)
 		if err != nil {
@@ -130,8 +140,11 @@ func (l *Log) notePartitions(ctx context.Context) error {
 func (l *Log) append(
 	ctx context.Context, expected eventstore.ExpectedVersion, previous eventstore.Checkpoint, changes ...Event,
 ) (eventstore.Checkpoint, error) {
-	data := eventstore.JSONEvent(checkpoints.HeldType, record{Listener: l.cfg.Name, Previous: previous, Changes: changes})
-	written, err := l.cfg.Client.AppendOne(ctx, l.records.stream, expected, data, l.cfg.CallOptions...)
+	data := record{Listener: l.cfg.Name, Previous: previous, Changes: changes}
+	if slices.ContainsFunc(changes, func(e Event) bool { return !e.IsReleased }) {
+		data.KeyKind = l.cfg.KeyKind()
+	}
+	written, err := l.cfg.Client.AppendOne(ctx, l.records.stream, expected, eventstore.JSONEvent(checkpoints.HeldType, data), l.cfg.CallOptions...)
 	at := eventstore.At(int64(written.Last))
 	if err == nil && !ordering.After(at, previous) {
 		err = fmt.Errorf("%w: %q has lost its record %v, so rebuild the read model", ErrRecordMissing, l.records.stream, previous)

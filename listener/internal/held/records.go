@@ -1,6 +1,7 @@
 package held
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -29,6 +30,7 @@ type record struct {
 	Previous   eventstore.Checkpoint `json:"previous,omitzero"` // Start if nothing was held before
 	Changes    []Event               `json:"changes,omitzero"`
 	Partitions int                   `json:"partitions,omitzero"` // each of which has its own stream of records
+	KeyKind    checkpoints.KeyKind   `json:"keys,omitzero"`       // only in a record that holds events
 }
 
 // records is a stream of records.
@@ -47,6 +49,7 @@ func (r records) ofPartition(number int) records {
 func (r records) read(ctx context.Context, wanted eventstore.Checkpoint, known *Set) (set *Set, listener string, _ error) {
 	var changes [][]Event // newest first
 	next := wanted        // in the chain of records
+	var keyKind checkpoints.KeyKind
 	opts := append(slices.Clip(r.opts), eventstore.Backward(), eventstore.RawLinks(), eventstore.Limit(math.MaxInt))
 	for e, err := range r.client.ReadStream(ctx, r.stream, wanted, opts...) {
 		if errkind.IsMissing(err) {
@@ -71,6 +74,7 @@ func (r records) read(ctx context.Context, wanted eventstore.Checkpoint, known *
 			continue
 		}
 		changes = append(changes, data.Changes)
+		keyKind = cmp.Or(keyKind, data.KeyKind)
 		next = data.Previous
 		if next.IsStart() {
 			known = None
@@ -81,6 +85,7 @@ func (r records) read(ctx context.Context, wanted eventstore.Checkpoint, known *
 			set.record = wanted
 			set.ref = refTo(wanted)
 			set.partitions = data.Partitions
+			set.keyKind = cmp.Or(keyKind, known.keyKind)
 			return set, data.Listener, nil
 		}
 	}

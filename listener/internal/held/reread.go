@@ -16,10 +16,14 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/skipped"
 )
 
-var errRemoved = errors.New("the server removed the event while it was held")
+var (
+	errRemoved  = errors.New("the server removed the event while it was held")
+	errExcluded = errors.New("the listener no longer wants the event")
+)
 
-// ReadAgain returns events of a set as the listener has received them, up to the first that cannot be read. If the server has
-// removed the very first, ReadAgain records it as skipped and returns none.
+// ReadAgain returns events of a set as the listener has received them, up to the first that the handler cannot get. It returns
+// none if the very first is to be dropped: because Config.Where or Config.Pick excludes it now, or because the server has removed
+// it, which ReadAgain records as a skipped event.
 func (w *Writer) ReadAgain(ctx context.Context, set *Set, wanted []Event) ([]eventstore.ResolvedEvent, error) {
 	events := make([]eventstore.ResolvedEvent, len(wanted))
 	errs := make([]error, len(wanted))
@@ -40,7 +44,12 @@ func (w *Writer) ReadAgain(ctx context.Context, set *Set, wanted []Event) ([]eve
 		return events[:failed], nil
 	}
 	err := errs[0]
-	if errkind.IsMissing(err) {
+	switch {
+	case errors.Is(err, errExcluded):
+		w.cfg.Logger.InfoContext(ctx, "a listener drops a held event, because Where or Pick excludes it",
+			slog.String("listener", w.cfg.Name), slog.String("event", wanted[0].Target))
+		return nil, nil
+	case errkind.IsMissing(err):
 		err = w.skipRemoved(ctx, set, &wanted[0])
 	}
 	if err != nil {
@@ -56,10 +65,18 @@ func (w *Writer) readOne(ctx context.Context, wanted *Event) (eventstore.Resolve
 		place = eventstore.AtPosition(position)
 	}
 	e, err := w.cfg.Client.ReadEvent(ctx, w.cfg.Stream, place, w.cfg.Call())
-	if err == nil && e.Original().ID != wanted.ID {
-		err = eventstore.ErrEventNotFound
+	if err != nil {
+		return e, err
 	}
 	filters.Unresolve(w.cfg.Filter, &e)
+	hasLostTarget := e.Event == nil && !wanted.IsUnresolved
+	if e.Original().ID != wanted.ID || hasLostTarget {
+		return e, eventstore.ErrEventNotFound
+	}
+	isExcluded, err := w.cfg.Excludes(e)
+	if isExcluded {
+		return e, errExcluded
+	}
 	return e, err
 }
 

@@ -10,6 +10,7 @@
 package held
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,6 +23,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/skipped"
 )
 
@@ -36,6 +38,10 @@ type Event struct {
 	Created    time.Time             `json:"created,omitzero"`
 	Attempts   int                   `json:"attempts,omitzero"` // 0 if it only waits for an earlier one
 	Error      string                `json:"error,omitzero"`
+
+	// 2c300d75 does not write these:
+	Size         int  `json:"size,omitzero"`       // of its data and metadata
+	IsUnresolved bool `json:"unresolved,omitzero"` // it is a link whose target was already missing
 }
 
 // NewEvent describes an event that waits for an earlier one. The key comes from settings.StoredKey.
@@ -43,7 +49,7 @@ func NewEvent(e *eventstore.ResolvedEvent, key string) Event {
 	o := e.Original()
 	return Event{ // the names are copies, and so keep no page of events in memory
 		At: e.Checkpoint(), Key: strings.Clone(key), Name: eventinfo.Name{Stream: o.Stream, Number: o.Number}.String(),
-		Target: eventinfo.Target(e).String(), ID: o.ID, Created: o.Created,
+		Target: eventinfo.Target(e).String(), ID: o.ID, Created: o.Created, Size: eventinfo.Size(e), IsUnresolved: e.Event == nil,
 	}
 }
 
@@ -78,6 +84,7 @@ type Set struct {
 	record     eventstore.Checkpoint // at the record that lists them; Start if there is none
 	unrecorded []Event               // changes that the record lacks
 	partitions int                   // as the record says
+	keyKind    checkpoints.KeyKind   // from which the keys come
 }
 
 // None is the empty set.
@@ -113,8 +120,20 @@ func (s *Set) Has(key string) bool {
 	return isHeld
 }
 
-// First returns the first events of a held key, up to n.
-func (s *Set) First(key string, n int) (events []Event) {
+// First returns the first events of a held key: at least one, and at most n or as many as fit into a record or into maxBytes. An
+// event whose size is not recorded counts with assumedSize.
+func (s *Set) First(key string, n, maxBytes, assumedSize int) []Event {
+	events := s.firstOf(key, min(n, maxChanges))
+	for i, e := range events {
+		maxBytes -= cmp.Or(e.Size, assumedSize)
+		if maxBytes < 0 {
+			return events[:max(i, 1)]
+		}
+	}
+	return events
+}
+
+func (s *Set) firstOf(key string, n int) (events []Event) {
 	for _, e := range s.events[s.first[key]:] {
 		if e.Key == key && len(events) < n {
 			events = append(events, *e)
@@ -136,6 +155,15 @@ func (s *Set) Blocks(name eventinfo.Name) error {
 	return nil
 }
 
+// CheckKey returns errkind.ErrKey if the events were held under other keys than a listener gives them. Later events would then
+// overtake them.
+func (s *Set) CheckKey(cfg *settings.Settings) error {
+	if s.Len() == 0 {
+		return nil
+	}
+	return cfg.CheckKey(s.keyKind, "while events are held", "rebuild the read model; you can change it once they are handled")
+}
+
 // Known returns the entry that the set has for an event, or else e. With Config.Parallel, a held event can be delivered again.
 func (s *Set) Known(e Event) Event {
 	i, isFound := s.find(e.At)
@@ -149,7 +177,7 @@ func (s *Set) Known(e Event) Event {
 // nothing. The record of s must list exactly its events.
 func (s *Set) Without(key string, n int) *Set {
 	var changes []Event
-	for _, e := range s.First(key, n) {
+	for _, e := range s.firstOf(key, n) {
 		changes = append(changes, Event{At: e.At, IsReleased: true})
 	}
 	next := s.with(changes...)
@@ -170,7 +198,7 @@ func refTo(record eventstore.Checkpoint) checkpoints.HeldRef {
 
 // with returns the set after some changes, without a record and a reference.
 func (s *Set) with(changes ...Event) *Set {
-	next := &Set{events: slices.Clone(s.events), first: make(map[string]int)}
+	next := &Set{events: slices.Clone(s.events), first: make(map[string]int), keyKind: s.keyKind}
 	for _, change := range changes {
 		i, isFound := next.find(change.At)
 		switch {

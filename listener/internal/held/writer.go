@@ -3,6 +3,7 @@ package held
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 
@@ -18,6 +19,8 @@ type Writer struct {
 	cfg *settings.Settings
 	log *Log
 	end eventstore.Checkpoint // at the last record, unless another instance has written one
+
+	isListed bool // Failures finds the records of the partition
 }
 
 // NewWriter makes no request. Call Continue first.
@@ -25,8 +28,12 @@ func NewWriter(log *Log) *Writer { return &Writer{cfg: log.cfg, log: log} }
 
 // Continue returns the events of the stored state when a run begins, and makes the last record list them.
 func (w *Writer) Continue(ctx context.Context, stored checkpoints.HeldRef) (*Set, error) {
-	w.log.last.Store(nil) // the server may have been restored
+	w.log.last.Store(nil) // so that a run never begins with a record that was deleted
+	w.isListed = false
 	set, err := w.log.Named(ctx, stored)
+	if err == nil {
+		err = set.CheckKey(w.cfg)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -34,13 +41,23 @@ func (w *Writer) Continue(ctx context.Context, stored checkpoints.HeldRef) (*Set
 		return set, nil
 	}
 	last, err := w.makeLast(ctx, set)
-	if err == nil && w.cfg.IsPartition() {
-		err = w.log.notePartitions(ctx)
+	if err == nil && set.Len() > 0 {
+		err = w.listPartition(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return set.recordedAt(last), nil
+}
+
+// listPartition is called only once a partition holds events, so that a listener that never does needs no right to write.
+func (w *Writer) listPartition(ctx context.Context) error {
+	if w.isListed || !w.cfg.IsPartition() {
+		return nil
+	}
+	err := w.log.notePartitions(ctx)
+	w.isListed = err == nil
+	return err
 }
 
 // recordedAt returns the same events with the same reference, after a record has listed exactly them.
@@ -77,17 +94,24 @@ func (w *Writer) makeLast(ctx context.Context, set *Set) (eventstore.Checkpoint,
 
 // Record stores new or changed events, and returns the set that counts once its reference is committed.
 func (w *Writer) Record(ctx context.Context, set *Set, changes ...Event) (*Set, error) {
-	previous := set.record
-	if set.Len() == 0 { // a new chain keeps readers from going through the old one
-		previous = eventstore.Start
-	}
-	at, err := w.append(ctx, previous, slices.Concat(set.unrecorded, changes)...)
+	err := w.listPartition(ctx)
 	if err != nil {
-		return nil, err
+		return nil, errkind.StoreError(fmt.Errorf("record the held events: %w", err))
+	}
+	at := set.record
+	if set.Len() == 0 { // a new chain keeps readers from going through the old one
+		at = eventstore.Start
+	}
+	for chunk := range slices.Chunk(slices.Concat(set.unrecorded, changes), maxChanges) {
+		at, err = w.append(ctx, at, chunk...)
+		if err != nil {
+			return nil, err
+		}
 	}
 	next := set.with(changes...)
 	next.record = at
 	next.ref = refTo(at)
+	next.keyKind = w.cfg.KeyKind()
 	return next, nil
 }
 

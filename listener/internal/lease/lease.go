@@ -17,6 +17,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
@@ -25,13 +26,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-const (
-	// shortWait is how long a listener waits for the lease before it says so. The wait after another instance has stopped is
-	// shorter as a rule.
-	shortWait = time.Second
-	// turnMemory is how long an instance that has had its turn lets other standbys go first.
-	turnMemory = 10 * time.Minute
-)
+// shortWait is how long a listener waits for the lease before it says so. The wait after another instance has stopped is shorter
+// as a rule.
+const shortWait = time.Second
 
 // Work is what the runner does.
 type Work struct {
@@ -54,6 +51,10 @@ type Holder struct {
 	hadLease  bool      // it has acquired the lease before, in any call of Run
 	hasWaited bool      // it was a standby in this call of Run
 	gaveWay   time.Time // when it last offered the lease after working; zero if it never has
+
+	mu         sync.Mutex // guards the fields below
+	loan       *loan      // nil while Run does not have the lease
+	onAcquired func()     // ends the wait of Borrow for a lease of its own; may be nil
 }
 
 // New makes no request.
@@ -72,9 +73,10 @@ func (h *Holder) Run(ctx context.Context) error {
 	for {
 		began := time.Now()
 		err := h.hold(ctx)
-		if errors.Is(err, errkind.ErrPartitions) && h.hasWaited {
-			// A new release has split the listener while this instance stood by. The rolling deployment is about to replace it,
-			// so it keeps standing by instead of failing.
+		isOtherConfig := errors.Is(err, errkind.ErrPartitions) || errors.Is(err, errkind.ErrKey)
+		if isOtherConfig && h.hasWaited {
+			// The active instance has stored a state that this one cannot continue. A rolling deployment is about to replace one of
+			// the two, so this one keeps standing by instead of failing.
 			err = fmt.Errorf("%w: %w", errkind.ErrNoLease, err)
 		}
 		if h.givesWay(err) {
@@ -111,7 +113,7 @@ func (h *Holder) hold(ctx context.Context) error {
 	if err != nil {
 		return h.wrapAcquireError(err)
 	}
-	if time.Since(began) > shortWait && time.Since(h.gaveWay) < turnMemory { // another standby may not have tried yet
+	if time.Since(began) > shortWait && time.Since(h.gaveWay) < timing.Turn { // another standby may not have tried yet
 		release(ctx, lease)
 		return errkind.ErrGiveWay
 	}
@@ -130,12 +132,14 @@ func (h *Holder) hold(ctx context.Context) error {
 	h.problems.Solved(problems.RenewFails)
 
 	leased, stopRenewing := h.startRenewing(ctx, lease, requested)
+	stopLending := h.lend(leased)
 	err = h.work.Follow(leased, lease)
 	isTemporary := err == nil || errkind.IsStoreError(err) || errors.Is(err, errkind.ErrCheckpointMoved)
 	if isTemporary && errors.Is(context.Cause(leased), errkind.ErrNoLease) { // it came just as the lease was lost
 		err = context.Cause(leased)
 	}
 	stopRenewing()
+	stopLending()
 
 	if h.givesWay(err) {
 		h.gaveWay = time.Now()
@@ -152,17 +156,7 @@ func (h *Holder) acquire(ctx context.Context) (settings.Lease, error) {
 	h.problems.SetLeaseOwner("", time.Time{})
 	ctx, cancel := context.WithCancel(ctx)
 	var reporter sync.WaitGroup
-	reporter.Go(func() {
-		for wait := shortWait; pause.For(ctx, wait) == nil; wait = time.Minute {
-			// These problems are those of the other instance now.
-			h.problems.Forget(problems.HandlerFails, problems.HoldsTooMany, problems.StoreFails, problems.EventsHeld)
-			h.problems.Report(problems.LeaseTaken, nil)
-			h.hasWaited = true
-			if !h.hadLease {
-				h.work.AskForTurn(ctx)
-			}
-		}
-	})
+	reporter.Go(func() { h.standBy(ctx) })
 	// A listener that has had the lease does not reclaim it. Otherwise two running instances with the same owner would take it
 	// from each other forever.
 	call := acquireCall{mayReclaim: h.cfg.ReclaimLease && !h.hadLease, problems: h.problems}
@@ -176,6 +170,48 @@ func (h *Holder) acquire(ctx context.Context) (settings.Lease, error) {
 	h.hadLease = true
 	h.problems.Solved(problems.LeaseTaken)
 	return lease, nil
+}
+
+// standBy says why this instance waits, until ctx ends.
+func (h *Holder) standBy(ctx context.Context) {
+	var askedAt time.Time
+	for wait := shortWait; pause.For(ctx, wait) == nil; wait = max(h.cfg.LeaseTTL, shortWait) {
+		h.hasWaited = true
+		// These problems are those of the other instance now.
+		h.problems.Forget(problems.HandlerFails, problems.HoldsTooMany, problems.EventsHeld)
+		err := h.checkStore(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil:
+			h.problems.Forget(problems.LeaseTaken)
+			h.tracker.NoteProblem(problems.LeaseFails, err)
+			continue
+		}
+		h.problems.Forget(problems.StoreFails)
+		h.problems.Report(problems.LeaseTaken, nil)
+		if !h.hadLease && time.Since(askedAt) >= time.Minute {
+			askedAt = time.Now()
+			h.work.AskForTurn(ctx)
+		}
+	}
+}
+
+// checkStore tells a store that does not answer from a lease that is taken, because Acquire blocks in both cases.
+func (h *Holder) checkStore(ctx context.Context) error {
+	if h.problems.KnowsLeaseOwner() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(bookkeeping.Mark(ctx), max(h.cfg.LeaseTTL/3, shortWait))
+	defer cancel()
+	err := invoke.Handler(func() error { // no caller could recover from a panic of the store in this goroutine
+		_, err := h.cfg.Store.Load(ctx, h.cfg.CheckpointName())
+		return err
+	})
+	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
+		return fmt.Errorf("the store does not answer: %w", err)
+	}
+	return nil
 }
 
 // wrapAcquireError adds errkind.ErrNoLease to an error that a retry can solve, such as a store that cannot be reached.

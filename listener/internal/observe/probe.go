@@ -27,6 +27,9 @@ type measurement struct {
 	finding
 }
 
+// errNoStart keeps CatchUp waiting, because an event that is written before the start is chosen is never handled.
+var errNoStart = errors.New("no instance has chosen its start yet, which is the end of the stream when Run subscribes")
+
 // CatchUp implements Listener.CatchUp.
 func (v *View) CatchUp(ctx context.Context) error {
 	err := v.catchUp(ctx)
@@ -73,6 +76,9 @@ func (v *View) catchUp(ctx context.Context) error {
 	for ctx.Err() == nil {
 		now := v.head.Tracker.Snapshot()
 		m, err := v.measure(ctx, v.loadModel)
+		if err == nil && m.model.At.Checkpoint.IsEnd() {
+			err = errNoStart
+		}
 		if err == nil {
 			goal = cmp.Or(goal, &m.finding)
 			err = v.lacks(ctx, &m, goal)
@@ -140,7 +146,7 @@ func ageOf(t time.Time) time.Duration { return max(0, time.Since(t).Round(time.M
 
 // failed adds to an error what this instance knows about the cause. The result does not match Status.LastError.
 func (v *View) failed(operation string, err error) error {
-	s := v.ownActivity().Status
+	s := v.OwnActivity().Status
 	facts := []string{"this instance is " + s.State.String(), s.Problem, s.Stuck}
 	if s.LastError != nil {
 		facts = append(facts, fmt.Sprintf("%.500s", s.LastError.Error()))

@@ -26,7 +26,10 @@ const (
 	outageMemory = 5 * time.Minute
 )
 
-var errReconnecting = errors.New("the client is reconnecting")
+var (
+	errReconnecting = errors.New("the client is reconnecting")
+	errNotLoaded    = errors.New("the store was not asked")
+)
 
 // Status implements Listener.Status.
 //
@@ -41,9 +44,9 @@ func (v *View) Activity() progress.Activity { return v.activity(func() bool { re
 func (v *View) activity(mustNotWait func() bool) progress.Activity {
 	if len(v.parts) == 0 {
 		v.refresh(mustNotWait)
-		return v.ownActivity()
+		return v.OwnActivity()
 	}
-	own := v.ownActivity()
+	own := v.OwnActivity()
 	if own.IsSubscribed {
 		return own
 	}
@@ -51,8 +54,8 @@ func (v *View) activity(mustNotWait func() bool) progress.Activity {
 	return own.WithModelOf(v.head.Tracker)
 }
 
-// ownActivity describes the runners of this instance, and makes no request.
-func (v *View) ownActivity() progress.Activity {
+// OwnActivity describes the runners of this instance, and makes no request.
+func (v *View) OwnActivity() progress.Activity {
 	if len(v.parts) == 0 {
 		return v.head.Tracker.Activity()
 	}
@@ -89,6 +92,7 @@ func (v *View) refresh(mustNotWait func() bool) {
 		defer end()
 		defer v.refreshing.Unlock()
 		_ = timing.WhileOpen(context.Background(), v.cfg.Client, func(ctx context.Context) error {
+			v.publish(ctx, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded }) // the server may work
 			v.refreshNow(ctx, &now)
 			return nil
 		})
@@ -106,8 +110,20 @@ func (v *View) knowsOfOutage() bool {
 
 func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == eventstore.Reconnecting }
 
-// refreshNow gives the tracker a measurement. v.refreshing must be locked.
+// refreshNow measures the read model, and notes how that went. v.refreshing must be locked.
 func (v *View) refreshNow(ctx context.Context, now *progress.Snapshot) {
+	began := time.Now()
+	err := v.publish(ctx, now, v.loadModel)
+	took := time.Since(began)
+	v.hasTimedOut = err != nil && took >= refreshTimeout/2
+	v.endedAt = time.Now()
+	v.state = now.Changed
+	v.freshUntil = time.Now().Add(max(refreshInterval, refreshRest*took))
+}
+
+// publish gives the tracker a measurement. If load fails it uses the last known model, so that Status.Behind still grows with new
+// events.
+func (v *View) publish(ctx context.Context, now *progress.Snapshot, load func(context.Context) (*progress.Model, error)) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
@@ -115,8 +131,8 @@ func (v *View) refreshNow(ctx context.Context, now *progress.Snapshot) {
 	m, err := v.measure(ctx, func(ctx context.Context) (model *progress.Model, _ error) {
 		ctx, cancel := context.WithTimeout(ctx, refreshTimeout/2)
 		defer cancel()
-		model, loadErr = v.loadModel(ctx)
-		if loadErr != nil { // with the last known model, Status.Behind still grows with new events
+		model, loadErr = load(ctx)
+		if loadErr != nil {
 			model = cmp.Or(now.Model(), &progress.Model{At: history.Point{Checkpoint: v.cfg.From}, Held: held.None})
 		}
 		if v.isReconnecting() {
@@ -125,11 +141,7 @@ func (v *View) refreshNow(ctx context.Context, now *progress.Snapshot) {
 		return model, nil
 	})
 	v.head.Tracker.NoteMeasured(now, v.summarize(&m, began, err))
-	took := time.Since(began)
-	v.hasTimedOut = cmp.Or(loadErr, err) != nil && took >= refreshTimeout/2
-	v.endedAt = time.Now()
-	v.state = now.Changed
-	v.freshUntil = time.Now().Add(max(refreshInterval, refreshRest*took))
+	return cmp.Or(loadErr, err)
 }
 
 // summarize returns what the tracker keeps of a measurement.

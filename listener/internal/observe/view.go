@@ -74,9 +74,6 @@ type Position struct {
 	log *held.Log
 }
 
-// HoldsEvents reports whether Held has any events.
-func (p *Position) HoldsEvents() bool { return p.ref.IsSet }
-
 // Held returns the held events. For a position from the store, that can take a request.
 func (p *Position) Held(ctx context.Context) (*held.Set, error) {
 	if p.set != nil {
@@ -116,11 +113,7 @@ func (v *View) loadModel(ctx context.Context) (*progress.Model, error) {
 		return nil, err
 	}
 	if !whole.Layout.IsSplit() {
-		set, err := v.head.Held.Named(ctx, whole.Held)
-		if err != nil {
-			return nil, err
-		}
-		return &progress.Model{At: whole.At, Held: set}, nil
+		return v.modelAt(ctx, &Position{At: whole.At, ref: whole.Held, log: v.head.Held})
 	}
 	points := make([]history.Point, len(v.parts))
 	sets := make([]*held.Set, len(v.parts))
@@ -148,7 +141,18 @@ func (v *View) loadOne(ctx context.Context, r Runner, loadWhole func(context.Con
 	if err != nil {
 		return nil, err
 	}
+	return v.modelAt(ctx, &p)
+}
+
+// modelAt refuses held events that this instance could not continue. Otherwise a rollout would take it for ready, and stop the
+// instances that can. A listener that only observes does not depend on their keys.
+func (v *View) modelAt(ctx context.Context, p *Position) (*progress.Model, error) {
 	set, err := p.Held(ctx)
+	now := v.head.Tracker.Snapshot()
+	wasStarted := now.IsRunning || now.RunErr != nil
+	if err == nil && wasStarted {
+		err = set.CheckKey(v.cfg)
+	}
 	if err != nil {
 		return nil, err
 	}

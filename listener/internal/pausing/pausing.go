@@ -47,6 +47,13 @@ func (s *Switch) IsPaused() bool {
 	return s.isPaused()
 }
 
+// IsDelivering reports whether a delivery has begun and not ended. During a pause, the handler is then finishing its call.
+func (s *Switch) IsDelivering() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stopDelivery != nil
+}
+
 type insideKey struct{ s *Switch }
 
 // MarkInside marks the context for handlers. A method that is called with it must not wait for the handler, because the handler

@@ -14,8 +14,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/logtopic"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
@@ -25,7 +27,8 @@ type Kind int
 
 // The problems.
 const (
-	LeaseTaken Kind = iota
+	ServerFails Kind = iota
+	LeaseTaken
 	LeaseFails
 	StoreFails
 	StreamFails
@@ -53,6 +56,7 @@ var texts = [kinds]struct{ what, next string }{
 	LeaseTaken:   {"the listener waits for the lease", "the listener will start once it has acquired the lease"},
 	LeaseFails:   {"this instance has no lease", "the listener handles no events until it has acquired the lease"},
 	StreamFails:  {"the stream cannot be followed", "the listener keeps trying to resubscribe"},
+	ServerFails:  {"the event store cannot be reached", "the client keeps trying to reconnect"},
 	StreamEmpty:  {"the stream has no events", "the listener waits for the first event"},
 }
 
@@ -124,6 +128,43 @@ func (l *List) StoreFailedAt() time.Time {
 		return l.reported[LeaseFails]
 	}
 	return time.Time{}
+}
+
+// Lasts returns for how long a problem has existed, or 0.
+func (l *List) Lasts(p Kind) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.Has(p) {
+		return 0
+	}
+	return time.Since(l.since[p])
+}
+
+// KnowsLeaseOwner reports whether the store has recently said who has the lease.
+func (l *List) KnowsLeaseOwner() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return time.Now().Before(l.leaseUntil)
+}
+
+// serverCheck is how often WatchServer looks at the client.
+const serverCheck = 5 * time.Second
+
+// WatchServer reports ServerFails while the client has no connection, until ctx ends. Nothing else would, because a subscription
+// waits for the next connection without an error. A quick reconnect is no problem.
+func (l *List) WatchServer(ctx context.Context) {
+	wasDown := false
+	for pause.For(ctx, serverCheck) == nil {
+		state := l.cfg.Client.State()
+		isDown := state.Phase == eventstore.Reconnecting
+		switch {
+		case !isDown:
+			l.Solved(ServerFails)
+		case wasDown:
+			l.Report(ServerFails, state.Err)
+		}
+		wasDown = isDown
+	}
 }
 
 // SetEvent names the event of a problem that is about to be reported.

@@ -176,6 +176,7 @@ func (t *Tracker) useSource(sub settings.Source) {
 	t.sub = sub
 	t.now.IsSubscribed = sub != nil
 	t.now.measured = nil
+	t.trend = nil
 	t.backlog = next
 }
 
@@ -202,6 +203,7 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 		}
 		t.mu.Lock()
 		t.backlog.end = end
+		t.noteTrend()
 		t.mu.Unlock()
 	}
 }

@@ -37,6 +37,7 @@ type Tracker struct {
 	rate                       rate
 	speed                      speed
 	backlog                    backlog
+	trend                      []lag // of the last strainTime, while the runner has not caught up
 }
 
 // Snapshot is what other parts can observe of a runner.

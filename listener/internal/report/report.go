@@ -17,12 +17,14 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/observe"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
 const (
 	reportInterval = 2 * time.Second  // shorter than the time for which "eventstore status" watches a listener
+	calmBehind     = reportInterval   // up to which a listener under constant writes counts as caught up
 	reportRecheck  = 10 * time.Second // how often an instance without a change reads the last report
 	reportLimit    = 10 * time.Second // for one report
 	lastReport     = time.Second      // how long the reports may delay the end of Run
@@ -33,9 +35,11 @@ type reporter struct {
 	cfg  *settings.Settings
 	view *observe.View
 
-	reported activity  // at the last report, even if that was left to another instance
-	checked  time.Time // when that was, or when the last report was read
-	failing  throttle.Reminder
+	reported   activity    // at the last report, even if that was left to another instance
+	checked    time.Time   // when that was, or when the last report was read
+	seen       observation // the last one
+	observedAt time.Time
+	failing    throttle.Reminder
 }
 
 // activity is what causes a report when it changes.
@@ -90,7 +94,16 @@ func AfterReset(ctx context.Context, v *observe.View, at eventstore.Checkpoint) 
 	r.write(ctx, &seen, true)
 }
 
+// reportChange reports what has changed. The progress of a listener that has caught up is reported only every
+// checkpoints.CalmReportInterval, because reports would otherwise be as many as its events.
 func (r *reporter) reportChange(ctx context.Context) {
+	if r.isCalm() {
+		if time.Since(r.checked) >= reportRecheck {
+			r.write(ctx, &r.seen, false)
+			r.checked = time.Now()
+		}
+		return
+	}
 	seen := observeListener(r.view)
 	s := &seen.status
 	isIdle := seen.State == "" && !seen.isBusy && seen.Problem == r.reported.problem && seen.handled == r.reported.handled
@@ -103,7 +116,10 @@ func (r *reporter) reportChange(ctx context.Context) {
 		seen.State = checkpoints.Waiting
 	case isIdle && r.reported.state == checkpoints.CaughtUp: // it is passing events that are left out, or reconnecting
 		seen.State = checkpoints.CaughtUp
+	case seen.State == "" && seen.at != nil && keepsUp(s):
+		seen.State, seen.Progress, seen.Remaining = checkpoints.CaughtUp, 0, 0
 	}
+	r.observedAt = time.Now()
 	now := activity{handled: seen.handled, since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}
 	if seen.State != checkpoints.CaughtUp {
 		now.at = s.Checkpoint
@@ -112,6 +128,7 @@ func (r *reporter) reportChange(ctx context.Context) {
 		now.failures = s.Failures
 	}
 	hasChanged := now != r.reported
+	r.seen = seen
 	isDue := hasChanged || time.Since(r.checked) >= reportRecheck
 	if !isDue {
 		return
@@ -120,6 +137,21 @@ func (r *reporter) reportChange(ctx context.Context) {
 	if isWritten {
 		r.reported, r.checked = now, time.Now()
 	}
+}
+
+// isCalm reports whether the last report said that all is well, and still holds as far as this instance can tell without a request.
+func (r *reporter) isCalm() bool {
+	wasCalm := r.reported.state == checkpoints.CaughtUp && r.reported.problem == ""
+	if !wasCalm || time.Since(r.observedAt) >= checkpoints.CalmReportInterval {
+		return false
+	}
+	s := r.view.OwnActivity().Status
+	isReporter := r.cfg.Partitions == 0 || r.view.Head().Tracker.Snapshot().Crew.Reports
+	return isReporter && s.Since.Equal(r.reported.since) && keepsUp(&s)
+}
+
+func keepsUp(s *progress.Status) bool {
+	return s.State == progress.Following && s.Problem == "" && s.Behind < calmBehind
 }
 
 // write is replaceLast with a time limit. It logs an error, and reports whether there was none.

@@ -20,6 +20,7 @@ import (
 const (
 	maxHeldKeys   = 100
 	maxHeldEvents = 10_000
+	maxHeldAtOnce = 1000 // in one commit, which waits for their records
 )
 
 var errFull = fmt.Errorf("the listener holds at most %d keys and %d events", maxHeldKeys, maxHeldEvents)
@@ -38,25 +39,31 @@ type holder struct {
 	busy      chan struct{}
 	writer    *held.Writer
 	retrySize int             // how many events the next retry may handle
+	largest   int             // size of the largest event that a retry has read
 	untried   []string        // the keys that the current round of retries has not finished
 	hasFailed map[string]bool // the keys whose error this run has recorded
 	isProbed  bool            // the store keeps suffixes
 }
 
-// heldChange is a change of the held events and the checkpoint.
+// heldChange is a change of the held events, together with the events that the handler gets in the same commit.
 type heldChange struct {
 	expected states.Expected
-	to       history.Point
-	released []eventstore.ResolvedEvent  // for the handler, which gets at least one of them
-	set      func(handled int) *held.Set // the held events afterwards
+	events   []eventstore.ResolvedEvent // for the handler, which may stop after any of them; can be empty
+	// finish is called with the number that it has handled. It returns the position and the held events to commit.
+	finish func(ctx context.Context, handled int) (history.Point, *held.Set, error)
 }
 
-func always(set *held.Set) func(int) *held.Set { return func(int) *held.Set { return set } }
+// changeTo returns the finish of a change that does not depend on the handler.
+func changeTo(at history.Point, set *held.Set) func(context.Context, int) (history.Point, *held.Set, error) {
+	return func(context.Context, int) (history.Point, *held.Set, error) { return at, set, nil }
+}
 
-// heldCommitter is a sink with transactions.
+// heldCommitter is a sink with transactions. Both methods make the whole change or none of it.
 type heldCommitter interface {
-	// commitHeld makes the whole change or none of it.
+	// commitHeld makes one attempt.
 	commitHeld(ctx context.Context, c *heldChange) (result, error)
+	// applyHeld takes as many of the events as sink.apply would, and also fails only for the first.
+	applyHeld(ctx, deliveryCtx context.Context, c *heldChange) (result, error)
 }
 
 func (h *holder) lock()   { h.busy <- struct{}{} }
@@ -102,36 +109,75 @@ func (h *holder) keyOf(e *eventstore.ResolvedEvent) (key string, err error) {
 	return settings.StoredKey(key), nil
 }
 
-// holdLater holds the first events of a step if their keys are held. Otherwise it returns how many are free.
-func (h *holder) holdLater(ctx context.Context, s *step) (_ result, free int, _ error) {
+// sorted is the beginning of a batch, divided by whether the keys are held.
+type sorted struct {
+	free        []eventstore.ResolvedEvent
+	later       []held.Event // of held keys
+	laterBefore []int        // how many of those precede each free event
+}
+
+// sort divides as many events as there is room for. If it returns free events, the batch begins with one, because the failure of
+// a step is that of its first event.
+func (h *holder) sort(events []eventstore.ResolvedEvent) (s sorted, _ error) {
+	set := h.set.Load()
+	room := min(maxHeldAtOnce, maxHeldEvents-set.Len())
+	for i := range events {
+		key, err := h.keyOf(&events[i])
+		isHeld := err == nil && set.Has(key)
+		switch {
+		case err != nil && i == 0:
+			return s, err
+		case isHeld && len(s.later) < room:
+			s.later = append(s.later, set.Known(held.NewEvent(&events[i], key)))
+		case isHeld && i == 0:
+			return s, errFull
+		case isHeld, err != nil, i > 0 && len(s.free) == 0:
+			return s, nil //nolint:nilerr // the next step begins with that event
+		default:
+			s.free = append(s.free, events[i])
+			s.laterBefore = append(s.laterBefore, len(s.later))
+		}
+	}
+	return s, nil
+}
+
+// holdLater holds the events of a step whose keys are held, and passes the others between them to the sink. One commit has both,
+// so that a held key does not end a batch. If the first events have no held key, it only returns how many those are.
+func (h *holder) holdLater(ctx, deliveryCtx context.Context, s *step) (_ result, free int, _ error) {
 	h.lock()
 	defer h.unlock()
-	set := h.set.Load()
-	room := min(held.MaxChanges, maxHeldEvents-set.Len())
-	var changes []held.Event
-	for i := range s.events {
-		key, err := h.keyOf(&s.events[i])
-		if err != nil && i == 0 {
-			return result{}, 0, err
-		}
-		isFree := err == nil && !set.Has(key)
-		if isFree && len(changes) == 0 {
-			free++
-			continue
-		}
-		if err != nil || isFree || free > 0 || len(changes) >= room {
-			break
-		}
-		changes = append(changes, set.Known(held.NewEvent(&s.events[i], key)))
-	}
+	batch, err := h.sort(s.events)
 	switch {
-	case free > 0:
-		return result{}, free, nil
-	case len(changes) == 0:
-		return result{}, 0, errFull
+	case err != nil, len(batch.later) == 0:
+		return result{}, len(batch.free), err
+	case len(batch.free) == 0:
+		p, err := h.hold(ctx, s, batch.later)
+		return p, 0, err
 	}
-	p, err := h.hold(ctx, s, changes)
-	return p, 0, err
+
+	// The record must list no event after the position, because a retry would release it, and the next run would deliver it again.
+	// So it is written only when it is known how far the handler has got.
+	var passed int
+	change := &heldChange{expected: s.expected(), events: batch.free}
+	change.finish = func(ctx context.Context, handled int) (_ history.Point, next *held.Set, err error) {
+		later := batch.later
+		if handled < len(batch.free) {
+			later = later[:batch.laterBefore[handled]]
+		}
+		passed = handled + len(later)
+		next = h.set.Load()
+		if len(later) > 0 {
+			next, err = h.writer.Record(ctx, next, later...)
+		}
+		return history.After(&s.events[passed-1]), next, err
+	}
+	p, err := h.commit(ctx, s.sink, change, func(tx heldCommitter) (result, error) { return tx.applyHeld(ctx, deliveryCtx, change) })
+	if err != nil {
+		return result{}, 0, err
+	}
+	p.events = passed
+	p.own = batch.free[:p.handled]
+	return p, 0, nil
 }
 
 // holdFailed holds the first event of a step after its last attempt.
@@ -171,33 +217,40 @@ func (h *holder) hold(ctx context.Context, s *step, events []held.Event) (result
 	if err != nil {
 		return result{}, err
 	}
-	p, err := h.commit(ctx, s.sink, &heldChange{expected: s.expected(), to: history.After(&s.events[len(events)-1]), set: always(next)})
+	p, err := h.commitOnce(ctx, s.sink, &heldChange{expected: s.expected(), finish: changeTo(history.After(&s.events[len(events)-1]), next)})
 	p.events = len(events)
 	return p, err
 }
 
-// commit makes a change. Without transactions, the next save stores it.
-func (h *holder) commit(ctx context.Context, to sink, c *heldChange) (p result, err error) {
+func (h *holder) commitOnce(ctx context.Context, to sink, c *heldChange) (result, error) {
+	return h.commit(ctx, to, c, func(tx heldCommitter) (result, error) { return tx.commitHeld(ctx, c) })
+}
+
+// commit makes a change, through inTx if the sink has transactions. Otherwise the next save stores it.
+func (h *holder) commit(ctx context.Context, to sink, c *heldChange, inTx func(heldCommitter) (result, error)) (p result, err error) {
 	tx, isTx := to.(heldCommitter)
-	switch {
-	case isTx:
+	if isTx {
 		// The watcher must not compare the reference while it changes. After a failure it compares the old one again, and so
 		// notices a commit that took effect although its reply was lost.
 		stored := h.storedRef.Swap(nil)
-		p, err = tx.commitHeld(ctx, c)
+		p, err = inTx(tx)
 		if err == nil {
-			committed := p.held
+			committed := p.held.Ref()
 			stored = &committed
 		}
 		h.storedRef.Store(stored)
-	case len(c.released) > 0:
-		p, err = to.apply(ctx, ctx, c.expected, c.released)
+	} else {
+		if len(c.events) > 0 {
+			p, err = to.apply(ctx, ctx, c.expected, c.events)
+		}
+		if err == nil {
+			p.point, p.held, err = c.finish(ctx, p.handled)
+		}
 	}
 	if err != nil {
 		return result{}, err
 	}
-	h.publish(c.set(p.handled))
-	p.point = c.to
+	h.publish(p.held)
 	return p, nil
 }
 

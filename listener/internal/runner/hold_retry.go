@@ -6,7 +6,9 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/held"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
 )
@@ -69,12 +71,16 @@ func (r *run) retryHeld(ctx context.Context) error {
 func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err error) {
 	h, began := r.holder, time.Now()
 	set := h.set.Load()
-	events := set.First(key, min(h.retrySize, held.MaxChanges, r.cfg.SaveEvery))
+	events := set.First(key, min(h.retrySize, r.cfg.SaveEvery), maxTxBytes, h.largest)
 	h.retrySize = 1
-	change := &heldChange{expected: r.expected(), to: r.point, set: func(handled int) *held.Set {
-		return set.Without(key, max(handled, 1)) // the handler does not get an event that was removed
-	}}
-	change.released, err = h.writer.ReadAgain(r.deliveryCtx, set, events)
+	change := &heldChange{expected: r.expected()}
+	change.finish = func(_ context.Context, handled int) (history.Point, *held.Set, error) {
+		return r.point, set.Without(key, max(handled, 1)), nil // the handler does not get an event that is dropped
+	}
+	change.events, err = h.writer.ReadAgain(r.deliveryCtx, set, events)
+	for i := range change.events {
+		h.largest = max(h.largest, eventinfo.Size(&change.events[i]))
+	}
 	if err == nil {
 		err = r.changeHeld(ctx, change)
 	}
@@ -110,7 +116,7 @@ func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err err
 
 // changeHeld commits a change that does not move the checkpoint.
 func (r *run) changeHeld(ctx context.Context, c *heldChange) error {
-	p, err := r.holder.commit(ctx, r.sink, c)
+	p, err := r.holder.commitOnce(ctx, r.sink, c)
 	if err != nil {
 		return err
 	}
@@ -144,7 +150,7 @@ func (r *run) noteFailedRetry(ctx context.Context, e *held.Event, failure error)
 	}
 	next, err := h.writer.Record(ctx, h.set.Load(), failed)
 	if err == nil {
-		err = r.changeHeld(ctx, &heldChange{expected: r.expected(), to: r.point, set: always(next)})
+		err = r.changeHeld(ctx, &heldChange{expected: r.expected(), finish: changeTo(r.point, next)})
 	}
 	h.hasFailed[e.Key] = err == nil
 	if err != nil {

@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
-	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -27,23 +25,6 @@ type PatchConfig struct {
 
 // patchHandler is listener.Handler.
 type patchHandler = func(context.Context, eventstore.ResolvedEvent) error
-
-// Patch implements Listener.RunPatch during a pause. checkpoint is the one that Pause returns.
-func (r *Runner) Patch(
-	ctx context.Context, cfg PatchConfig, checkpoint eventstore.Checkpoint, h func(context.Context, eventstore.ResolvedEvent) error,
-) (eventstore.Checkpoint, error) {
-	p := patch{
-		Runner: r, name: cfg.Name, savedAt: time.Now(),
-		at: checkpoints.WithoutSuffix(cfg.From), until: checkpoints.WithoutSuffix(cfg.Until),
-	}
-	var err error
-	if r.cfg.Partitions > 0 && cfg.Until.IsStart() {
-		err = p.runToEachPartition(ctx, checkpoint, h)
-	} else {
-		err = p.run(ctx, checkpoint, h)
-	}
-	return p.at, err
-}
 
 // patch is the state of one call of RunPatch.
 //
@@ -66,23 +47,15 @@ func (p *patch) progressName() string { return p.cfg.Name + "/patch/" + p.name }
 
 func (p *patch) untilName() string { return p.cfg.Name + "/patch-until/" + p.name }
 
-// runToEachPartition passes h the events that their own partitions have passed.
-func (p *patch) runToEachPartition(ctx context.Context, earliest eventstore.Checkpoint, h patchHandler) error {
-	positions, err := p.keeper.Positions(ctx)
-	if err != nil {
-		return err
-	}
-	latest := earliest
-	for _, at := range positions {
-		latest = ordering.Later(latest, at)
-	}
-	return p.run(ctx, latest, func(ctx context.Context, e eventstore.ResolvedEvent) error {
+// upToEachPartition passes h only the events that their own partitions have passed.
+func (p *patch) upToEachPartition(positions []eventstore.Checkpoint, h patchHandler) patchHandler {
+	return func(ctx context.Context, e eventstore.ResolvedEvent) error {
 		number := p.cfg.PartitionFor(e)
 		if number == settings.NoPartition || !eventinfo.IsPassed(&e, positions[number]) {
 			return nil
 		}
 		return h(ctx, e)
-	})
+	}
 }
 
 // run handles the events of the range. checkpoint is that of the listener.

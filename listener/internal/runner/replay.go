@@ -71,7 +71,7 @@ func (r *replay) run(ctx context.Context) (err error) {
 		}
 		if err == nil {
 			isReplaced := record.Event.Link.Number < newest[failedName(&record.Failure)]
-			err = r.replayNext(ctx, &record.Failure, record.IsVoid || isReplaced)
+			err = r.replayNext(ctx, &record, record.IsVoid || isReplaced)
 		}
 		if err != nil {
 			return errors.Join(err, r.saveAndTruncate(ctx))
@@ -147,7 +147,8 @@ func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 	}
 }
 
-func (r *replay) replayNext(ctx context.Context, f *skipped.Failure, isVoid bool) error {
+func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid bool) error {
+	f := &record.Failure
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
@@ -163,6 +164,9 @@ func (r *replay) replayNext(ctx context.Context, f *skipped.Failure, isVoid bool
 		return nil
 	}
 	order, err := f.Event.Checkpoint().Compare(r.point.Checkpoint)
+	if err == nil && order > 0 && !isVoid {
+		isVoid, err = r.failures.IsExcluded(ctx, record)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -208,7 +212,7 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 			return err
 		}
 		if r.hasForeign { // truncation cannot remove them
-			err := r.failures.MakeVoid(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
+			_, err := r.failures.MakeVoid(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {
 				return err
 			}

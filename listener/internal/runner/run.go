@@ -50,7 +50,6 @@ type run struct {
 }
 
 func (r *Runner) newRun(deliveryCtx context.Context, store settings.Store, to sink, own *states.Own) *run {
-	_, isLeased := store.(settings.Lease)
 	layout := own.Expected().Layout
 	saved := &lastSaved{cfg: r.cfg, layout: layout, store: store, holder: r.holder}
 	if own.Missing == nil {
@@ -58,7 +57,7 @@ func (r *Runner) newRun(deliveryCtx context.Context, store settings.Store, to si
 	}
 	return &run{
 		Runner: r, sink: to, saved: saved, layout: layout, point: own.At, savedAt: time.Now(), passedAt: time.Now(),
-		sharesLease: isLeased && !checkpoints.IsShard(r.cfg.Store),
+		sharesLease: r.isOpenToOthers(store),
 		deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {},
 	}
 }
@@ -200,13 +199,21 @@ func (r *run) voidFailures(ctx context.Context) error {
 	if r.cfg.OnFailure.Stream == "" || checkpoints.IsShard(r.cfg.Store) {
 		return nil
 	}
-	before, err := r.failures.EndAhead(ctx, r.point.Checkpoint)
-	if err == nil && before > 0 {
+	ahead, err := r.failures.FindAhead(ctx, r.point.Checkpoint)
+	var previous string
+	if err == nil && ahead.End > 0 {
 		// With transactions, this happens under the lock of the state and from the stored position. Otherwise another process
 		// could pass a skipped event in between, and its record would be void although nobody gets the event again.
-		_, err = r.sink.skipTo(ctx, r.expected(), r.point, func(ctx context.Context, at eventstore.Checkpoint) error {
-			return r.failures.MakeVoid(ctx, before, at)
+		_, err = r.sink.skipTo(ctx, r.expected(), r.point, func(ctx context.Context, at eventstore.Checkpoint) (err error) {
+			previous, err = r.failures.MakeVoid(ctx, ahead.End, at)
+			return err
 		})
+	}
+	if err == nil && ahead.Count > 0 {
+		r.cfg.Logger.WarnContext(ctx, "a listener makes failure records void, because it starts before their events",
+			slog.String("listener", r.cfg.Name), slog.Int("records", ahead.Count), slog.String("stream", r.failures.Stream()),
+			slog.String("advice", "this is normal after a rebuild or a crash; if another read model has the same Config.Name, rename "+
+				"this one, and set voidFailures in the metadata of the stream back to "+previous))
 	}
 	switch {
 	case err == nil, finalError(ctx, err) != nil, errors.Is(err, eventstore.ErrClosed):

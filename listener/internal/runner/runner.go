@@ -53,9 +53,10 @@ type Runner struct {
 	sinks   *sinks
 	holder  *holder
 
-	host    Host                // of the present call of Run
-	saves   calls               // of the checkpoint
-	trouble resubscribe.Trouble // of the subscriptions and leases
+	host       Host                // of the present call of Run
+	saves      calls               // of the checkpoint
+	trouble    resubscribe.Trouble // of the subscriptions and leases
+	strainedAt time.Time           // when it last offered the lease because of a strain
 }
 
 // Host is what the caller of Run provides. Any field may be nil.
@@ -112,7 +113,7 @@ func (r *Runner) follow(ctx context.Context, store settings.Store) error {
 			return nil //nolint:nilerr // Run returns nil when ctx has ended
 		}
 		began := time.Now()
-		err, saveErr := r.runOnce(ctx, deliveryCtx, store, to)
+		err, saveErr := r.runUnlessStrained(ctx, deliveryCtx, store, to)
 		wasPaused := r.pauses.EndDelivery(ctx, err, saveErr)
 		if wasPaused {
 			if saveErr != nil {
@@ -253,7 +254,11 @@ func (r *run) subscribe(ctx context.Context, end context.CancelCauseFunc) error 
 	if loaded.Checkpoint.IsEnd() {
 		r.point = trail.Identify(r.deliveryCtx)
 	}
-	r.tracker.NoteSubscribed(r.sub, r.point, loaded.Mark, connection)
+	published := r.point
+	if loaded.Checkpoint.IsEnd() { // until prepare has stored the start, a crash would lead to a later one
+		published = loaded
+	}
+	r.tracker.NoteSubscribed(r.sub, published, loaded.Mark, connection)
 	return nil
 }
 
@@ -271,6 +276,7 @@ func (r *run) prepare(ctx context.Context, own *states.Own) error {
 		if err != nil {
 			return err
 		}
+		r.tracker.MoveTo(r.point)
 	}
 	// The run may begin before an event that an earlier one has skipped. If it handled the event and crashed before making the
 	// record void, ReplayFailed would apply the event a second time.

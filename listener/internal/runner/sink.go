@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/held"
 	"github.com/goeventstore/eventstore/listener/internal/lease"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
 	"github.com/goeventstore/eventstore/listener/internal/progress"
@@ -39,12 +40,13 @@ type sink interface {
 
 // result is what handling, skipping or holding events has achieved.
 type result struct {
-	point   history.Point       // after the last of the events
-	events  int                 // that the checkpoint has passed
-	handled int                 // events, without those that were handled before, given up or held
-	givenUp int                 // events that were skipped after their last attempt
-	isSaved bool                // a transaction has stored the checkpoint
-	held    checkpoints.HeldRef // that the transaction has stored
+	point   history.Point              // after the last of the events
+	events  int                        // that the checkpoint has passed
+	handled int                        // events, without those that were handled before, given up or held
+	givenUp int                        // events that were skipped after their last attempt
+	isSaved bool                       // a transaction has stored the checkpoint
+	held    *held.Set                  // after a change of the held events; otherwise nil
+	own     []eventstore.ResolvedEvent // the handled events if held ones were between them; otherwise nil
 }
 
 // sinks makes the sinks of a runner, and has what outlasts each of them.

@@ -58,7 +58,8 @@ func (r *run) split(ctx context.Context) error {
 		return errkind.ErrCheckpointMoved
 	}
 	layout := checkpoints.Layout{Partitions: r.cfg.Partitions, First: epoch, Last: epoch + 1}
-	err = r.sink.replace(ctx, states.Entry{State: checkpoints.State{At: whole.At, Layout: layout}, Mark: r.point.Mark}, isWhole)
+	split := checkpoints.State{At: whole.At, Layout: layout, Key: r.cfg.KeyKind()}
+	err = r.sink.replace(ctx, states.Entry{State: split, Mark: r.point.Mark}, isWhole)
 	if err != nil {
 		return err
 	}

@@ -117,13 +117,13 @@ func (s *step) attempt(ctx, deliveryCtx context.Context) error {
 	return err
 }
 
-// apply passes the events to the sink, up to the first of a held key. If that is the very first, it holds events instead.
+// apply passes the events to the sink, apart from those of held keys.
 func (s *step) apply(ctx, deliveryCtx context.Context) (result, error) {
 	expected := s.expected()
 	if !expected.Held.IsSet {
 		return s.sink.apply(ctx, deliveryCtx, expected, s.events)
 	}
-	p, free, err := s.holder.holdLater(ctx, s)
+	p, free, err := s.holder.holdLater(ctx, deliveryCtx, s)
 	if free == 0 {
 		return p, err
 	}
@@ -132,9 +132,11 @@ func (s *step) apply(ctx, deliveryCtx context.Context) (result, error) {
 
 // remember tells WaitFor which events the step has handled or given up on.
 func (s *step) remember() {
-	// The first events may have been handled by another process, and held ones are not handled yet.
-	passed := s.events[:s.result.events]
-	own := passed[len(passed)-s.result.handled-s.result.givenUp:]
+	own := s.result.own
+	if own == nil { // the first events may have been handled by another process, and held ones are not handled yet
+		passed := s.events[:s.result.events]
+		own = passed[len(passed)-s.result.handled-s.result.givenUp:]
+	}
 	s.tracker.Recent().Add(own, s.result.givenUp > 0)
 }
 

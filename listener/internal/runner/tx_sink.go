@@ -78,30 +78,40 @@ func (s *txSink[T]) batching() batching {
 	return batching{maxEvents: s.txSize.doubled(), maxBytes: maxTxBytes / max(s.cfg.Partitions, 1), readsAhead: true}
 }
 
-// apply commits as many of the events as fit into a transaction. An experiment decides who is at fault for a failure: it
-// tries again with fewer events, and blames one only if it fails alone while an empty transaction works.
-func (s *txSink[T]) apply(
-	ctx, deliveryCtx context.Context, expected states.Expected, events []eventstore.ResolvedEvent,
-) (result, error) {
-	events = events[:min(len(events), s.txSize.events)]
+func (s *txSink[T]) apply(ctx, deliveryCtx context.Context, expected states.Expected, events []eventstore.ResolvedEvent) (result, error) {
+	return s.commitSome(ctx, expected, len(events), func(n int) (result, int, error) { return s.commit(ctx, deliveryCtx, expected, events[:n]) })
+}
+
+// commitSome commits as many events as fit into a transaction. try commits the first n, and after a failure returns how many were
+// good. An experiment decides who is at fault: it tries again with fewer events, and blames one only if it fails alone while an
+// empty transaction works.
+func (s *txSink[T]) commitSome(ctx context.Context, expected states.Expected, n int, try func(n int) (result, int, error)) (result, error) {
+	n = min(n, s.txSize.events)
 	began := time.Now()
-	p, good, err := s.commit(ctx, deliveryCtx, expected, events)
+	p, good, err := try(n)
 	if err == nil {
 		s.txSize.adapt(p.events, time.Since(began))
 	}
 	for err != nil {
-		s.txSize.events = 1
+		s.txSize.noteFailure(err, time.Since(began))
 		if errkind.IsStoreError(err) || finalError(ctx, err) != nil {
 			return p, err
 		}
-		if len(events) == 1 {
+		if n == 1 {
 			return p, s.confirm(ctx, expected, err)
 		}
 		s.tracker.NoteFailure(problems.HandlerFails, err)
-		events = events[:max(1, good)]
-		p, good, err = s.commit(ctx, deliveryCtx, expected, events)
+		n = max(1, good)
+		began = time.Now()
+		p, good, err = try(n)
 	}
 	return p, nil
+}
+
+// dueFromNow returns the function that tells a transaction to take no further event.
+func (s *txSink[T]) dueFromNow(deliveryCtx context.Context) func() bool {
+	began := time.Now()
+	return func() bool { return deliveryCtx.Err() != nil || time.Since(began) >= s.txSize.time }
 }
 
 // confirm returns the failure of an event if an empty transaction works, and otherwise the error of the store.
@@ -121,8 +131,6 @@ func (s *txSink[T]) commit(
 	ctx, deliveryCtx context.Context, expected states.Expected, events []eventstore.ResolvedEvent,
 ) (p result, good int, err error) {
 	p, err = s.inTx(ctx, expected, func(ctx context.Context, tx T, p *result) (err error) {
-		began := time.Now()
-		isDue := func() bool { return deliveryCtx.Err() != nil || time.Since(began) >= s.txSize.time }
 		_, err = events[0].Checkpoint().Compare(p.point.Checkpoint)
 		if err != nil {
 			return err // the checkpoint is that of another stream
@@ -130,7 +138,7 @@ func (s *txSink[T]) commit(
 		// Another process may have handled the first events.
 		first := sort.Search(len(events), func(i int) bool { return !eventinfo.IsPassed(&events[i], p.point.Checkpoint) })
 		if first < len(events) {
-			p.handled, err = s.work(ctx, tx, events[first:], &s.calls, isDue)
+			p.handled, err = s.work(ctx, tx, events[first:], &s.calls, s.dueFromNow(deliveryCtx))
 		}
 		p.events = first + p.handled
 		if err != nil {
@@ -164,28 +172,40 @@ func (s *txSink[T]) skipTo(ctx context.Context, expected states.Expected, to his
 	})
 }
 
-// commitHeld implements heldCommitter.
 func (s *txSink[T]) commitHeld(ctx context.Context, c *heldChange) (result, error) {
-	p, err := s.inTx(ctx, c.expected, func(ctx context.Context, tx T, p *result) (err error) {
+	p, _, err := s.tryHeld(ctx, context.WithoutCancel(ctx), c, len(c.events))
+	if err != nil && !errkind.IsStoreError(err) && finalError(ctx, err) == nil {
+		err = s.confirm(ctx, c.expected, err)
+	}
+	return p, err
+}
+
+func (s *txSink[T]) applyHeld(ctx, deliveryCtx context.Context, c *heldChange) (result, error) {
+	return s.commitSome(ctx, c.expected, len(c.events), func(n int) (result, int, error) { return s.tryHeld(ctx, deliveryCtx, c, n) })
+}
+
+// tryHeld is commit for a change of the held events, with its first n events.
+func (s *txSink[T]) tryHeld(ctx, deliveryCtx context.Context, c *heldChange, n int) (p result, good int, err error) {
+	p, err = s.inTx(ctx, c.expected, func(ctx context.Context, tx T, p *result) (err error) {
 		// Another process has passed further events, and knew nothing of this change. It may have applied the ones that are held
 		// here.
 		if ordering.After(p.point.Checkpoint, c.expected.At) {
 			return states.Moved(checkpoints.State{At: p.point.Checkpoint})
 		}
-		if len(c.released) > 0 {
-			began := time.Now()
-			p.handled, err = s.work(ctx, tx, c.released, &s.calls, func() bool { return time.Since(began) >= s.txSize.time })
+		if n > 0 {
+			p.handled, err = s.work(ctx, tx, c.events[:n], &s.calls, s.dueFromNow(deliveryCtx))
+			if err != nil {
+				good = p.handled
+				return err
+			}
 		}
-		if err == nil {
-			p.point = c.to
-			p.held = c.set(p.handled).Ref()
-		}
+		ctx, cancel := context.WithTimeout(ctx, guardTime)
+		defer cancel()
+		p.events = p.handled
+		p.point, p.held, err = c.finish(ctx, p.handled)
 		return err
 	})
-	if err != nil && !errkind.IsStoreError(err) && finalError(ctx, err) == nil {
-		err = s.confirm(ctx, c.expected, err)
-	}
-	return p, err
+	return p, good, err
 }
 
 // inTx is the commit of a listener with transactions. It locks the stored state, checks it, and calls do with it in p. Then it
@@ -208,12 +228,16 @@ func (s *txSink[T]) inTx(ctx context.Context, expected states.Expected, do func(
 		}
 		s.unsure = nil
 		this = new(committed)
-		p = result{point: history.Point{Checkpoint: stored.At}, held: stored.Held, isSaved: true}
+		p = result{point: history.Point{Checkpoint: stored.At}, isSaved: true}
 		cause = expected.Check(stored)
 		if cause == nil {
 			cause = do(context.WithValue(longer, committedKey{}, this), tx, &p)
 		}
-		next := expected.Next(p.point, p.held)
+		ref := stored.Held
+		if p.held != nil {
+			ref = p.held.Ref()
+		}
+		next := expected.Next(p.point, ref)
 		this.state = next.State
 		return next, cause
 	})

@@ -1,9 +1,11 @@
 package runner
 
 import (
+	"cmp"
 	"math"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
@@ -14,6 +16,11 @@ const (
 	// maxTxBytes is the memory of the events after which a transaction takes no more. Partitions divide it, so that together
 	// they read no further ahead than their shared pages reach.
 	maxTxBytes = 8 << 20
+
+	// After deadlocks, transactions keep to one event for singlesFactor times as long as the larger ones have taken, so that the
+	// next try costs only a small part of the time. maxSingles limits that.
+	singlesFactor = 30
+	maxSingles    = 5 * time.Minute
 )
 
 // txSize is how large the next transaction may be. A failure sets it to one event, and it doubles while transactions are
@@ -22,6 +29,11 @@ type txSize struct {
 	events, maxEvents int
 	time              time.Duration // after which it takes no further event
 	safeTime          time.Duration // that does not endanger the lease
+
+	single       time.Duration // that the quickest transaction with one event has taken; 0 before the first
+	done         int           // events since the last deadlock, or since singlesUntil
+	busy         time.Duration // that their transactions have taken
+	singlesUntil time.Time
 }
 
 func newTxSize(cfg *settings.Settings) *txSize {
@@ -37,6 +49,14 @@ func (s *txSize) doubled() int { return min(2*s.events, s.maxEvents) }
 // adapt is called after a commit. Only the lease keeps a transaction below settings.DefaultSaveEvery events, because a distant
 // database takes long for any transaction.
 func (s *txSize) adapt(events int, took time.Duration) {
+	if events == 1 {
+		s.single = min(cmp.Or(s.single, took), took)
+	}
+	if time.Now().Before(s.singlesUntil) {
+		return
+	}
+	s.done += events
+	s.busy += took
 	switch {
 	case took > s.safeTime:
 		s.events = max(events/2, 1)
@@ -48,4 +68,22 @@ func (s *txSize) adapt(events int, took time.Duration) {
 	case s.events < settings.DefaultSaveEvery:
 		s.events = min(s.doubled(), settings.DefaultSaveEvery)
 	}
+}
+
+// noteFailure is called after a transaction has failed.
+//
+// Large transactions of several partitions lock shared rows in any order, and PostgreSQL needs a second to find each deadlock.
+// Single events mostly lock one such row, and cannot deadlock. So if they would have been faster since the last deadlock, the size
+// stays at one for a while. A rare deadlock changes nothing.
+func (s *txSize) noteFailure(err error, took time.Duration) {
+	s.events = 1
+	if sqlerr.State(err) != "40P01" {
+		return
+	}
+	s.busy += took
+	if s.single > 0 && time.Duration(s.done)*s.single < s.busy {
+		s.singlesUntil = time.Now().Add(min(singlesFactor*s.busy, maxSingles))
+	}
+	s.done = 0
+	s.busy = 0
 }

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
@@ -19,6 +21,12 @@ import (
 
 // stuckAfter is about how long the checkpoint must stand still before a failing instance offers its lease.
 const stuckAfter = 28 * time.Second
+
+// partitionsPerWatch limits the cost of idle partitions. If there are more, each looks at its state less often.
+const partitionsPerWatch = 16
+
+// strainCheck is how often a runner asks its tracker whether another instance should try.
+const strainCheck = 5 * time.Second
 
 // startWatching starts the goroutines that notice what the loop of a run cannot. They call end if the run must end.
 func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (stop func()) {
@@ -32,6 +40,7 @@ func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (s
 	if r.cfg.IsTx && !r.cfg.IsPartition() { // partitions learn of a reset together
 		every = min(every, timing.ResetCheck)
 	}
+	every *= time.Duration(max(1, r.cfg.Partitions/partitionsPerWatch))
 	if isLeased || r.cfg.IsTx {
 		watchers.Go(func() {
 			err := r.saved.watch(ctx, every)
@@ -98,7 +107,42 @@ func (r *run) waitUntilStuck(ctx context.Context) bool {
 	}
 }
 
-// askForTurn is called every minute while this instance waits for its first lease, so it drops errors.
+// runUnlessStrained is runOnce, but ends it with errkind.ErrGiveWay if this instance cannot keep up or reach the event store. That
+// ends only the delivery, so the handler finishes its call. For partitions the balancer does this.
+func (r *Runner) runUnlessStrained(ctx, deliveryCtx context.Context, store settings.Store, to sink) (runErr, saveErr error) {
+	if !r.isOpenToOthers(store) || r.cfg.Partitions > 0 {
+		return r.runOnce(ctx, deliveryCtx, store, to)
+	}
+	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer end(nil)
+	watcher.Go(func() {
+		for deliveryCtx.Err() == nil {
+			if time.Since(r.strainedAt) >= timing.Turn && r.tracker.IsStrained() {
+				r.strainedAt = time.Now()
+				end(errkind.ErrGiveWay)
+			}
+			_ = pause.For(deliveryCtx, strainCheck)
+		}
+	})
+	runErr, saveErr = r.runOnce(ctx, deliveryCtx, store, to)
+	if runErr == nil && ctx.Err() == nil && errors.Is(context.Cause(deliveryCtx), errkind.ErrGiveWay) {
+		runErr = errkind.ErrGiveWay // it had not subscribed yet
+	}
+	if errors.Is(runErr, errkind.ErrGiveWay) && r.pauses.IsPaused() { // the pause has begun during the last call of the handler
+		runErr = nil
+	}
+	return runErr, saveErr
+}
+
+// isOpenToOthers reports whether a standby may be waiting for the lease.
+func (r *Runner) isOpenToOthers(store settings.Store) bool {
+	_, isLeased := store.(settings.Lease)
+	return isLeased && !checkpoints.IsShard(r.cfg.Store)
+}
+
+// askForTurn is called about every minute while this instance waits for its first lease, so it drops errors.
 func (r *Runner) askForTurn(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	_ = invoke.Handler(func() error { // no caller could recover from a panic of the store in this goroutine

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -24,6 +25,16 @@ func (s *Settings) IsPicked(e eventstore.ResolvedEvent) (isPicked bool, err erro
 		return nil
 	})
 	return isPicked, err
+}
+
+// Excludes reports whether Config.Where or Config.Pick leaves out an event that an earlier release has set aside. The error is a
+// panic. It does not matter to which partition the event would belong now.
+func (s *Settings) Excludes(e eventstore.ResolvedEvent) (bool, error) {
+	if !filters.Matches(s.Filter, &e) {
+		return true, nil
+	}
+	isPicked, err := cmp.Or(s.whole, s).IsPicked(e)
+	return !isPicked && err == nil, err
 }
 
 // IsOwnRecord reports whether e is a link that this listener has stored for a failed event, which a listener of $all receives

@@ -10,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
 // MaxPartitions is the limit of Config.Partitions.
@@ -24,7 +26,7 @@ const maxKey = 200
 // ForPartition returns the settings of one partition, which picks the events of its keys.
 func (s *Settings) ForPartition(number int) *Settings {
 	part := *s
-	part.isPartition = true
+	part.whole = s
 	part.partition = number
 	part.OnInit = nil
 	part.Logger = s.Logger.With(slog.Int("partition", number))
@@ -33,14 +35,14 @@ func (s *Settings) ForPartition(number int) *Settings {
 }
 
 // IsPartition reports whether the settings come from ForPartition.
-func (s *Settings) IsPartition() bool { return s.isPartition }
+func (s *Settings) IsPartition() bool { return s.whole != nil }
 
 // Partition returns the number that ForPartition has got.
 func (s *Settings) Partition() int { return s.partition }
 
 // PartitionName returns a name such as "partition-3", or "" for a whole listener.
 func (s *Settings) PartitionName() string {
-	if !s.isPartition {
+	if !s.IsPartition() {
 		return ""
 	}
 	return PartitionName(s.partition)
@@ -48,7 +50,7 @@ func (s *Settings) PartitionName() string {
 
 // CheckpointName returns the name of the checkpoint and the lease.
 func (s *Settings) CheckpointName() string {
-	if !s.isPartition {
+	if !s.IsPartition() {
 		return s.Name
 	}
 	return InPartition(s.Name, s.partition)
@@ -81,4 +83,25 @@ func StoredKey(key string) string {
 		return key
 	}
 	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(key[:min(len(key), maxKey)], ""), sha256.Sum256([]byte(key)))
+}
+
+// KeyKind returns what a split or a record of held events notes about Config.Key.
+func (s *Settings) KeyKind() checkpoints.KeyKind {
+	if s.HasDefaultKey {
+		return checkpoints.DefaultKey
+	}
+	return checkpoints.OwnKey
+}
+
+// CheckKey returns errkind.ErrKey if something was stored with the other kind of key. what says why that matters, and advice what
+// to do. Nothing can show that one function has replaced another.
+func (s *Settings) CheckKey(stored checkpoints.KeyKind, what, advice string) error {
+	if stored == "" || stored == s.KeyKind() {
+		return nil
+	}
+	undo := "set it again"
+	if stored == checkpoints.DefaultKey {
+		undo = "remove it"
+	}
+	return fmt.Errorf("%w %s: %s, or %s", errkind.ErrKey, what, undo, advice)
 }

@@ -55,8 +55,8 @@ type Settings struct {
 	HandlerError   func(stream string, number int64, attempts int, err error) error
 	BeyondEndError func(checkpoint, end eventstore.Checkpoint) error
 
-	isPartition bool
-	partition   int
+	whole     *Settings // nil unless these are the settings of a partition
+	partition int
 }
 
 // DefaultSaveEvery is the default of Config.SaveEvery.

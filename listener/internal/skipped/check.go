@@ -40,6 +40,7 @@ func (l *Log) Check(ctx context.Context, event eventinfo.Name, written time.Time
 		}
 		for i := range page.Events {
 			e := &page.Events[i]
+			asLink(e)
 			if e.Original().Created.Before(written) {
 				return Kept{}, nil
 			}

@@ -10,6 +10,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -43,13 +45,9 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
 	voidEnd := voidsOf(&current).end(l.cfg.Name, l.cfg.PartitionName())
-	link := eventstore.EventData{Type: eventinfo.LinkType, Data: targetOfLink(&e)}
-	link.Metadata, err = json.Marshal(l.describe(&e, attempts, cause))
+	id, err := l.idOf(ctx, e.Original(), current.TruncateBefore, voidEnd)
 	if err == nil {
-		link.ID, err = l.idOf(ctx, e.Original(), current.TruncateBefore, voidEnd)
-	}
-	if err == nil {
-		_, err = l.cfg.Client.Append(ctx, l.stream, eventstore.Any, []eventstore.EventData{link}, l.cfg.CallOptions...)
+		err = l.append(ctx, id, &e, l.describe(&e, attempts, cause))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("record the failed event: %w", err)
@@ -62,11 +60,35 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}, nil
 }
 
-func targetOfLink(e *eventstore.ResolvedEvent) []byte {
+// append stores a record that refers to an event, or to the target of a link, because a link to a link would not be resolved.
+func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEvent, m metadata) (err error) { //nolint:gocritic // it is only encoded
+	record := eventstore.EventData{ID: id, Type: eventinfo.LinkType, Data: []byte(eventinfo.Target(e).String())}
 	if e.Event == nil {
-		return e.Link.Data // the same target, which cannot be read: a link to the link would not be resolved
+		record.Data = e.Link.Data // it may be malformed
 	}
-	return []byte(eventinfo.Target(e).String())
+	if l.isRemoved(ctx, eventinfo.Target(e)) {
+		record.Type = checkpoints.RemovedType
+	}
+	record.Metadata, err = json.Marshal(m)
+	if err == nil {
+		_, err = l.cfg.Client.AppendOne(ctx, l.stream, eventstore.Any, record, l.cfg.CallOptions...)
+	}
+	return err
+}
+
+// isRemoved is true only if that is certain, because such a record never leads to its event. A follower of a cluster that just
+// lacks the event reports a lower number for the end of the stream.
+func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
+	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1, l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
+	switch {
+	case errors.Is(err, eventstore.ErrStreamDeleted):
+		return true
+	case err != nil && !errors.Is(err, eventstore.ErrStreamNotFound):
+		return false
+	case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
+		return false
+	}
+	return page.Last >= name.Number
 }
 
 // describe returns the metadata of a new record. An event that ReplayFailed has read keeps the origin of its earlier record.
@@ -133,4 +155,28 @@ func (l *Log) setCustom(ctx context.Context, key string, value func(*eventstore.
 		_, err = l.cfg.Client.SetMetadata(ctx, l.stream, m.Version, m, l.cfg.CallOptions...)
 	}
 	return err
+}
+
+// IsExcluded reports whether Config.Where or Config.Pick now leaves out the event of a record. They judge it in the form in which
+// the listener received it, so that is read again. An event that cannot be found in that form is not excluded.
+func (l *Log) IsExcluded(ctx context.Context, r *Record) (bool, error) {
+	if !l.cfg.Picks() {
+		return false, nil
+	}
+	e, err := l.cfg.Client.ReadEvent(ctx, r.Stream, eventstore.At(r.Number), l.cfg.Call())
+	switch {
+	case errkind.IsMissing(err), errors.Is(err, eventstore.ErrAccessDenied):
+		return false, nil
+	case err != nil:
+		return false, err
+	case eventinfo.Target(&e) != eventinfo.Target(&r.Event): // a move has changed the numbers of the links
+		return false, nil
+	}
+	e.All = l.cfg.Stream == eventstore.AllStreams
+	position, hasPosition := r.stored.At.Position()
+	if hasPosition {
+		e.Position = position
+	}
+	filters.Unresolve(l.cfg.Filter, &e)
+	return l.cfg.Excludes(e)
 }

@@ -4,6 +4,7 @@
 //   - A record is stored before the checkpoint passes its event, so no event is dropped without one.
 //   - A record becomes void before a listener that starts ahead of its event handles anything, so that the listener and
 //     ReplayFailed do not both apply the event.
+//   - Any other record stays valid until ReplayFailed has passed it, also after a move to another server.
 //   - A lost record is never taken for a handled event; see Log.MayHaveLost.
 package skipped
 
@@ -17,6 +18,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/redact"
 )
@@ -67,6 +69,13 @@ func ErrorText(err error) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxErrorText)], "")
 }
 
+// asLink turns the record of a removed event into a link without its target, which is what other records become after a removal.
+func asLink(e *eventstore.ResolvedEvent) {
+	if e.Link == nil && e.Event.Type == checkpoints.RemovedType {
+		e.Link, e.Event = e.Event, nil
+	}
+}
+
 // Record is a record as it was read. Its Event has the record itself as the link.
 type Record struct {
 	Failure
@@ -95,6 +104,7 @@ func Records(ctx context.Context, c *eventstore.Client, stream string, opts []ev
 				yield(Record{}, err)
 				return
 			}
+			asLink(&e)
 			m, isRecord := parseMetadata(&e)
 			if !isRecord {
 				continue

@@ -1,6 +1,7 @@
 package skipped
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -83,9 +84,10 @@ func (l *Log) checkVoidEnd(ctx context.Context, expected int64) error {
 	return nil
 }
 
-// MakeVoid adds to the list of void records, and removes the entries that it no longer needs.
-func (l *Log) MakeVoid(ctx context.Context, before int64, after eventstore.Checkpoint) error {
-	return l.setCustom(ctx, voidKey, func(m *eventstore.StreamMetadata) any {
+// MakeVoid adds to the list of void records, and removes the entries that it no longer needs. It returns the list as it was.
+func (l *Log) MakeVoid(ctx context.Context, before int64, after eventstore.Checkpoint) (previous string, err error) {
+	err = l.setCustom(ctx, voidKey, func(m *eventstore.StreamMetadata) any {
+		previous = cmp.Or(string(m.Custom[voidKey]), "[]")
 		next := void{l.cfg.Name, before, after, l.cfg.PartitionName()}
 		list := slices.DeleteFunc(voidsOf(m), func(v void) bool {
 			isIncluded := next.concerns(v.Listener, v.Partition) && v.Before <= before && !ordering.Before(v.After, after)
@@ -93,19 +95,5 @@ func (l *Log) MakeVoid(ctx context.Context, before int64, after eventstore.Check
 		})
 		return append(list, next)
 	})
-}
-
-// EndAhead returns the number after the last valid record of an event that a run from this checkpoint is going to get, or 0 if
-// there is none.
-func (l *Log) EndAhead(ctx context.Context, from eventstore.Checkpoint) (end int64, _ error) {
-	own := void{Listener: l.cfg.Name, Partition: l.cfg.PartitionName()}
-	for record, err := range Records(ctx, l.cfg.Client, l.stream, l.cfg.ReadOptions()) {
-		if err != nil {
-			return 0, err
-		}
-		if own.concerns(record.Listener, record.Partition) && !record.IsVoid && record.IsAfter(from) {
-			end = record.Event.Link.Number + 1
-		}
-	}
-	return end, nil
+	return previous, err
 }

@@ -81,12 +81,14 @@ func (k *Keeper) checkWhole(stored checkpoints.State) error {
 		return fmt.Errorf("%q %w for a whole listener, because it covers only one partition; rebuild the read model",
 			stored.Encode(), checkpoints.ErrInvalid)
 	case stored.Layout.IsSplit() && stored.Layout.Partitions != k.cfg.Partitions:
-		return fmt.Errorf("%w from %d to %d: set Config.Partitions to %[2]d, or stop all instances and then call Reset; "+
-			"to keep the data, stop the writers, let it catch up, and save the checkpoint of the last event with Store.Save instead",
-			errkind.ErrPartitions, stored.Layout.Partitions, k.cfg.Partitions)
+		return fmt.Errorf("%w from %d to %d: set Config.Partitions to %[2]d, or %[4]s",
+			errkind.ErrPartitions, stored.Layout.Partitions, k.cfg.Partitions, howToSplitAgain)
 	}
-	return nil
+	return k.cfg.CheckKey(stored.Key, "while the listener has partitions", howToSplitAgain)
 }
+
+const howToSplitAgain = "stop all instances and then call Reset; to keep the data, stop the writers, let it catch up, " +
+	"and save the checkpoint of the last event with Store.Save instead"
 
 func (k *Keeper) loadPartition(ctx context.Context, store settings.Store, number int, whole *Own) (Own, error) {
 	own := *whole

@@ -28,6 +28,9 @@ const (
 	// records no work, but the next run reads fewer events. On $all, each save of a StreamStore is such an event itself.
 	PassOthers = 30 * time.Second
 
+	// Turn is how long other instances get to try, once one has found that it cannot keep up or handle an event.
+	Turn = 10 * time.Minute
+
 	// FirstPoll and LastPoll are the shortest and the longest pause between two looks at the store or the server.
 	FirstPoll = 5 * time.Millisecond
 	LastPoll  = 200 * time.Millisecond

@@ -31,11 +31,14 @@ type search struct {
 	last *eventstore.ResolvedEvent // the oldest event that was read
 
 	lacksTargets bool // the links are read without their targets
+	isAtEvent    bool // it has begun at the position of its only event, and not at the end
 
 	missing map[eventinfo.Name][]*waiter // their events were not read yet
 	// The events of these waiters were read, or later ones. They wait for the next event that is read and that the handler
 	// gets, because the checkpoint passes other events only slowly.
 	seen []*waiter
+	// The positions of these events are known, and further back than the search has read. Each gets a search of its own.
+	distant []*waiter
 }
 
 // findPlaces sets the places of the waiters that are not found yet. at is the checkpoint of the listener.
@@ -46,12 +49,21 @@ func findPlaces(ctx context.Context, cfg *settings.Settings, list []*waiter, at 
 			s.missing[w.event] = append(s.missing[w.event], w)
 		}
 	}
-	return s.run(ctx)
+	err := s.run(ctx, eventstore.End, firstSearch)
+	for _, w := range s.distant {
+		if err != nil {
+			break
+		}
+		own := &search{cfg: cfg, at: at, end: s.end, isAtEvent: true, missing: map[eventinfo.Name][]*waiter{w.event: {w}}}
+		err = own.run(ctx, eventstore.AtPosition(w.position), 1)
+	}
+	return err
 }
 
 // run reads until each waiter has its place, or is known to have none yet.
-func (s *search) run(ctx context.Context) error {
-	for from, size := eventstore.End, firstSearch; len(s.missing)+len(s.seen) > 0; {
+func (s *search) run(ctx context.Context, from eventstore.Checkpoint, size int) error {
+	for len(s.missing)+len(s.seen) > 0 {
+		wasFiltered := s.isFiltered()
 		page, err := s.readPage(ctx, from, size)
 		if errors.Is(err, eventstore.ErrStreamNotFound) && s.cfg.Stream != eventstore.AllStreams {
 			page.End, err = true, nil // the first link is not written yet, or the stream was deleted
@@ -69,15 +81,30 @@ func (s *search) run(ctx context.Context) error {
 			s.finish(page.Last)
 			return nil
 		}
+		if ordering.After(s.at, page.Next) && s.isFiltered() { // the checkpoint has passed whatever comes next
+			s.foundAt(page.Next)
+		}
 		from, size = page.Next, page.NextCount
+		if s.isFiltered() && !wasFiltered {
+			size = firstSearch
+		}
 	}
 	return nil
+}
+
+// isFiltered reports whether the server may apply Config.Where, because all events are found, and only an earlier one for the
+// handler is still needed. For a quiet partition, that can be behind very many that the filter leaves out.
+func (s *search) isFiltered() bool {
+	return len(s.missing) == 0 && s.cfg.Stream == eventstore.AllStreams && s.cfg.Filter != nil && s.cfg.Index().Name == ""
 }
 
 // readPage reads backward. Servers up to 5.0 refuse a page of $all if the user may not read the target of one link, although
 // Config.Where may drop that link. The search then continues without targets.
 func (s *search) readPage(ctx context.Context, from eventstore.Checkpoint, size int) (eventstore.Page, error) {
 	opts := []eventstore.ReadOption{s.cfg.Call(), eventstore.Backward()}
+	if s.isFiltered() {
+		opts = append(opts, *s.cfg.Filter)
+	}
 	if !s.lacksTargets {
 		page, err := s.cfg.Client.ReadPage(ctx, s.cfg.Stream, from, size, opts...)
 		s.lacksTargets = errors.Is(err, eventstore.ErrAccessDenied) && s.cfg.Stream == eventstore.AllStreams && s.cfg.Filter != nil
@@ -126,7 +153,7 @@ func (s *search) finish(lastNumber int64) {
 // take looks at the next older event.
 func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 	s.read++
-	if s.read == 1 {
+	if s.read == 1 && !s.isAtEvent {
 		s.end = e.Checkpoint()
 	}
 	s.last = e
@@ -186,6 +213,7 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 	if e.All {
 		written, original = written.Add(clockSlack), e.Original()
 	}
+	isLong := s.read >= min(firstSearch*len(s.missing), maxSearch) // separate searches would have read no more
 	for name, list := range s.missing {
 		list = slices.DeleteFunc(list, func(w *waiter) bool {
 			var age time.Duration
@@ -198,6 +226,8 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 					return false
 				}
 				w.place = s.end
+			case e.All && w.position.Commit > 0 && isLong && !s.isAtEvent:
+				s.distant = append(s.distant, w)
 			case e.All && w.position.Commit > 0 && s.read >= maxSearch:
 				// A later event would not do for a listener of an index, whose checkpoint passes no other events of the log.
 				w.record = eventstore.AtPosition(w.position)

@@ -17,6 +17,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/observe"
 	"github.com/goeventstore/eventstore/listener/internal/progress"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 	"github.com/goeventstore/eventstore/subscription"
@@ -39,7 +41,9 @@ type waiter struct {
 	doubtUntil time.Time             // when the wait ends, because the event or its link seems to be removed; zero otherwise
 	awaited    recordRef             // for the goroutine of the call; waiting.mu guards it
 
-	mayBeHeld bool // the listener held events at the last look
+	heldIn *held.Set // in which the event was last looked up
+	held   error     // ErrHeld if that has the event, or an earlier one of its stream
+	reason error     // a copy of held for the goroutine of the call, once nothing else is missing; waiting.mu guards it
 
 	passedBy eventstore.Checkpoint // the first checkpoint that was seen after place; Start until then
 	mark     history.Mark          // of passedBy; zero if it needs no check
@@ -117,6 +121,8 @@ func (g *waiting) await(ctx context.Context, w *waiter) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
+	case w.reason != nil:
+		return fmt.Errorf("%w; %w", ctx.Err(), w.reason)
 	case ws.lastErr != nil:
 		return pause.ContextError(ctx, ws.lastErr)
 	case s.Problem != "":
@@ -224,12 +230,36 @@ func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoi
 	if !at.IsStart() && isPosition != (g.cfg.Stream == eventstore.AllStreams) {
 		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q does not belong to the stream %q", eventstore.ErrArgument, at, g.cfg.Stream)
 	}
-	for _, w := range list {
-		w.mayBeHeld = position.HoldsEvents()
-	}
 	searchErr := findPlaces(ctx, g.cfg, list, at)
 	g.recallDoubtful(list)
-	return at, cmp.Or(searchErr, g.checkWithinStream(ctx, list, at, position.DoubtfulMark))
+	historyErr := g.checkWithinStream(ctx, list, at, position.DoubtfulMark)
+	err = noteHeld(ctx, list, at, &position)
+	if err != nil {
+		return eventstore.Start, err
+	}
+	return at, cmp.Or(searchErr, historyErr)
+}
+
+// noteHeld tells the waiters whose events the checkpoint has passed whether they are held. All of them share one read of the list.
+func noteHeld(ctx context.Context, list []*waiter, at eventstore.Checkpoint, position *observe.Position) error {
+	var set *held.Set
+	for _, w := range list {
+		if !w.isOver(at) {
+			continue
+		}
+		if set == nil {
+			var err error
+			set, err = position.Held(ctx)
+			if err != nil {
+				return err
+			}
+		}
+		if set != w.heldIn {
+			w.heldIn = set
+			w.held = set.Blocks(w.event)
+		}
+	}
+	return nil
 }
 
 // finishWaiters gives their results to the waiters that have one after a look.
@@ -253,13 +283,20 @@ func (g *waiting) finishWaiters(ws *waiters, list []*waiter, at eventstore.Check
 	}
 	for _, w := range list {
 		w.awaited = g.awaitedBy(w)
+		isOver := w.isOver(at)
+		if err == nil {
+			w.reason = nil
+		}
 		switch {
-		case w.isOver(at):
+		case isOver && w.held == nil:
 			w.done <- nil
 			delete(ws.pending, w)
 		case final != nil:
 			w.done <- final
 			delete(ws.pending, w)
+		case isOver: // a retry releases the event without moving the checkpoint, which the next poll notices
+			w.reason = w.held
+			w.awaited = recordRef{}
 		case !w.doubtUntil.IsZero() && !time.Now().Before(w.doubtUntil):
 			w.done <- errDoubtful
 			delete(ws.pending, w)

@@ -20,13 +20,11 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
-	"github.com/goeventstore/eventstore/listener/internal/held"
 	"github.com/goeventstore/eventstore/listener/internal/observe"
 	"github.com/goeventstore/eventstore/listener/internal/progress"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -127,12 +125,7 @@ func (g *waiting) waitForEvent(ctx context.Context, name eventinfo.Name) (isLink
 			return false, err
 		}
 		err = g.await(ctx, w)
-		hasChanged := false
-		if err == nil && w.mayBeHeld {
-			hasChanged, err = g.awaitRelease(ctx, w)
-		}
 		switch {
-		case err == nil && hasChanged: // a reset or a restore ends the hold too, so it looks at the checkpoint again
 		case err == nil:
 			return w.isLink, g.confirm(ctx, w)
 		case errors.Is(err, errDoubtful):
@@ -145,38 +138,6 @@ func (g *waiting) waitForEvent(ctx context.Context, name eventinfo.Name) (isLink
 			return false, err
 		}
 	}
-}
-
-// awaitRelease waits while the event, or an earlier one of its stream, is held. It reports whether it has waited, or the
-// checkpoint has moved back before the event.
-func (g *waiting) awaitRelease(ctx context.Context, w *waiter) (hasChanged bool, _ error) {
-	var reason error
-	polls := pause.Doubling(timing.FirstPoll, timing.LastPoll)
-	for ctx.Err() == nil {
-		var set *held.Set
-		position, err := g.view.Locate(bookkeeping.Mark(ctx), g.runner)
-		if err == nil {
-			set, err = position.Held(bookkeeping.Mark(ctx))
-		}
-		switch {
-		case errkind.IsFinal(err):
-			return false, err
-		case err != nil && ctx.Err() == nil:
-			reason = err
-		case err == nil:
-			reason = set.Blocks(w.event)
-			if reason == nil {
-				at := position.At.Checkpoint
-				return hasChanged || at.IsEnd() || !w.isOver(at), nil
-			}
-		}
-		hasChanged = true
-		_ = pause.For(ctx, polls.NextBackOff())
-	}
-	if reason == nil {
-		return false, ctx.Err()
-	}
-	return false, fmt.Errorf("%w; %w", ctx.Err(), reason)
 }
 
 // newWaiter reads an event, and checks that the listener gets it.

@@ -1,0 +1,57 @@
+package balancer
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+)
+
+// If each instance read all seats in each step, the load on the store would grow with the square of their number. So only the
+// first one does, and puts a checksum of what it has read into its own seat. The others read everything only when that differs from
+// their own checksum, or when the seat of the lookout has stopped changing.
+
+// lookout returns the index of the first seat before the own one that has a checksum. If there is none, it returns -1, and this
+// instance is the lookout.
+func (s *seats) lookout() int {
+	return slices.IndexFunc(s.all[:s.index], func(other seenSeat) bool { return other.ID != "" && other.View != "" })
+}
+
+// view returns the checksum of all that the decisions of an instance depend on.
+func (s *seats) view(in checkpoints.Layout) string {
+	if !s.cfg.HasLeases() {
+		return ""
+	}
+	sum := sha256.New()
+	_, _ = fmt.Fprint(sum, in)
+	for i := range s.all {
+		other := s.all[i].seat
+		if other.ID != "" {
+			other.Handled, other.View = 0, ""
+			_, _ = fmt.Fprint(sum, i, other)
+		}
+	}
+	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
+}
+
+// isConfirmed reads the seat of the lookout, and reports whether that has seen the same layout and seats as this instance.
+func (s *seats) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
+	index := s.lookout()
+	if index < 0 {
+		return false, nil
+	}
+	stored, err := s.cfg.Store.Load(ctx, s.name(index))
+	if errors.Is(err, errkind.ErrNoCheckpoint) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("look for other instances: %w", err)
+	}
+	s.all[index] = s.see(index, stored)
+	seen := &s.all[index]
+	return seen.View == s.view(in) && !seen.hasExpired(seen.since), nil
+}

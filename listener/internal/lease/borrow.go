@@ -1,0 +1,100 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+)
+
+// ErrTaken is the error of Borrow if another instance keeps the lease.
+var ErrTaken = errors.New("another instance is handling events")
+
+// loan is the lease of Run, as Borrow can use it.
+type loan struct {
+	leased    context.Context //nolint:containedctx // it lasts as long as the lease
+	borrowers sync.WaitGroup
+}
+
+// lend offers the lease of Run to Borrow. stop is called after leased has ended, and waits for the borrowers, so that the lease is
+// not released while they work.
+func (h *Holder) lend(leased context.Context) (stop func()) {
+	l := &loan{leased: leased}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.loan = l
+	if h.onAcquired != nil {
+		h.onAcquired()
+	}
+	return func() {
+		h.mu.Lock()
+		h.loan = nil
+		h.mu.Unlock()
+		l.borrowers.Wait()
+	}
+}
+
+// Borrow makes sure that no other instance works under the name until giveBack is called. It uses the lease of Run, or else acquires
+// one, for which it waits as long as that of a crashed instance can last. It calls lost if the lease ends early. The store must have
+// leases, and the runner must be paused.
+func (h *Holder) Borrow(ctx context.Context, lost func()) (giveBack func(), _ error) {
+	waiting, cancel := context.WithTimeout(ctx, h.cfg.LeaseTTL+h.cfg.LeaseTTL/2)
+	defer cancel()
+	leased, end := h.joinRun(cancel)
+	if leased == nil {
+		var err error
+		leased, end, err = h.acquireOwn(ctx, waiting)
+		if err != nil {
+			leased, end = h.joinRun(nil) // Run may have got it first
+		}
+		isRefused := waiting.Err() != nil && ctx.Err() == nil
+		switch {
+		case leased != nil:
+		case isRefused:
+			return nil, ErrTaken
+		default:
+			return nil, fmt.Errorf("acquire the lease: %w", err)
+		}
+	}
+	h.BeginUse()
+	stop := context.AfterFunc(leased, lost)
+	return func() {
+		stop()
+		h.EndUse()
+		end()
+	}, nil
+}
+
+// joinRun returns the context of the lease of Run. If there is none, it returns nil, and calls onAcquired once there is.
+func (h *Holder) joinRun(onAcquired func()) (leased context.Context, end func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.onAcquired = onAcquired
+	if h.loan == nil || h.loan.leased.Err() != nil {
+		return nil, nil
+	}
+	h.loan.borrowers.Add(1)
+	return h.loan.leased, h.loan.borrowers.Done
+}
+
+// acquireOwn acquires a lease and keeps it renewed until end is called, also after ctx has ended.
+func (h *Holder) acquireOwn(ctx, waiting context.Context) (leased context.Context, end func(), _ error) {
+	lease, err := h.cfg.Acquire(bookkeeping.Mark(waiting), h.cfg.CheckpointName(), h.cfg.Owner, h.cfg.LeaseTTL)
+	if err != nil {
+		return nil, nil, err
+	}
+	requested := time.Now()
+	err = renew(ctx, lease, h.cfg.LeaseTTL)
+	if err != nil {
+		release(ctx, lease)
+		return nil, nil, err
+	}
+	leased, stopRenewing := h.startRenewing(context.WithoutCancel(ctx), lease, requested)
+	return leased, func() {
+		stopRenewing()
+		release(ctx, lease)
+	}, nil
+}

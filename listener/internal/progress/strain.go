@@ -1,0 +1,54 @@
+package progress
+
+import (
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+)
+
+// strainTime is how long the lag must grow, or the event store be out of reach, before another instance should try.
+const strainTime = 2 * time.Minute
+
+// lag is how far a runner was behind at one of the looks of WatchEnd.
+type lag struct {
+	at, left float64 // offsets
+	age      time.Duration
+}
+
+// noteTrend requires t.mu to be locked.
+func (t *Tracker) noteTrend() {
+	if t.sub == nil {
+		return
+	}
+	stats := t.sub.Stats()
+	now := lag{at: offsetOf(t.now.At.Checkpoint), age: time.Since(t.backlog.oldest)}
+	now.left = offsetOf(ordering.Later(t.backlog.end, stats.End)) - now.at
+	isCaughtUp := stats.Live && !t.backlog.isBusy
+	if isCaughtUp || now.age < endInterval {
+		t.trend = nil
+		return
+	}
+	t.trend = append(t.trend, now)
+	t.trend = t.trend[max(0, len(t.trend)-trendLength):]
+}
+
+const trendLength = int(strainTime/endInterval) + 1
+
+// IsStrained reports whether another instance might do better: for two minutes, this one has not reached the event store, or it
+// has handled events and still fallen further behind.
+//
+// Both the age and the amount of the unhandled events must have grown. The age alone grows in a rebuild that passes an import, and
+// the amount alone when the log gets many events that the listener leaves out. A handler that hangs or fails does not count.
+func (t *Tracker) IsStrained() bool {
+	if t.problems.Lasts(problems.ServerFails) >= strainTime {
+		return true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.trend) < trendLength {
+		return false
+	}
+	before, now := t.trend[0], t.trend[trendLength-1]
+	return now.at > before.at && now.left > before.left && now.age > before.age
+}

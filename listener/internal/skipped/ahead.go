@@ -1,0 +1,105 @@
+package skipped
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+// Ahead describes the valid records whose events a run is going to get.
+type Ahead struct {
+	Count int
+	End   int64 // the number after the last record that must become void; 0 if there is none
+}
+
+// FindAhead is called before a run from a checkpoint handles anything.
+//
+// A record has the place of its event, but a copy to another server keeps the places of the old one. So a record that seems to be
+// ahead counts only if its event really follows the checkpoint. Otherwise it is stored again with the checkpoint as its place,
+// before the old one becomes void.
+func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead, error) {
+	own := void{Listener: l.cfg.Name, Partition: l.cfg.PartitionName()}
+	var seeming []Record
+	for record, err := range Records(ctx, l.cfg.Client, l.stream, l.cfg.ReadOptions()) {
+		if err != nil {
+			return Ahead{}, err
+		}
+		if own.concerns(record.Listener, record.Partition) && !record.IsVoid && record.IsAfter(from) {
+			seeming = append(seeming, record.withoutData())
+		}
+	}
+	if len(seeming) == 0 {
+		return Ahead{}, nil
+	}
+	behind, err := l.notAfter(ctx, from, seeming)
+	if err != nil {
+		return Ahead{}, err
+	}
+	replayed, err := l.Replayed(ctx)
+	if err != nil {
+		return Ahead{}, err
+	}
+	for _, record := range behind {
+		if record.Event.Link.Number < ordering.NextNumber(replayed) { // a replay has handled it, and ended before it could remove it
+			continue
+		}
+		m := record.stored
+		m.At = from
+		id := uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "%q again %d %v", l.stream, record.Event.Link.Number, from))
+		err = l.append(ctx, id, &record.Event, m)
+		if err != nil {
+			return Ahead{}, fmt.Errorf("record a skipped event again: %w", err)
+		}
+	}
+	return Ahead{Count: len(seeming) - len(behind), End: seeming[len(seeming)-1].Event.Link.Number + 1}, nil
+}
+
+// withoutData returns a record that keeps no page of events in memory.
+func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
+	r.Event = eventstore.ResolvedEvent{Link: &eventstore.Event{Number: r.Event.Link.Number, Data: slices.Clone(r.Event.Link.Data)}}
+	return r
+}
+
+// notAfter returns the records whose events the followed stream does not have after a checkpoint. It reads until it has found all
+// others, which after a crash are among the first events.
+func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
+	if from.IsStart() {
+		return nil, nil
+	}
+	// The numbers of links differ between servers too, so outside $all an event goes by the name of its target.
+	isAll := l.cfg.Stream == eventstore.AllStreams
+	nameOf := func(r *Record) eventinfo.Name {
+		if isAll {
+			return eventinfo.Name{Stream: r.Stream, Number: r.Number}
+		}
+		return eventinfo.Target(&r.Event)
+	}
+	missing := make(map[eventinfo.Name]bool)
+	for i := range records {
+		missing[nameOf(&records[i])] = true
+	}
+	for e, err := range l.cfg.Client.ReadStream(ctx, l.cfg.Stream, from, l.cfg.PageOptions()...) {
+		if errors.Is(err, eventstore.ErrStreamNotFound) && !isAll {
+			break
+		}
+		if err != nil {
+			return nil, fmt.Errorf("look for the skipped events: %w", err)
+		}
+		name := eventinfo.Target(&e)
+		if isAll {
+			name = eventinfo.Name{Stream: e.Original().Stream, Number: e.Original().Number}
+		}
+		delete(missing, name)
+		if len(missing) == 0 {
+			break
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(records), func(r Record) bool { return !missing[nameOf(&r)] }), nil
+}
