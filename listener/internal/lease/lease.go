@@ -238,6 +238,7 @@ func (h *Holder) givesWay(err error) bool {
 // giveWay waits until each standby has looked at the free lease.
 func (h *Holder) giveWay(ctx context.Context) error {
 	h.cfg.Logger.InfoContext(ctx, "a listener lets a standby try", slog.String("listener", h.cfg.Name))
+	h.hasWaited = true
 	if h.tracker.Snapshot().State != progress.Retrying { // without a standby, that soon continues
 		h.tracker.SetState(progress.Waiting)
 	}

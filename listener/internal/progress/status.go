@@ -103,6 +103,9 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 	var sets []*held.Set
 	for _, part := range parts {
 		a := part.Activity()
+		if !a.IsSubscribed { // it counts from when the partition left this instance
+			a.Status.Behind = 0
+		}
 		sum.Status.add(&a.Status)
 		sum.Passed = ordering.Earlier(sum.Passed, a.Passed)
 		sum.IsSubscribed = sum.IsSubscribed && a.IsSubscribed

@@ -1,0 +1,184 @@
+package listener_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// strained has pods whose handlers take some time, while an event arrives every 3 s.
+type strained struct {
+	t      *testing.T
+	srv    *eventstoretest.Server
+	store  *eventstoretest.Server
+	log    locked.Text
+	broken atomic.Int64 // calls whose context was canceled
+}
+
+func withSteadyWrites(t *testing.T, test func(t *testing.T, s *strained)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &strained{t: t, srv: eventstoretest.Run(t, eventstoretest.InMemory()), store: eventstoretest.Run(t, eventstoretest.InMemory())}
+		c := s.srv.Client(t)
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for i := 0; pause.For(t.Context(), 3*time.Second) == nil; i++ {
+				_, _ = c.AppendOne(t.Context(), fmt.Sprint("order-", i%50), eventstore.Any, eventstore.JSONEvent("changed", i))
+			}
+		})
+		t.Cleanup(writer.Wait)
+		test(t, s)
+	})
+}
+
+func (s *strained) pod(c *eventstore.Client, partitions int, takes time.Duration) *listener.Listener {
+	l, err := listener.New(c, listener.Config{
+		Name: "l", Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("order-"), Partitions: partitions,
+		Store: listener.StreamStore(s.store.Client(s.t), "checkpoint-"), Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
+	}, func(ctx context.Context, _ eventstore.ResolvedEvent) error {
+		err := pause.For(ctx, takes)
+		if err != nil {
+			s.broken.Add(1)
+		}
+		return err
+	})
+	require.NoError(s.t, err)
+	keepRunning(s.t, l)
+	return l
+}
+
+func (s *strained) offers() int { return strings.Count(s.log.String(), "lets a standby try") }
+
+func TestTheCureForLagBecomesReady(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, after int
+		takes         time.Duration
+	}{
+		"a faster handler":                {0, 0, 3300 * time.Millisecond},
+		"partitions":                      {0, 4, 3300 * time.Millisecond},
+		"a faster handler for partitions": {6, 6, 40 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSteadyWrites(t, func(t *testing.T, s *strained) {
+				s.pod(s.srv.Client(t), c.before, c.takes)
+				s.pod(s.srv.Client(t), c.before, c.takes)
+				time.Sleep(time.Minute)
+				cure := s.pod(s.srv.Client(t), c.after, 0)
+				time.Sleep(8 * time.Minute)
+				require.NoError(t, catchUpWithin(t, cure, 2*time.Second))
+			})
+		})
+	}
+}
+
+func TestAnInstanceThatCannotKeepUpOffersItsLeaseBetweenCallsAndRarely(t *testing.T) {
+	for takes, want := range map[time.Duration]int{time.Second: 0, 4 * time.Second: 6, 10 * time.Minute: 2} {
+		withSteadyWrites(t, func(t *testing.T, s *strained) {
+			s.pod(s.srv.Client(t), 0, takes)
+			time.Sleep(time.Hour)
+			require.InDelta(t, want, s.offers(), float64(min(want, 1)), takes)
+			require.Zero(t, s.broken.Load(), takes)
+		})
+	}
+}
+
+// The age of the unhandled events grows for five minutes, because all were written at once.
+func TestARebuildKeepsItsLease(t *testing.T) {
+	withSteadyWrites(t, func(t *testing.T, s *strained) {
+		c := s.srv.Client(t)
+		writeTypes(t, c, "order-import", slices.Repeat([]string{"imported"}, 600)...)
+		l := s.pod(c, 0, 500*time.Millisecond)
+		time.Sleep(10 * time.Minute)
+		require.NoError(t, catchUpWithin(t, l, 2*time.Second))
+		require.Zero(t, s.offers())
+	})
+}
+
+func TestAPausedInstanceKeepsItsLease(t *testing.T) {
+	withSteadyWrites(t, func(t *testing.T, s *strained) {
+		l := s.pod(s.srv.Client(t), 0, 90*time.Second)
+		time.Sleep(3*time.Minute - 10*time.Second) // the offer is due when this call returns
+		_, err := l.Pause(t.Context())
+		require.NoError(t, err)
+		time.Sleep(time.Hour)
+		require.Equal(t, listener.StatePaused, l.Status().State)
+		require.Zero(t, s.offers())
+	})
+}
+
+func TestOverloadedInstancesAllKeepWorking(t *testing.T) {
+	withSteadyWrites(t, func(t *testing.T, s *strained) {
+		var pods []*listener.Listener
+		for range 3 {
+			pods = append(pods, s.pod(s.srv.Client(t), 6, 40*time.Second))
+		}
+		time.Sleep(time.Hour)
+		for _, l := range pods {
+			require.Greater(t, l.Status().Handled, int64(140), "a third of what six partitions can do is 180")
+		}
+	})
+}
+
+func TestAnInstanceWithoutTheEventStoreSaysSoAndMakesWay(t *testing.T) {
+	for _, n := range []int{0, 4} {
+		withSteadyWrites(t, func(t *testing.T, s *strained) {
+			var isCutOff atomic.Bool
+			unlucky := s.pod(s.srv.Client(t, eventstore.WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+				if isCutOff.Load() {
+					return nil, syscall.EHOSTUNREACH
+				}
+				return s.srv.Dial(ctx, network, address)
+			})), n, 0)
+			time.Sleep(5 * time.Second)
+			healthy := s.pod(s.srv.Client(t), n, 0)
+			time.Sleep(time.Minute)
+			isCutOff.Store(true)
+			s.srv.Cut()
+			time.Sleep(15 * time.Second)
+			require.Equal(t, "the event store cannot be reached", unlucky.Status().Problem)
+			for range 10 {
+				time.Sleep(3 * time.Minute)
+				require.NoError(t, catchUpWithin(t, healthy, 2*time.Second), "%d partitions", n)
+			}
+			isCutOff.Store(false)
+			time.Sleep(time.Minute)
+			require.NotEqual(t, "the event store cannot be reached", unlucky.Status().Problem)
+		})
+	}
+}
+
+// Acquire blocks both while the lease is taken and while packets are dropped.
+func TestAStandbyWithoutItsStoreSaysSo(t *testing.T) {
+	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
+		cfg := holding()
+		keepRunning(t, newOfKind(t, "tx", c, cfg, succeed))
+		standby := newOfKind(t, "tx", c, cfg, succeed)
+		cfg.Store.(*leasedTxStore).locked(t, func() {
+			keepRunning(t, standby)
+			time.Sleep(10 * time.Second)
+			s := standby.Status()
+			require.Equal(t, "this instance has no lease", s.Problem)
+			require.ErrorContains(t, s.LastError, "the store does not answer")
+			require.NotContains(t, log.String(), "this is normal")
+		})
+		time.Sleep(time.Minute)
+		require.Equal(t, "the listener waits for the lease", standby.Status().Problem)
+	})
+}
