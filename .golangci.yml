@@ -136,6 +136,9 @@ linters:
       # A run keeps the context of its delivery, which is derived from the one that its methods get.
       - path: (^|/)listener/internal/runner/
         linters: [contextcheck]
+      # The helpers of these tests use the context of the test, also when a handler calls them.
+      - path: (^|/)listener/(patch_lease|people_model)_test\.go$
+        linters: [contextcheck]
       # A sample closes its server and its client also when their context has ended.
       - path: (^|/)tests/compat/formats/
         linters: [contextcheck]

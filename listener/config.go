@@ -23,18 +23,20 @@ import (
 
 // Config configures a [Listener]. Only Stream is required.
 type Config struct {
-	// Name is the name of the checkpoint in the store, so each read model needs its own. Default: Stream. On a store without
+	// Name is the name of the checkpoint in the store, and part of the names of the streams with failed events and
+	// reports. So it must be unique on the server, also among test copies of a read model. Default: Stream. On a store without
 	// leases, Run refuses to share that default with another listener that is running in this process.
 	Name string
 	// Stream is the stream to follow. Use [eventstore.AllStreams] to follow all streams; the package documentation
 	// compares the choices.
 	Stream string
 	// Where filters the events, for example with eventstore.Category("account"). The server applies the filter on
-	// $all, and the client on a single stream; see [subscription.Config]. Default: all events.
+	// $all, and the client on a single stream; see [subscription.Config]. A wider filter does not fetch the events that the
+	// listener has already passed, so it needs a rebuild. Default: all events.
 	Where eventstore.Filter
 	// Pick filters events in the client, for conditions that Where cannot express. Events for which it returns false
 	// only advance the checkpoint. Pick must not block, and must be safe for concurrent use because WaitFor calls it
-	// too. A panic in it ends Run. Default: all events.
+	// too. A panic in it ends Run. Held and skipped events that Pick or Where excludes are dropped. Default: all events.
 	Pick func(eventstore.ResolvedEvent) bool
 	// Fanout supplies the live events, so that many listeners in a process can share one subscription. It must have the
 	// same Stream and Where, and you must run it. The listener reads stored events itself, and live ones too while the
@@ -84,8 +86,8 @@ type Config struct {
 	OnNotice func(subscription.Notice)
 	// Report makes the listener write its state to the stream "listener_report-" followed by Name, so that "eventstore
 	// status" and the web UI show it whatever its Store is. Name must then be unique on the server. The active instance
-	// reports at most every 2 s, and not while it is idle. A failure to report is only logged. No listener on $all
-	// receives reports as events.
+	// reports a lag or a problem every 2 s, its progress every 30 s while it keeps up, and nothing while it is idle. A failure to
+	// report is only logged. No listener on $all receives reports as events.
 	Report bool
 	// Logger receives the listener's log messages. Default: the client's logger.
 	Logger *slog.Logger
@@ -102,7 +104,10 @@ type Config struct {
 	// Default: none.
 	Partitions int
 	// Key returns the ordering key of an event, for Parallel, Partitions and [RetryThenHold]. It must be safe for concurrent use.
-	// If it panics, the listener cannot pass the event. Default: the event's stream, or for a link the stream of its target.
+	// If it panics, the listener cannot pass the event.
+	//
+	// While there are partitions or held events, the keys must not change. Run refuses a Key that is added or removed then, but
+	// cannot see that one function has replaced another. Default: the event's stream, or for a link the stream of its target.
 	Key func(eventstore.ResolvedEvent) string
 
 	// OnInit is called when Run starts, before the checkpoint is loaded. With a [Leaser] it is called each time this

@@ -58,9 +58,10 @@
 // and Config.OnNotice must be safe for concurrent use. The limits on held events apply to each.
 //
 //   - The key of an event must never change, because its partition is the CRC-32 of the key modulo the number of partitions. If
-//     you change Config.Key, rebuild the read model. A panic in it ends Run.
+//     you change Config.Key, rebuild the read model. Run notices only that it was added or removed. A panic in it ends Run.
 //   - The error of one partition ends Run. One that retries an event without limit moves to the next instance about once a minute,
-//     and a new instance gets those with a problem first, because it may have the fix.
+//     and a new instance gets those with a problem first, because it may have the fix. An instance whose lag has grown for two
+//     minutes, or that has not reached the event store for that long, leaves its partitions to healthy instances for ten minutes.
 //   - Each instance calls OnInit when Run starts, one instance at a time, and again if it recreates the partitions after a reset.
 //     It is not called when a partition moves.
 //   - OnCaughtUp is called when the last of this instance's partitions catches up. [Listener.CatchUp] covers all instances.
@@ -69,7 +70,7 @@
 //   - The partitions of an instance share one subscription and the last 32 MiB that they have read. One that falls further behind
 //     the others reads its events again.
 //   - The store gets the names NAME/partition-N and NAME/instance-N. To move the checkpoint, save one under NAME as usual, which moves
-//     all partitions. With transactions, stop the instances first or use [Reset].
+//     all partitions, backward if they are further. With transactions, stop the instances first or use [Reset].
 //   - A store without leases cannot share partitions, so each instance runs all of them.
 //
 // # Redelivery

@@ -48,7 +48,7 @@ func RetryThenStop(n int) Policy { return Policy{attempts: max(n, 1)} }
 // The listener records the held events in the stream [SkippedStream] + "/held", which must not lose records while any are
 // held. The stored checkpoint names the record that counts, so the two agree after a crash, a failover or a restore of the
 // store. Saving a checkpoint of your own therefore drops the held events. A listener that has held events keeps retrying them
-// under any other policy, and should keep its Config.Key until they are handled.
+// under any other policy, and must keep its Config.Key until they are handled. To drop one, exclude it with Config.Pick.
 //
 // If the server removes a held event, it is recorded as with [RetryThenSkip], and its key continues. [Listener.RunPatch] holds
 // nothing and returns a [*HandlerError] instead.
@@ -146,7 +146,7 @@ func Failures(
 // later events, and always if Config.Key is set. [RetryThenHold] keeps the order and needs no replay.
 //
 // A listener that starts before a recorded event, as after a rebuild or a crash, makes the record void, because it gets the
-// event again. It notes that under the key "voidFailures" in the metadata of the failure stream, so keep that key. If you
+// event again. It notes that under the key "voidFailures" in the metadata of the failure stream, so keep that key, and logs a warning. If you
 // restore the store to a time between a skip and its replay or a reset, the event is lost, because its record is gone.
 func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.OnFailure.Stream == "" {

@@ -3,6 +3,7 @@ package listener
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"reflect"
 
 	"github.com/goeventstore/eventstore"
@@ -107,7 +108,8 @@ func AfterCommit(ctx context.Context, f func()) { runner.AfterCommit(ctx, f) }
 //
 // The active instance commits nothing from its old checkpoint afterwards. It starts over at once, or after about a second if it is
 // idle in another process, and forgets its held and skipped events. Queries see a partial read model until it has caught up;
-// see [Listener.CatchUp]. Within that second, its WaitFor still confirms the events from before.
+// see [Listener.CatchUp]. Within that second, its WaitFor still confirms the events from before. With partitions it is up to
+// three seconds.
 //
 // Reset stops all partitions first and then removes them, so the next run may have another [Config.Partitions]. If its process
 // crashes in between, they wait until Reset is called again.
@@ -137,6 +139,11 @@ func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.
 	})
 	if err != nil {
 		return fmt.Errorf("listener %q: reset: %w", l.cfg.Name, err)
+	}
+	l.cfg.Logger.InfoContext(ctx, "a listener was reset", slog.String("listener", l.cfg.Name), slog.String("from", from.String()))
+	if !from.IsStart() {
+		l.cfg.Logger.WarnContext(ctx, "a reset read model lacks the events before Config.From", slog.String("listener", l.cfg.Name),
+			slog.String("from", from.String()), slog.String("advice", "to rebuild it from the first event, remove From and call Reset again"))
 	}
 	report.AfterReset(ctx, l.view, from)
 	return nil

@@ -76,7 +76,8 @@ func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) err
 // for a startup probe, before switching to a rebuilt read model, and in tests. It does not wait for later events, so it
 // also returns under constant writes. It works in every state, and in a listener that never runs. Skipped and parked
 // events count as handled, and so do those before Config.From. Held events do not: if only they are missing, the error
-// matches [ErrHeld].
+// matches [ErrHeld]. If Config.From is End, CatchUp also waits until an instance has chosen where that is, so that no later event is
+// missed.
 //
 // Give ctx a deadline, because CatchUp keeps waiting while no instance makes progress, or the store or the server is
 // unavailable. The error then matches that of ctx, and names the oldest unhandled event and what this instance knows

@@ -76,10 +76,14 @@ func consumerFromDotNet(
 }
 
 func fromExtreme(ctx context.Context, client *eventstore.Client, store listener.Store, lastEvent int64, processPush listener.Handler) error {
-	l, err := listener.New(client, listener.Config{
-		Name: "people", Stream: "people", Store: store,
-		From: eventstore.ExpectedVersion(lastEvent).Next(), // used only until the store has a checkpoint
-	}, processPush)
+	_, err := store.Load(ctx, "people")
+	if errors.Is(err, listener.ErrNoCheckpoint) { // at the first start, which only one instance may make
+		err = store.Save(ctx, "people", eventstore.ExpectedVersion(lastEvent).Next())
+	}
+	if err != nil {
+		return err
+	}
+	l, err := listener.New(client, listener.Config{Name: "people", Stream: "people", Store: store}, processPush)
 	if err != nil {
 		return err
 	}

@@ -40,6 +40,8 @@ func (h *Holder) lend(leased context.Context) (stop func()) {
 // Borrow makes sure that no other instance works under the name until giveBack is called. It uses the lease of Run, or else acquires
 // one, for which it waits as long as that of a crashed instance can last. It calls lost if the lease ends early. The store must have
 // leases, and the runner must be paused.
+//
+//nolint:contextcheck // the context of a lease belongs to whoever has acquired it
 func (h *Holder) Borrow(ctx context.Context, lost func()) (giveBack func(), _ error) {
 	waiting, cancel := context.WithTimeout(ctx, h.cfg.LeaseTTL+h.cfg.LeaseTTL/2)
 	defer cancel()

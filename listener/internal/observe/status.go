@@ -92,7 +92,7 @@ func (v *View) refresh(mustNotWait func() bool) {
 		defer end()
 		defer v.refreshing.Unlock()
 		_ = timing.WhileOpen(context.Background(), v.cfg.Client, func(ctx context.Context) error {
-			v.publish(ctx, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded }) // the server may work
+			_ = v.publish(ctx, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded }) // the server may work
 			v.refreshNow(ctx, &now)
 			return nil
 		})

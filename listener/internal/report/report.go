@@ -117,7 +117,8 @@ func (r *reporter) reportChange(ctx context.Context) {
 	case isIdle && r.reported.state == checkpoints.CaughtUp: // it is passing events that are left out, or reconnecting
 		seen.State = checkpoints.CaughtUp
 	case seen.State == "" && seen.at != nil && keepsUp(s):
-		seen.State, seen.Progress, seen.Remaining = checkpoints.CaughtUp, 0, 0
+		seen.State = checkpoints.CaughtUp
+		seen.Progress, seen.Remaining = 0, 0
 	}
 	r.observedAt = time.Now()
 	now := activity{handled: seen.handled, since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}

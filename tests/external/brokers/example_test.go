@@ -2,7 +2,9 @@ package brokers
 
 import (
 	"context"
+	"fmt"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -22,7 +24,8 @@ func _(client *eventstore.Client, cfg listener.Config, kafka *kgo.Client) (*list
 
 func _(client *eventstore.Client, cfg listener.Config, js jetstream.JetStream) (*listener.Listener, error) {
 	return listener.New(client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
-		_, err := js.Publish(ctx, "rooms."+e.Event.Type, e.Event.Data, jetstream.WithMsgID(e.Event.ID.String()))
+		message := &nats.Msg{Subject: "rooms." + e.Event.Type, Data: e.Event.Data, Header: nats.Header{"stream": {e.Event.Stream}}}
+		_, err := js.PublishMsg(ctx, message, jetstream.WithMsgID(fmt.Sprint(e.Event.Number, "@", e.Event.Stream)))
 		return err
 	})
 }
