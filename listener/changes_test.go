@@ -288,3 +288,32 @@ func TestTheStoredFormOfWhatChangesNeed(t *testing.T) {
 		require.Regexp(t, `"size":\d+}\],"keys":"own key"}$`, string(record.Event.Data))
 	})
 }
+
+func TestAnotherStreamIsRefused(t *testing.T) {
+	streams := []string{eventstore.AllStreams, "$ce-order", "order-1"}
+	for i, from := range streams {
+		for _, to := range slices.Delete(slices.Clone(streams), i, i+1) {
+			for _, kind := range []string{"plain", "tx"} {
+				for _, n := range []int{0, 2} {
+					bubbleWithLinks(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+						writeTypes(t, c, "order-2", "placed")
+						writeTypes(t, c, "order-1", "placed", "paid")
+						cfg := listener.Config{Name: "l", Stream: from, Store: newLeasedTxStore(), Partitions: n}
+						require.NoError(t, runFor(t, newOfKind(t, kind, c, cfg, succeed), time.Minute))
+						writeTypes(t, c, "order-1", "shipped", "returned", "refunded")
+
+						cfg.Stream = to
+						next := newOfKind(t, kind, c, cfg, func(context.Context, eventstore.ResolvedEvent) error {
+							t.Errorf("%s with %d partitions has handled an event of %s with the checkpoint of %s", kind, n, to, from)
+							return nil
+						})
+						require.Error(t, catchUpWithin(t, next, time.Minute))
+						require.Error(t, runFor(t, next, time.Minute), "from %s to %s", from, to)
+						cfg.Stream = from
+						require.NoError(t, runFor(t, newOfKind(t, kind, c, cfg, succeed), time.Minute))
+					})
+				}
+			}
+		}
+	}
+}
