@@ -308,7 +308,7 @@ func TestAnotherStreamIsRefused(t *testing.T) {
 							return nil
 						})
 						require.Error(t, catchUpWithin(t, next, time.Minute))
-						require.Error(t, runFor(t, next, time.Minute), "from %s to %s", from, to)
+						require.ErrorContains(t, runFor(t, next, time.Minute), "if Config.Stream has changed", "from %s to %s", from, to)
 						cfg.Stream = from
 						require.NoError(t, runFor(t, newOfKind(t, kind, c, cfg, succeed), time.Minute))
 					})
@@ -316,4 +316,100 @@ func TestAnotherStreamIsRefused(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestAKeyCanChangeWithOnePartition(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		m.cfg.Partitions = 1
+		m.round()
+		l, stop := m.start("first")
+		m.requireCaughtUp(l)
+		stop()
+		l, _ = m.start("second", withKey)
+		m.round()
+		m.requireCaughtUp(l)
+	})
+}
+
+func TestAStoredEndIsReplacedByThePlaceThatItMeant(t *testing.T) {
+	for kind := range kinds {
+		for _, n := range []int{0, 2} {
+			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+				write(t, c, 0, 3)
+				var got seen
+				cfg := listener.Config{Name: "l", Stream: "s", Store: newLeasedTxStore(), Partitions: n}
+				require.NoError(t, cfg.Store.Save(t.Context(), "l", eventstore.End))
+				l := newOfKind(t, kind, c, cfg, got.handle)
+				stop := start(t, l)
+				require.NoError(t, catchUpWithin(t, l, time.Minute))
+				require.NoError(t, stop())
+				write(t, c, 3, 1)
+				require.NoError(t, runFor(t, l, time.Minute))
+				got.want(t, 3, 1)
+			})
+		}
+	}
+}
+
+func TestAfterAMoveTwoSkippedEventsCanHaveTheSameLinkNumber(t *testing.T) {
+	bubbleWithLinks(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		cfg := listener.Config{Name: "l", Stream: "$ce-order", Store: newLeasedTxStore(), OnFailure: listener.RetryThenSkip(1)}
+		writeTypes(t, c, "order-1", "bad")
+		_, err := c.AppendOne(t.Context(), "skipped-l", eventstore.Any, eventstore.EventData{
+			Type: "$>", Data: []byte("0@order-1"), Metadata: []byte(`{"listener":"l","attempts":1,"error":"odd","stream":"$ce-order","number":2}`),
+		})
+		require.NoError(t, err)
+		synctest.Wait()
+		require.NoError(t, cfg.Store.Save(t.Context(), "l", eventstore.After(0)))
+		var model orders
+		l := newOfKind(t, "tx", c, cfg, model.handle)
+		require.NoError(t, runFor(t, l, time.Minute))
+		writeTypes(t, c, "order-2", "placed")
+		writeTypes(t, c, "order-3", "bad") // its link has the number 2
+		require.NoError(t, runFor(t, l, time.Minute))
+
+		model.fix()
+		replayed, err := l.ReplayFailed(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, 2, replayed)
+		require.Equal(t, "bad bad", model.row("order-1")+" "+model.row("order-3"))
+	})
+}
+
+func TestPickJudgesASkippedEventWhoseLinkIsGone(t *testing.T) {
+	bubbleWithLinks(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		var model orders
+		cfg := listener.Config{Name: "l", Stream: "$ce-order", Store: newLeasedTxStore(), OnFailure: listener.RetryThenSkip(1)}
+		writeTypes(t, c, "order-1", "bad")
+		writeTypes(t, c, "order-2", "placed", "bad")
+		writeTypes(t, c, "order-3", "placed")
+		require.NoError(t, runFor(t, newOfKind(t, "tx", c, cfg, model.handle), time.Minute))
+		require.NoError(t, c.TruncateBefore(t.Context(), "$ce-order", 3))
+
+		model.fix()
+		cfg.Pick = func(e eventstore.ResolvedEvent) bool { return e.Link.Stream == "$ce-order" && e.Event.Stream != "order-1" }
+		_, err := newOfKind(t, "tx", c, cfg, model.handle).ReplayFailed(t.Context())
+		require.NoError(t, err)
+		require.Empty(t, model.row("order-1"))
+		require.Equal(t, "placed bad", model.row("order-2"))
+	})
+}
+
+func TestAReplayGetsARemovedEventThatHasComeBack(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		var model orders
+		cfg := holding()
+		cfg.OnFailure = listener.RetryThenSkip(1)
+		writeTypes(t, c, "order-1", "bad")
+		require.NoError(t, c.TruncateBefore(t.Context(), "order-1", 1))
+		l := newOfKind(t, "tx", c, cfg, model.handle)
+		require.NoError(t, runFor(t, l, time.Minute))
+		_, err := c.SetMetadata(t.Context(), "order-1", eventstore.Any, eventstore.StreamMetadata{})
+		require.NoError(t, err)
+
+		model.fix()
+		_, err = l.ReplayFailed(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, "bad", model.row("order-1"))
+	})
 }

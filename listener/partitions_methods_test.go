@@ -345,7 +345,7 @@ func TestOneReportCoversAllPartitions(t *testing.T) {
 		writeTypes(t, m.client, ofB, "changed")
 		written, err := m.client.LastEvent(t.Context(), eventstore.AllStreams, eventstore.Category("order"))
 		require.NoError(t, err)
-		time.Sleep(10 * time.Second)
+		time.Sleep(checkpoints.CalmReportInterval + 5*time.Second)
 		report, number := lastReport(t, m.client, "l")
 		require.Equal(t, []any{"a", checkpoints.CaughtUp, false}, []any{report.Owner, report.Listener.State, report.Listener.Picks})
 		order, err := report.Position().Compare(written.Checkpoint())

@@ -102,6 +102,27 @@ func TestAPatchOutlastsRunUnlessAnotherInstanceTakesOver(t *testing.T) {
 	}
 }
 
+func TestAPatchOutlastsAnOutageOfTheStore(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		storeClient, cutOff := cuttable(t, eventstoretest.Run(t, eventstoretest.InMemory()))
+		write(t, c, 0, 100)
+		l := newOfKind(t, "plain", c, listener.Config{Name: "l", Stream: "s", Store: listener.StreamStore(storeClient, "checkpoint-")}, succeed)
+		keepRunning(t, l)
+		time.Sleep(time.Minute)
+		var got seen
+		_, err := l.RunPatch(t.Context(), listener.PatchConfig{}, func(ctx context.Context, e eventstore.ResolvedEvent) error {
+			if e.Event.Number == 10 {
+				cutOff(true)
+				time.AfterFunc(time.Minute, func() { cutOff(false) })
+			}
+			time.Sleep(time.Second)
+			return got.handle(ctx, e)
+		})
+		require.NoError(t, err)
+		got.want(t, 0, 100)
+	})
+}
+
 // lateAcquire is a store in which another instance gets a free lease first.
 type lateAcquire struct {
 	*leasedTxStore

@@ -136,28 +136,61 @@ func TestOverloadedInstancesAllKeepWorking(t *testing.T) {
 	})
 }
 
+// cuttable returns a client, and a function that keeps it from the server or lets it through again.
+func cuttable(t *testing.T, srv *eventstoretest.Server, opts ...eventstore.Option) (_ *eventstore.Client, cutOff func(bool)) {
+	t.Helper()
+	var isCutOff atomic.Bool
+	c := srv.Client(t, append(opts, eventstore.WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		if isCutOff.Load() {
+			return nil, syscall.EHOSTUNREACH
+		}
+		return srv.Dial(ctx, network, address)
+	}))...)
+	return c, func(is bool) {
+		isCutOff.Store(is)
+		if is {
+			srv.Cut()
+		}
+	}
+}
+
+func TestAnInstanceThatStaysCutOffAfterAnOutageGetsNoPartitions(t *testing.T) {
+	for recovers := range 2 {
+		withSteadyWrites(t, func(t *testing.T, s *strained) {
+			var pods [2]*listener.Listener
+			var cutOff [2]func(bool)
+			for i := range pods {
+				var c *eventstore.Client
+				c, cutOff[i] = cuttable(t, s.srv)
+				pods[i] = s.pod(c, 4, 0)
+			}
+			time.Sleep(time.Minute)
+			cutOff[0](true)
+			cutOff[1](true)
+			time.Sleep(5 * time.Minute)
+			cutOff[recovers](false)
+			time.Sleep(time.Minute)
+			require.NoError(t, catchUpWithin(t, pods[recovers], 2*time.Second))
+		})
+	}
+}
+
 func TestAnInstanceWithoutTheEventStoreSaysSoAndMakesWay(t *testing.T) {
 	for _, n := range []int{0, 4} {
 		withSteadyWrites(t, func(t *testing.T, s *strained) {
-			var isCutOff atomic.Bool
-			unlucky := s.pod(s.srv.Client(t, eventstore.WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-				if isCutOff.Load() {
-					return nil, syscall.EHOSTUNREACH
-				}
-				return s.srv.Dial(ctx, network, address)
-			})), n, 0)
+			c, cutOff := cuttable(t, s.srv)
+			unlucky := s.pod(c, n, 0)
 			time.Sleep(5 * time.Second)
 			healthy := s.pod(s.srv.Client(t), n, 0)
 			time.Sleep(time.Minute)
-			isCutOff.Store(true)
-			s.srv.Cut()
+			cutOff(true)
 			time.Sleep(15 * time.Second)
 			require.Equal(t, "the event store cannot be reached", unlucky.Status().Problem)
 			for range 10 {
 				time.Sleep(3 * time.Minute)
 				require.NoError(t, catchUpWithin(t, healthy, 2*time.Second), "%d partitions", n)
 			}
-			isCutOff.Store(false)
+			cutOff(false)
 			time.Sleep(time.Minute)
 			require.NotEqual(t, "the event store cannot be reached", unlucky.Status().Problem)
 		})

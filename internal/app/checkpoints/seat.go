@@ -20,9 +20,18 @@ type Seat struct {
 	Handled    int64  `json:"handled,omitzero"`    // Status.Handled
 
 	// 2c300d75 ignores these:
-	IsStrained bool   `json:"strained,omitzero"` // it cannot keep up, or reach the event store
-	View       string `json:"view,omitzero"`     // a checksum of the layout and all seats, if this instance reads them for the others
+	Strain Strain `json:"strain,omitzero"`
+	View   string `json:"view,omitzero"` // a checksum of the layout and all seats, if this instance reads them for the others
 }
+
+// Strain says how badly an instance is doing. More is worse.
+type Strain int
+
+// Zero means that the instance is doing well.
+const (
+	WasStrained Strain = 1 // in the last minutes, it could not keep up or reach the event store
+	CutOff      Strain = 2 // it still cannot reach the event store
+)
 
 // Encode returns the checkpoint that a store gets with this write.
 func (s *Seat) Encode(write int64) eventstore.Checkpoint {

@@ -163,13 +163,22 @@ func (b *balancer) read(ctx context.Context) error {
 	return err
 }
 
-// isStrained reports whether this instance could not keep up or reach the event store during the last timing.Turn.
-func (b *balancer) isStrained() bool {
-	isBehind := slices.ContainsFunc(b.Partitions, func(part *runner.Runner) bool { return part.Tracker().IsStrained() })
-	if isBehind || b.tracker.IsStrained() {
+// strain remembers lag for a timing.Turn, because an instance that has given up its partitions has none.
+func (b *balancer) strain() checkpoints.Strain {
+	trackers := []*progress.Tracker{b.tracker}
+	for _, part := range b.Partitions {
+		trackers = append(trackers, part.Tracker())
+	}
+	if slices.ContainsFunc(trackers, (*progress.Tracker).IsStrained) {
 		b.strainedAt = time.Now()
 	}
-	return time.Since(b.strainedAt) < timing.Turn
+	switch {
+	case slices.ContainsFunc(trackers, (*progress.Tracker).IsCutOff):
+		return checkpoints.CutOff
+	case time.Since(b.strainedAt) < timing.Turn:
+		return checkpoints.WasStrained
+	}
+	return 0
 }
 
 func (b *balancer) pauses() bool { return b.delivery == nil || b.delivery.Err() != nil }
@@ -211,7 +220,7 @@ func (b *balancer) assign(ctx context.Context, isPaused bool) {
 		// A partition starts only after the own seat has claimed it, so that another instance can see the claim.
 		mayStart := slices.Contains(own.Partitions, number) && !own.IsPaused && !isElsewhere && !b.isOffered[number].Load()
 		mayRun := b.workers.IsRunning(number) || mayStart
-		if own.IsStrained && own.IsStarting && b.workers.IsRunning(number) {
+		if own.Strain > 0 && own.IsStarting && b.workers.IsRunning(number) {
 			b.Partitions[number].Pauses().Request(true)
 		}
 		// A worker that is told to end cancels its handler after a while. One that only makes way for another lets it finish.
@@ -234,11 +243,11 @@ func (b *balancer) assign(ctx context.Context, isPaused bool) {
 // first, since a new instance may have the fix.
 func (b *balancer) nextSeat(isPaused bool) seat {
 	next := seat{ID: b.seats.own.ID, TTL: b.cfg.LeaseTTL.Milliseconds(), IsStarting: !b.hasStarted.Load(), Pauses: b.pauses(), IsPaused: isPaused}
-	// A strained instance leaves all its partitions to the others, but only if one of them is not strained too. Otherwise an
+	// A strained instance leaves all its partitions to the others, but only if one of them is doing better. Otherwise an
 	// overload would take away the capacity when it is needed most.
-	next.IsStrained = b.isStrained()
-	hasRelief := b.seats.others(func(other *seat) bool { return !other.IsStarting && !other.IsStrained })
-	if next.IsStrained && hasRelief {
+	next.Strain = b.strain()
+	hasRelief := b.seats.others(func(other *seat) bool { return !other.IsStarting && other.Strain < next.Strain })
+	if hasRelief {
 		next.IsStarting = true
 	}
 	if b.seats.lookout() < 0 {

@@ -97,6 +97,9 @@ func IsOtherHistory(err error) bool {
 	return errors.Is(err, subscription.ErrBeyondEnd) || errors.Is(err, eventstore.ErrHistoryChanged)
 }
 
+// IfStreamChanged is advice for a checkpoint that does not fit the followed stream.
+const IfStreamChanged = "if Config.Stream has changed, set it back or rebuild the read model"
+
 // Changed adds what to do to eventstore.ErrHistoryChanged. name is that of the checkpoint.
 func Changed(err error, name string) error {
 	if errors.Is(err, history.ErrStartedOver) {
@@ -105,5 +108,5 @@ func Changed(err error, name string) error {
 	}
 	return fmt.Errorf("%w; the database was restored or replaced, or events were lost in a failover: correct the read model, "+
 		"save a checkpoint from before the change as %q with Store.Save, and run the listener again; "+
-		"after a copy to another server, save the result of \"eventstore translate\" instead", err, name)
+		"after a copy to another server, save the result of \"eventstore translate\" instead; %s", err, name, IfStreamChanged)
 }

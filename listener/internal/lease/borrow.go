@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
 // ErrTaken is the error of Borrow if another instance keeps the lease.
@@ -42,23 +43,12 @@ func (h *Holder) lend(leased context.Context) (stop func()) {
 // leases, and the runner must be paused.
 //
 //nolint:contextcheck // the context of a lease belongs to whoever has acquired it
-func (h *Holder) Borrow(ctx context.Context, lost func()) (giveBack func(), _ error) {
-	waiting, cancel := context.WithTimeout(ctx, h.cfg.LeaseTTL+h.cfg.LeaseTTL/2)
-	defer cancel()
-	leased, end := h.joinRun(cancel)
+func (h *Holder) Borrow(ctx context.Context, lost func()) (giveBack func(), err error) {
+	leased, end := h.joinRun(nil)
 	if leased == nil {
-		var err error
-		leased, end, err = h.acquireOwn(ctx, waiting)
+		leased, end, err = h.awaitLease(ctx)
 		if err != nil {
-			leased, end = h.joinRun(nil) // Run may have got it first
-		}
-		isRefused := waiting.Err() != nil && ctx.Err() == nil
-		switch {
-		case leased != nil:
-		case isRefused:
-			return nil, ErrTaken
-		default:
-			return nil, fmt.Errorf("acquire the lease: %w", err)
+			return nil, err
 		}
 	}
 	h.BeginUse()
@@ -68,6 +58,35 @@ func (h *Holder) Borrow(ctx context.Context, lost func()) (giveBack func(), _ er
 		h.EndUse()
 		end()
 	}, nil
+}
+
+// awaitLease returns the lease that it or Run gets first. Acquire also blocks in an outage, so a wait in vain means that the lease
+// is taken only if the store has answered before and after it.
+func (h *Holder) awaitLease(ctx context.Context) (leased context.Context, end func(), _ error) {
+	err := h.checkStore(ctx)
+	if err != nil {
+		return nil, nil, errkind.FromStore(err)
+	}
+	waiting, cancel := context.WithTimeout(ctx, h.cfg.LeaseTTL+h.cfg.LeaseTTL/2)
+	defer cancel()
+	leased, end = h.joinRun(cancel)
+	if leased == nil {
+		leased, end, err = h.acquireOwn(ctx, waiting)
+	}
+	if leased == nil {
+		leased, end = h.joinRun(nil) // Run may have got it first
+	}
+	if leased != nil {
+		return leased, end, nil
+	}
+	hasWaitedInVain := waiting.Err() != nil && ctx.Err() == nil
+	if hasWaitedInVain {
+		err = h.checkStore(ctx)
+		if err == nil {
+			return nil, nil, ErrTaken
+		}
+	}
+	return nil, nil, errkind.FromStore(fmt.Errorf("acquire the lease: %w", err))
 }
 
 // joinRun returns the context of the lease of Run. If there is none, it returns nil, and calls onAcquired once there is.

@@ -35,13 +35,16 @@ func (t *Tracker) noteTrend() {
 
 const trendLength = int(strainTime/endInterval) + 1
 
+// IsCutOff reports whether this instance has not reached the event store for two minutes.
+func (t *Tracker) IsCutOff() bool { return t.problems.Lasts(problems.ServerFails) >= strainTime }
+
 // IsStrained reports whether another instance might do better: for two minutes, this one has not reached the event store, or it
 // has handled events and still fallen further behind.
 //
 // Both the age and the amount of the unhandled events must have grown. The age alone grows in a rebuild that passes an import, and
 // the amount alone when the log gets many events that the listener leaves out. A handler that hangs or fails does not count.
 func (t *Tracker) IsStrained() bool {
-	if t.problems.Lasts(problems.ServerFails) >= strainTime {
+	if t.IsCutOff() {
 		return true
 	}
 	t.mu.Lock()

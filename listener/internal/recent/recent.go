@@ -89,12 +89,17 @@ func (r *Events) ForgetFrom(at eventstore.Checkpoint) {
 	r.oldest = 0
 }
 
-// NoteReplayed notes that ReplayFailed has passed an event to the handler with success.
-func (r *Events) NoteReplayed(name eventinfo.Name) {
+// NoteReplayed notes that ReplayFailed has passed an event to the handler with success. The two names differ for a link.
+func (r *Events) NoteReplayed(received, target eventinfo.Name) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e := r.newest(r.isNamed(name, time.Time{}))
-	if e != nil {
+	e := r.newest(r.isNamed(received, time.Time{}))
+	if e == nil {
+		return
+	}
+	// After a move to another server, the number of the link can belong to another event.
+	hasOtherTarget := e.stream != 0 && (e.stream != hashOf(target.Stream) || e.number != target.Number)
+	if received.Stream != r.stream || !hasOtherTarget {
 		e.givenUpAt = 0
 	}
 }

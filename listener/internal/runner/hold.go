@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/problems"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/states"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
 const (
@@ -142,7 +144,7 @@ func (h *holder) sort(events []eventstore.ResolvedEvent) (s sorted, _ error) {
 }
 
 // holdLater holds the events of a step whose keys are held, and passes the others between them to the sink. One commit has both,
-// so that a held key does not end a batch. If the first events have no held key, it only returns how many those are.
+// so that a held key does not end a batch. Otherwise it returns how many of the first events the caller must pass to the sink.
 func (h *holder) holdLater(ctx, deliveryCtx context.Context, s *step) (_ result, free int, _ error) {
 	h.lock()
 	defer h.unlock()
@@ -158,20 +160,27 @@ func (h *holder) holdLater(ctx, deliveryCtx context.Context, s *step) (_ result,
 	// The record must list no event after the position, because a retry would release it, and the next run would deliver it again.
 	// So it is written only when it is known how far the handler has got.
 	var passed int
+	var recordErr error
 	change := &heldChange{expected: s.expected(), events: batch.free}
-	change.finish = func(ctx context.Context, handled int) (_ history.Point, next *held.Set, err error) {
+	change.finish = func(ctx context.Context, handled int) (history.Point, *held.Set, error) {
 		later := batch.later
 		if handled < len(batch.free) {
 			later = later[:batch.laterBefore[handled]]
 		}
 		passed = handled + len(later)
-		next = h.set.Load()
+		next := h.set.Load()
 		if len(later) > 0 {
-			next, err = h.writer.Record(ctx, next, later...)
+			next, recordErr = h.writer.Record(ctx, next, later...)
 		}
-		return history.After(&s.events[passed-1]), next, err
+		return history.After(&s.events[passed-1]), next, recordErr
 	}
-	p, err := h.commit(ctx, s.sink, change, func(tx heldCommitter) (result, error) { return tx.applyHeld(ctx, deliveryCtx, change) })
+	p, err := h.commit(ctx, deliveryCtx, s.sink, change, func(tx heldCommitter) (result, error) { return tx.applyHeld(ctx, deliveryCtx, change) })
+	if recordErr != nil && h.cfg.IsTx {
+		// A transaction waits only briefly for the server, so with a slow one no such commit would ever succeed. The first free
+		// events go alone, and the next step records the held ones outside a transaction.
+		leading, _ := slices.BinarySearch(batch.laterBefore, 1)
+		return result{}, leading, nil
+	}
 	if err != nil {
 		return result{}, 0, err
 	}
@@ -223,11 +232,13 @@ func (h *holder) hold(ctx context.Context, s *step, events []held.Event) (result
 }
 
 func (h *holder) commitOnce(ctx context.Context, to sink, c *heldChange) (result, error) {
-	return h.commit(ctx, to, c, func(tx heldCommitter) (result, error) { return tx.commitHeld(ctx, c) })
+	return h.commit(ctx, ctx, to, c, func(tx heldCommitter) (result, error) { return tx.commitHeld(ctx, c) })
 }
 
 // commit makes a change, through inTx if the sink has transactions. Otherwise the next save stores it.
-func (h *holder) commit(ctx context.Context, to sink, c *heldChange, inTx func(heldCommitter) (result, error)) (p result, err error) {
+func (h *holder) commit(
+	ctx, deliveryCtx context.Context, to sink, c *heldChange, inTx func(heldCommitter) (result, error),
+) (p result, err error) {
 	tx, isTx := to.(heldCommitter)
 	if isTx {
 		// The watcher must not compare the reference while it changes. After a failure it compares the old one again, and so
@@ -240,18 +251,31 @@ func (h *holder) commit(ctx context.Context, to sink, c *heldChange, inTx func(h
 		}
 		h.storedRef.Store(stored)
 	} else {
-		if len(c.events) > 0 {
-			p, err = to.apply(ctx, ctx, c.expected, c.events)
-		}
-		if err == nil {
-			p.point, p.held, err = c.finish(ctx, p.handled)
-		}
+		p, err = h.applyAndFinish(ctx, deliveryCtx, to, c)
 	}
 	if err != nil {
 		return result{}, err
 	}
 	h.publish(p.held)
 	return p, nil
+}
+
+// applyAndFinish makes a change without a transaction. Nothing takes back what the handler has done, and it would get the events
+// again if the change failed now. So finish is tried again, and gets some time after ctx has ended.
+func (h *holder) applyAndFinish(ctx, deliveryCtx context.Context, to sink, c *heldChange) (p result, err error) {
+	if len(c.events) > 0 {
+		p, err = to.apply(ctx, ctx, c.expected, c.events)
+		if err != nil {
+			return p, err
+		}
+	}
+	longer, cancel := timing.WithGrace(ctx, timing.LastSave)
+	defer cancel()
+	err = h.untilStoreWorks(longer, deliveryCtx, func() (err error) {
+		p.point, p.held, err = c.finish(longer, p.handled)
+		return err
+	})
+	return p, err
 }
 
 // probe checks the store once, before the first state with a suffix depends on it.

@@ -12,6 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	concurrently "github.com/goeventstore/eventstore/internal/base/parallel"
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/lease"
 )
 
@@ -32,29 +34,30 @@ func (r *Runner) Patch(
 		return p.at, err
 	}
 	var first []eventstore.Checkpoint
-	for {
-		err := whileLeased(ctx, append([]*Runner{r}, parts...), func(ctx context.Context) error {
-			positions, err := r.keeper.Positions(ctx)
-			if err != nil {
-				return err
-			}
-			if first != nil && !slices.Equal(positions, first) {
-				return errOvertaken
-			}
-			first = positions
-			latest := checkpoint // another instance may have passed it before this one got the lease
-			for _, at := range positions {
-				latest = ordering.Later(latest, at)
-			}
-			if parts == nil || !cfg.Until.IsStart() {
-				return p.run(ctx, latest, h)
-			}
-			return p.run(ctx, latest, p.upToEachPartition(positions, h))
-		})
-		if !errors.Is(err, errLeaseEnded) {
-			return p.at, err
+	work := func(ctx context.Context) error {
+		positions, err := r.keeper.Positions(ctx)
+		if err != nil {
+			return errkind.FromStore(err)
 		}
+		if first != nil && !slices.Equal(positions, first) {
+			return errOvertaken
+		}
+		first = positions
+		latest := checkpoint // another instance may have passed it before this one got the lease
+		for _, at := range positions {
+			latest = ordering.Later(latest, at)
+		}
+		if parts == nil || !cfg.Until.IsStart() {
+			return p.run(ctx, latest, h)
+		}
+		return p.run(ctx, latest, p.upToEachPartition(positions, h))
 	}
+	attempt := func() error { return whileLeased(ctx, append([]*Runner{r}, parts...), work) }
+	err := attempt()
+	for errors.Is(err, errLeaseEnded) { // usually in an outage of the store
+		err = r.untilStoreWorks(ctx, ctx, attempt)
+	}
+	return p.at, err
 }
 
 var (
@@ -86,7 +89,7 @@ func whileLeased(ctx context.Context, runners []*Runner, work func(context.Conte
 	switch {
 	case errors.Is(err, lease.ErrTaken):
 		return fmt.Errorf("%w, and the patch could overwrite their rows; call RunPatch on that instance, or stop it first", err)
-	case errors.Is(err, eventstore.ErrAccessDenied), errors.Is(err, eventstore.ErrReadOnly):
+	case errors.Is(err, eventstore.ErrAccessDenied), errors.Is(err, eventstore.ErrReadOnly), sqlerr.IsDenied(err), sqlerr.IsReadOnly(err):
 		cfg.Logger.WarnContext(ctx, "a patch runs without the lease, so make sure that no instance is handling events",
 			slog.String("listener", cfg.Name), slog.Any("err", err))
 	case err != nil:

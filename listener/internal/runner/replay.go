@@ -70,7 +70,7 @@ func (r *replay) run(ctx context.Context) (err error) {
 			break
 		}
 		if err == nil {
-			isReplaced := record.Event.Link.Number < newest[failedName(&record.Failure)]
+			isReplaced := record.Event.Link.Number < newest[identify(&record.Failure)]
 			err = r.replayNext(ctx, &record, record.IsVoid || isReplaced)
 		}
 		if err != nil {
@@ -100,21 +100,24 @@ func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), r.cfg.ReadOptions())
 }
 
-// failedName returns the name of a failed event as the listener received it.
-func failedName(f *skipped.Failure) eventinfo.Name {
-	return eventinfo.Name{Stream: f.Stream, Number: f.Number}
+// failedEvent identifies a failed event. It takes both names, because a stream can have two links to one target, and a move to
+// another server can give the number of a link to another event.
+type failedEvent struct{ received, target eventinfo.Name }
+
+func identify(f *skipped.Failure) failedEvent {
+	return failedEvent{received: eventinfo.Name{Stream: f.Stream, Number: f.Number}, target: eventinfo.Target(&f.Event)}
 }
 
 // newestRecords returns the number of the newest valid record of each event, up to last. Only that one is replayed. An event has
 // two if a replay has recorded it anew, and has ended before its checkpoint passed the old record.
-func (r *replay) newestRecords(ctx context.Context, last int64) (map[eventinfo.Name]int64, error) {
-	newest := make(map[eventinfo.Name]int64)
+func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent]int64, error) {
+	newest := make(map[failedEvent]int64)
 	for record, err := range r.records(ctx) {
 		if err != nil || record.Event.Link.Number > last {
 			return newest, err
 		}
 		if record.Listener == r.cfg.Name && !record.IsVoid {
-			newest[failedName(&record.Failure)] = record.Event.Link.Number
+			newest[identify(&record.Failure)] = record.Event.Link.Number
 		}
 	}
 	return newest, nil
@@ -165,7 +168,7 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid 
 	}
 	order, err := f.Event.Checkpoint().Compare(r.point.Checkpoint)
 	if err == nil && order > 0 && !isVoid {
-		isVoid, err = r.failures.IsExcluded(ctx, record)
+		isVoid, err = r.failures.PrepareReplay(ctx, record)
 	}
 	switch {
 	case err != nil:
@@ -185,7 +188,8 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid 
 		}
 		if s.result.handled > 0 {
 			if f.Event.Event != nil { // otherwise the handler has only got the record
-				r.tracker.Recent().NoteReplayed(failedName(f))
+				failed := identify(f)
+				r.tracker.Recent().NoteReplayed(failed.received, failed.target)
 			}
 			r.warnOfOrder(ctx, f)
 		}

@@ -243,6 +243,9 @@ func (r *run) subscribe(ctx context.Context, end context.CancelCauseFunc) error 
 			r.onNotice(n)
 		},
 	})
+	if errors.Is(err, eventstore.ErrArgument) && loaded.Checkpoint != r.cfg.From {
+		return fmt.Errorf("continue %q at the stored checkpoint (%v): %w; %s", r.cfg.Stream, loaded.Checkpoint, err, errkind.IfStreamChanged)
+	}
 	if err != nil {
 		return err
 	}
@@ -271,7 +274,7 @@ func (r *run) unsubscribe() {
 
 // prepare makes the changes that must precede the first event.
 func (r *run) prepare(ctx context.Context, own *states.Own) error {
-	if own.Missing != nil {
+	if own.Missing != nil || own.At.Checkpoint.IsEnd() {
 		err := r.untilStoreWorks(ctx, r.deliveryCtx, func() error { return r.sink.begin(ctx, own, r.point) })
 		if err != nil {
 			return err

@@ -23,7 +23,7 @@ import (
 // sink handles events and stores the state under one name. New and NewBatch have one each, and NewTx and NewTxBatch share one.
 // Only that one checks the expected state in apply and skipTo. For the others, lastSaved does that before a save.
 type sink interface {
-	// begin is called before the first event if no stored state counts. start is where the subscription began.
+	// begin is called before the first event if no stored state counts, or if it is End. start is where the subscription began.
 	begin(ctx context.Context, own *states.Own, start history.Point) error
 	// batching returns how many events one call of apply may get, and how often save is called.
 	batching() batching

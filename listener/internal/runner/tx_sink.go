@@ -51,7 +51,10 @@ func (s *txSink[T]) begin(ctx context.Context, own *states.Own, start history.Po
 	if start.Checkpoint.IsStart() {
 		start.Checkpoint = eventstore.At(0)
 	}
-	err := s.replace(ctx, states.Plain(start), func(stored checkpoints.State) bool { return stored == checkpoints.State{} })
+	isUnchosen := func(stored checkpoints.State) bool {
+		return stored == checkpoints.State{} || stored == checkpoints.State{At: eventstore.End}
+	}
+	err := s.replace(ctx, states.Plain(start), isUnchosen)
 	if err != nil && !errors.Is(err, errkind.ErrCheckpointMoved) {
 		return errkind.FromStore(fmt.Errorf("save the checkpoint %v: %w", start.Checkpoint, err))
 	}

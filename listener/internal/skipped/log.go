@@ -11,7 +11,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
-	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -76,7 +75,7 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	return err
 }
 
-// isRemoved is true only if that is certain, because such a record never leads to its event. A follower of a cluster that just
+// isRemoved is true only if that is certain, because the server does not resolve such a record. A follower of a cluster that just
 // lacks the event reports a lower number for the end of the stream.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1, l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
@@ -155,28 +154,4 @@ func (l *Log) setCustom(ctx context.Context, key string, value func(*eventstore.
 		_, err = l.cfg.Client.SetMetadata(ctx, l.stream, m.Version, m, l.cfg.CallOptions...)
 	}
 	return err
-}
-
-// IsExcluded reports whether Config.Where or Config.Pick now leaves out the event of a record. They judge it in the form in which
-// the listener received it, so that is read again. An event that cannot be found in that form is not excluded.
-func (l *Log) IsExcluded(ctx context.Context, r *Record) (bool, error) {
-	if !l.cfg.Picks() {
-		return false, nil
-	}
-	e, err := l.cfg.Client.ReadEvent(ctx, r.Stream, eventstore.At(r.Number), l.cfg.Call())
-	switch {
-	case errkind.IsMissing(err), errors.Is(err, eventstore.ErrAccessDenied):
-		return false, nil
-	case err != nil:
-		return false, err
-	case eventinfo.Target(&e) != eventinfo.Target(&r.Event): // a move has changed the numbers of the links
-		return false, nil
-	}
-	e.All = l.cfg.Stream == eventstore.AllStreams
-	position, hasPosition := r.stored.At.Position()
-	if hasPosition {
-		e.Position = position
-	}
-	filters.Unresolve(l.cfg.Filter, &e)
-	return l.cfg.Excludes(e)
 }

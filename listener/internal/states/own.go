@@ -83,6 +83,8 @@ func (k *Keeper) checkWhole(stored checkpoints.State) error {
 	case stored.Layout.IsSplit() && stored.Layout.Partitions != k.cfg.Partitions:
 		return fmt.Errorf("%w from %d to %d: set Config.Partitions to %[2]d, or %[4]s",
 			errkind.ErrPartitions, stored.Layout.Partitions, k.cfg.Partitions, howToSplitAgain)
+	case stored.Layout.Partitions == 1: // it gets every key
+		return nil
 	}
 	return k.cfg.CheckKey(stored.Key, "while the listener has partitions", howToSplitAgain)
 }

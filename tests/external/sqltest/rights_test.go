@@ -86,3 +86,26 @@ func TestRemoveDeletesTheRowsIfItMay(t *testing.T) {
 		require.Empty(t, f.numbers(f.db, `SELECT token FROM checkpoints`))
 	})
 }
+
+func TestAPatchWithoutANameNeedsOnlySelect(t *testing.T) {
+	t.Parallel()
+	server := pg.Run(t)
+	for _, kind := range bothStores {
+		f := fixtureOn(t, kind, server)
+		f.write(3)
+		cfg := strict()
+		cfg.Store = f.open("").plain()
+		require.NoError(t, cfg.Store.Save(t.Context(), checkpoint, eventstore.After(2)))
+		f.exec(`REVOKE INSERT, UPDATE, DELETE ON checkpoints FROM CURRENT_USER`)
+		calls := 0
+		count := func(context.Context, eventstore.ResolvedEvent) error {
+			calls++
+			return nil
+		}
+		l, err := listener.New(f.client, cfg, count)
+		require.NoError(t, err)
+		_, err = l.RunPatch(t.Context(), listener.PatchConfig{}, count)
+		require.NoError(t, err)
+		require.Equal(t, 3, calls)
+	}
+}

@@ -1,0 +1,69 @@
+package skipped
+
+import (
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+// PrepareReplay gives a record its event, if that was removed and has come back. It reports whether Config.Where or Config.Pick now
+// leaves the event out.
+func (l *Log) PrepareReplay(ctx context.Context, r *Record) (isExcluded bool, _ error) {
+	if r.Event.Link.Type == checkpoints.RemovedType { // the server resolves only links
+		target, err := l.readIfThere(ctx, eventinfo.Target(&r.Event))
+		if err != nil {
+			return false, err
+		}
+		r.Event.Event = target.Event
+	}
+	if !l.cfg.Picks() {
+		return false, nil
+	}
+	e, err := l.asReceived(ctx, r)
+	if err != nil || e.Original() == nil {
+		return false, err
+	}
+	filters.Unresolve(l.cfg.Filter, &e)
+	return l.cfg.Excludes(e)
+}
+
+// asReceived returns the event of a record in the form in which the listener received it, or zero if nothing is left of it.
+func (l *Log) asReceived(ctx context.Context, r *Record) (eventstore.ResolvedEvent, error) {
+	received, target := eventinfo.Name{Stream: r.Stream, Number: r.Number}, eventinfo.Target(&r.Event)
+	e, err := l.readIfThere(ctx, received)
+	switch {
+	case err != nil:
+		return e, err
+	case e.Original() != nil && eventinfo.Target(&e) == target:
+	case r.Event.Event == nil:
+		return eventstore.ResolvedEvent{}, nil
+	case received == target:
+		e = eventstore.ResolvedEvent{Event: r.Event.Event}
+	default: // the link was truncated, or a move has given its number to another event
+		link := eventstore.Event{Stream: r.Stream, Number: r.Number, Type: eventinfo.LinkType, Data: r.Event.Link.Data, Created: r.Event.Event.Created}
+		e = eventstore.ResolvedEvent{Event: r.Event.Event, Link: &link}
+	}
+	e.All = l.cfg.Stream == eventstore.AllStreams
+	position, hasPosition := r.stored.At.Position()
+	if hasPosition {
+		e.Position = position
+	}
+	return e, nil
+}
+
+// readIfThere returns zero for an event that the server does not have, or does not show.
+func (l *Log) readIfThere(ctx context.Context, name eventinfo.Name) (eventstore.ResolvedEvent, error) {
+	if name.Stream == "" { // the target of a malformed link
+		return eventstore.ResolvedEvent{}, nil
+	}
+	e, err := l.cfg.Client.ReadEvent(ctx, name.Stream, eventstore.At(name.Number), l.cfg.Call())
+	if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) {
+		return eventstore.ResolvedEvent{}, nil
+	}
+	return e, err
+}
