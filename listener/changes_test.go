@@ -387,7 +387,9 @@ func TestPickJudgesASkippedEventWhoseLinkIsGone(t *testing.T) {
 		require.NoError(t, c.TruncateBefore(t.Context(), "$ce-order", 3))
 
 		model.fix()
-		cfg.Pick = func(e eventstore.ResolvedEvent) bool { return e.Link.Stream == "$ce-order" && e.Event.Stream != "order-1" }
+		cfg.Pick = func(e eventstore.ResolvedEvent) bool {
+			return e.Link.Stream == "$ce-order" && e.Event.Stream != "order-1"
+		}
 		_, err := newOfKind(t, "tx", c, cfg, model.handle).ReplayFailed(t.Context())
 		require.NoError(t, err)
 		require.Empty(t, model.row("order-1"))

@@ -45,6 +45,7 @@ type Listener struct {
 	head      *runner.Runner              // under Config.Name; with partitions, it only calls OnInit and splits the listener
 	parts     []*runner.Runner            // nil without partitions
 	runFanout func(context.Context) error // for the partitions, unless Config.Fanout is set
+	txHandler any                         // a TxBatchHandler for Verify and Repair; nil without transactions
 
 	// These answer questions:
 	view  *observe.View

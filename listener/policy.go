@@ -108,7 +108,7 @@ func Failures(
 	ctx context.Context, c *eventstore.Client, stream string, opts ...eventstore.ReadOption,
 ) iter.Seq2[Failure, error] {
 	return func(yield func(Failure, error) bool) {
-		for r, err := range skipped.Records(ctx, c, stream, opts) {
+		for r, err := range skipped.Records(ctx, c, stream, eventstore.Start, opts) {
 			if err != nil {
 				yield(Failure{}, err)
 				return

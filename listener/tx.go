@@ -7,6 +7,8 @@ import (
 	"reflect"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/causation"
+	"github.com/goeventstore/eventstore/listener/internal/aftercommit"
 	"github.com/goeventstore/eventstore/listener/internal/report"
 	"github.com/goeventstore/eventstore/listener/internal/runner"
 	"github.com/goeventstore/eventstore/listener/internal/states"
@@ -63,7 +65,15 @@ func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]
 	if h == nil {
 		return nil, cfg.invalid("the handler is nil")
 	}
-	return newTx(c, cfg, s, runner.ForTxEvents(h))
+	return newTx(c, cfg, s, runner.ForTxEvents(h), func(ctx context.Context, tx T, batch []eventstore.ResolvedEvent) error {
+		for _, e := range batch {
+			err := h(causation.HandlerContext(ctx, e), tx, e)
+			if err != nil {
+				return fmt.Errorf("event %d: %w", e.Original().Number, err)
+			}
+		}
+		return nil
+	})
 }
 
 // NewTxBatch is like [NewTx], but calls h once for all events of a transaction, for COPY or statements with many rows.
@@ -72,10 +82,11 @@ func NewTxBatch[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxBatch
 	if h == nil {
 		return nil, cfg.invalid("the handler is nil")
 	}
-	return newTx(c, cfg, s, runner.ForTxBatches(h))
+	return newTx(c, cfg, s, runner.ForTxBatches(h), h)
 }
 
-func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h runner.Handler) (*Listener, error) {
+// newTx takes the same handler in two forms: for a run, and for the events of one stream in Verify and Repair.
+func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h runner.Handler, forRepair TxBatchHandler[T]) (*Listener, error) {
 	switch {
 	case cfg.Store != nil:
 		return nil, cfg.invalid("Store must be nil: NewTx saves checkpoints in its own store")
@@ -85,7 +96,12 @@ func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h runner.Handl
 		return nil, cfg.invalid("Parallel must not be set: only New supports it")
 	}
 	cfg.Store = s
-	return newListener(c, cfg, h, true)
+	l, err := newListener(c, cfg, h, true)
+	if err != nil {
+		return nil, err
+	}
+	l.txHandler = forRepair
+	return l, nil
 }
 
 // AfterCommit registers a function to be called once the handler's transaction is committed, for example to invalidate a
@@ -96,7 +112,7 @@ func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h runner.Handl
 // and never after a rollback of the whole transaction. A panic is logged. If the reply to a commit is lost, they are called
 // when the next transaction shows that it took effect. They are not called if the process crashes, stops or loses its
 // lease before that, so use a table in the transaction for work that must not be lost.
-func AfterCommit(ctx context.Context, f func()) { runner.AfterCommit(ctx, f) }
+func AfterCommit(ctx context.Context, f func()) { aftercommit.Register(ctx, f) }
 
 // Reset starts a read model over. In one transaction, it calls deleteData to delete the model's data and moves the checkpoint back to
 // [Config.From]. The listener must come from [NewTx] or [NewTxBatch], and need not be running:

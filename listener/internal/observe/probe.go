@@ -32,7 +32,7 @@ var errNoStart = errors.New("no instance has chosen its start yet, which is the 
 
 // CatchUp implements Listener.CatchUp.
 func (v *View) CatchUp(ctx context.Context) error {
-	err := v.catchUp(ctx)
+	err := v.catchUp(ctx, v.lacks)
 	if err != nil {
 		return v.failed("catch up", err)
 	}
@@ -68,7 +68,8 @@ func (v *View) measure(ctx context.Context, load func(context.Context) (*progres
 	return m, err
 }
 
-func (v *View) catchUp(ctx context.Context) error {
+// catchUp waits until lacks returns nil for the events that were stored before the call.
+func (v *View) catchUp(ctx context.Context, lacks func(ctx context.Context, m *measurement, goal *finding) error) error {
 	var goal *finding // the first one
 	var reason error
 	longest := timing.LastPoll * time.Duration(min(1+len(v.parts)/2, 5)) // it loads a checkpoint for each partition
@@ -81,7 +82,7 @@ func (v *View) catchUp(ctx context.Context) error {
 		}
 		if err == nil {
 			goal = cmp.Or(goal, &m.finding)
-			err = v.lacks(ctx, &m, goal)
+			err = lacks(ctx, &m, goal)
 		}
 		isPanic := errors.As(err, new(*eventstore.PanicError))
 		switch {
@@ -102,11 +103,9 @@ func (v *View) catchUp(ctx context.Context) error {
 
 // lacks returns an error if the read model lacks an event that goal includes.
 func (v *View) lacks(ctx context.Context, m *measurement, goal *finding) error {
-	if m.next != nil && goal.includes(m.next) {
-		return v.explainNext(m)
-	}
-	if m.model.Held.Len() == 0 {
-		return nil
+	err := v.lacksUnheld(ctx, m, goal)
+	if err != nil || m.model.Held.Len() == 0 {
+		return err
 	}
 	at := m.model.Held.Oldest().At
 	isIncluded := !ordering.After(at, goal.end)
@@ -120,6 +119,14 @@ func (v *View) lacks(ctx context.Context, m *measurement, goal *finding) error {
 	}
 	if isIncluded {
 		return explainHeld(m.model.Held)
+	}
+	return nil
+}
+
+// lacksUnheld is lacks without the held events.
+func (v *View) lacksUnheld(_ context.Context, m *measurement, goal *finding) error {
+	if m.next != nil && goal.includes(m.next) {
+		return v.explainNext(m)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 }
 
 func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
-	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), r.cfg.ReadOptions())
+	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), eventstore.Start, r.cfg.ReadOptions())
 }
 
 // failedEvent identifies a failed event. It takes both names, because a stream can have two links to one target, and a move to

@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/aftercommit"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
@@ -31,6 +32,12 @@ type txSink[T any] struct {
 	work txWork[T]
 
 	unsure *committed // the last transaction, if its commit has failed and may have taken effect all the same
+}
+
+// committed is what a transaction leaves behind if its commit takes effect.
+type committed struct {
+	state       checkpoints.State
+	afterCommit aftercommit.List
 }
 
 // begin stores the checkpoint where the first run begins, unless that is the start of the stream. A transaction that
@@ -234,7 +241,7 @@ func (s *txSink[T]) inTx(ctx context.Context, expected states.Expected, do func(
 		p = result{point: history.Point{Checkpoint: stored.At}, isSaved: true}
 		cause = expected.Check(stored)
 		if cause == nil {
-			cause = do(context.WithValue(longer, committedKey{}, this), tx, &p)
+			cause = do(this.afterCommit.In(longer), tx, &p)
 		}
 		ref := stored.Held
 		if p.held != nil {
@@ -244,10 +251,12 @@ func (s *txSink[T]) inTx(ctx context.Context, expected states.Expected, do func(
 		this.state = next.State
 		return next, cause
 	})
-	earlier.run(ctx, s.cfg.Logger, s.cfg.Name)
+	if earlier != nil {
+		earlier.afterCommit.Run(ctx, s.cfg.Logger, s.cfg.Name)
+	}
 	err = explainTx(err, cause, this != nil)
 	if err == nil {
-		this.run(ctx, s.cfg.Logger, s.cfg.Name)
+		this.afterCommit.Run(ctx, s.cfg.Logger, s.cfg.Name)
 		return p, nil
 	}
 	if cause == nil && p.handled > 0 && errkind.IsStoreError(err) {

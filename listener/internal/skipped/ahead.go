@@ -27,7 +27,7 @@ type Ahead struct {
 func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead, error) {
 	own := void{Listener: l.cfg.Name, Partition: l.cfg.PartitionName()}
 	var seeming []Record
-	for record, err := range Records(ctx, l.cfg.Client, l.stream, l.cfg.ReadOptions()) {
+	for record, err := range Records(ctx, l.cfg.Client, l.stream, eventstore.Start, l.cfg.ReadOptions()) {
 		if err != nil {
 			return Ahead{}, err
 		}

@@ -1,0 +1,66 @@
+package observe
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// readinessCheck is how long one check may take, and so how much the read model may lack when it counts as ready.
+const readinessCheck = 10 * time.Second
+
+// Readiness remembers whether a read model has ever caught up, apart from held events. Its checks run in the background, because on a
+// slow link one takes longer than a probe may. It is safe for concurrent use.
+type Readiness struct {
+	view    *View
+	isReady atomic.Bool
+
+	mu    sync.Mutex
+	check context.Context //nolint:containedctx // ends with the last check; nil before the first
+}
+
+// NewReadiness makes no request.
+func NewReadiness(v *View) *Readiness { return &Readiness{view: v} }
+
+// Name returns the name of the listener.
+func (r *Readiness) Name() string { return r.view.cfg.Name }
+
+// StartCheck begins a check that outlasts ctx, unless one is running or has succeeded.
+func (r *Readiness) StartCheck(ctx context.Context) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	isRunning := r.check != nil && r.check.Err() == nil
+	if isRunning || r.isReady.Load() {
+		return
+	}
+	check, end := context.WithCancel(context.WithoutCancel(ctx))
+	r.check = check
+	go func() {
+		defer end()
+		r.run(check)
+	}()
+}
+
+func (r *Readiness) run(ctx context.Context) {
+	cfg := r.view.cfg
+	limited, cancel := context.WithTimeout(ctx, readinessCheck)
+	defer cancel()
+	err := timing.WhileOpen(limited, cfg.Client, func(ctx context.Context) error { return r.view.catchUp(ctx, r.view.lacksUnheld) })
+	if err != nil {
+		cfg.Logger.InfoContext(ctx, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.failed("catch up", err)))
+	}
+	r.isReady.Store(err == nil)
+}
+
+// Await reports whether the read model is ready, once the check has ended or ctx is done. Call StartCheck first.
+func (r *Readiness) Await(ctx context.Context) bool {
+	r.mu.Lock()
+	check := r.check
+	r.mu.Unlock()
+	_ = timing.Await(ctx, check.Done())
+	return r.isReady.Load()
+}

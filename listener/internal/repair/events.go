@@ -1,0 +1,79 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// The limits of one stream, whose events are all in memory.
+const (
+	maxEvents = 100_000
+	maxBytes  = 64 << 20
+)
+
+// streamEvents has the first events of a stream, without a gap. So the index of each is its number.
+type streamEvents struct {
+	cfg    *settings.Settings
+	stream string
+	events []eventstore.ResolvedEvent
+	bytes  int
+}
+
+func (s *streamEvents) count() int64 { return int64(len(s.events)) }
+
+// readAll reads the events that the stream has now.
+func (s *streamEvents) readAll(ctx context.Context) error {
+	err := s.read(ctx, math.MaxInt64)
+	if err == nil && s.count() == 0 {
+		return lost(0)
+	}
+	return err
+}
+
+// first returns the first n events, and reads those that were written after readAll.
+func (s *streamEvents) first(ctx context.Context, n int64) ([]eventstore.ResolvedEvent, error) {
+	if n > s.count() {
+		err := s.read(ctx, n-s.count())
+		if err != nil {
+			return nil, err
+		}
+	}
+	if n > s.count() {
+		return nil, lost(s.count())
+	}
+	return s.events[:n], nil
+}
+
+func (s *streamEvents) read(ctx context.Context, limit int64) error {
+	opts := append(s.cfg.ReadOptions(), eventstore.RawLinks(), eventstore.Limit(limit))
+	for e, err := range s.cfg.Client.ReadStream(ctx, s.stream, eventstore.At(s.count()), opts...) {
+		switch {
+		case errkind.IsMissing(err):
+			return refusal{fmt.Errorf("%w; without its events, nothing says which rows it should have", err)}
+		case errors.Is(err, eventstore.ErrAccessDenied):
+			return refusal{err}
+		case err != nil:
+			return err
+		case e.Original().Number != s.count():
+			return lost(s.count())
+		}
+		e.All = true // as in a run
+		s.events = append(s.events, e)
+		s.bytes += eventinfo.Size(&e)
+		if len(s.events) > maxEvents || s.bytes > maxBytes {
+			return refusal{fmt.Errorf("it has more than %d events or %d MiB; rebuild the read model instead", maxEvents, maxBytes>>20)}
+		}
+	}
+	return nil
+}
+
+func lost(number int64) error {
+	return refusal{fmt.Errorf("%w: the stream has lost its event %d, so the rebuilt rows would lack that", eventstore.ErrEventNotFound, number)}
+}

@@ -1,0 +1,118 @@
+// Package repair rebuilds the rows of single streams while the listener runs, for listener.Verify and listener.Repair.
+//
+// It rests on one fact: while the checkpoint is locked, the rows of a stream should be the result of its events up to that checkpoint.
+// rebuild.go uses that fact, and refuses the streams for which it does not hold.
+//
+//   - It never changes the stored state, and needs no lease.
+//   - Everything that one transaction relies on was read through one connection, from a node that has reached the checkpoint.
+//   - A stream has the lock for at most a second.
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// Model is a read model in which each stream has its own rows.
+type Model[T any] struct {
+	Settings *settings.Settings
+	Keeper   *states.Keeper
+	Store    states.TxStore[T]
+	Handle   func(ctx context.Context, tx T, events []eventstore.ResolvedEvent) error
+	Read     func(ctx context.Context, tx T, stream string) (string, error)
+	Delete   func(ctx context.Context, tx T, stream string) error
+}
+
+// Difference is listener.Difference.
+type Difference struct {
+	Stream          string
+	Stored, Rebuilt string
+}
+
+// Unsupported says why a configuration would make a repair inexact, or returns "".
+func Unsupported(cfg *settings.Settings) string {
+	switch {
+	case cfg.Stream != eventstore.AllStreams:
+		return fmt.Sprintf("the listener must follow %s, not %q, because only a checkpoint in the log shows which events of a stream are applied",
+			eventstore.AllStreams, cfg.Stream)
+	case len(filters.CategoriesOf(cfg.Filter)) != 1:
+		return "Config.Where must be exactly one eventstore.Category, because rebuilding one stream could undo what another kind has written"
+	case !cfg.HasDefaultKey:
+		return "Config.Key must not be set, because it means that several streams change the same rows"
+	case !cfg.From.IsStart():
+		return fmt.Sprintf("Config.From must be Start, not %q, because the rows would get events that the listener never applies", cfg.From)
+	}
+	return ""
+}
+
+// job is the state of one call of Verify or Repair.
+type job[T any] struct {
+	Model[T]
+	commits bool
+	survey  *survey // nil before the first attempt, and after one that has failed
+}
+
+// refusal is an error that concerns only one stream.
+type refusal struct{ error }
+
+func (r refusal) Unwrap() error { return r.error }
+
+// isRefusal is false if the database was at fault for what a function of the program has returned.
+func isRefusal(err error) bool { return errors.As(err, new(refusal)) && !errkind.IsStoreError(err) }
+
+// Repair implements listener.Repair.
+func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
+	j := &job[T]{Model: m, commits: true}
+	var errs []error
+	for _, stream := range streams {
+		_, err := j.rebuild(ctx, stream)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("listener %q: repair %q: %w", m.Settings.Name, stream, err))
+		}
+		if err != nil && !isRefusal(err) {
+			break
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// withSurvey calls attempt with a current survey. After a failure that can pass, such as a reset, a failover or a follower that lags,
+// it starts over with a new survey. That is safe, because rebuilding a stream twice gives the same rows.
+func (j *job[T]) withSurvey(ctx context.Context, attempt func(*survey) error) error {
+	waits := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
+	var giveUpAt time.Time
+	for {
+		var err error
+		if j.survey == nil || j.survey.checkConnection() != nil {
+			j.survey, err = newSurvey(ctx, j.Settings, j.Keeper, j.commits)
+		}
+		if err == nil {
+			err = attempt(j.survey)
+		}
+		if err == nil || isRefusal(err) {
+			return err
+		}
+		j.survey = nil
+		if giveUpAt.IsZero() {
+			giveUpAt = time.Now().Add(timing.FollowerLag)
+		}
+		isFinal := errkind.IsFinal(err) || errkind.IsOtherHistory(err) || errors.Is(err, errkind.ErrNoCheckpoint)
+		if isFinal || time.Now().After(giveUpAt) {
+			return err
+		}
+		ended := pause.For(ctx, waits.NextBackOff())
+		if ended != nil {
+			return pause.ContextError(ctx, err)
+		}
+	}
+}

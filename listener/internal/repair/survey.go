@@ -1,0 +1,179 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/held"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/states"
+)
+
+var (
+	errReconnected = errors.New("the client has reconnected")
+	errNodeLags    = errors.New("the node that serves the reads has not reached the checkpoint; read from the leader, or try again later")
+)
+
+// survey is what the transactions of a job have in common: where the checkpoints were when it was made, which events follow them, and
+// which streams have skipped events. It holds for one connection, because the next may lead to another node or a restored backup.
+type survey struct {
+	cfg        *settings.Settings
+	keeper     *states.Keeper
+	connection int64
+	layout     checkpoints.Layout
+	parts      []part // the partitions, or else only the listener
+	tail       *tail
+	skipped    *skippedStreams
+}
+
+// part is a checkpoint that can be locked.
+type part struct {
+	name     string
+	expected states.Expected // its position is the earliest that the survey can explain
+	held     *held.Log
+}
+
+func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keeper, isForRepair bool) (*survey, error) {
+	s := &survey{cfg: cfg, keeper: keeper, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg, isForRepair)}
+	whole, err := keeper.LoadWhole(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case whole.Missing != nil: // with a mistyped name, a repair would delete all rows
+		return nil, fmt.Errorf("%w; check Config.Name, or run the listener first", whole.Missing)
+	}
+	s.layout = whole.Layout
+	if s.layout.IsSplit() {
+		err = s.addPartitions(ctx, &whole)
+	} else {
+		err = s.addPart(ctx, cfg, &whole)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.tail = newTail(cfg, s.parts, s.partOf)
+	err = s.skipped.update(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s, s.checkConnection()
+}
+
+func (s *survey) addPartitions(ctx context.Context, whole *states.Own) error {
+	for number := range s.cfg.Partitions {
+		own, err := s.keeper.LoadPartition(ctx, number, whole)
+		if err != nil {
+			return err
+		}
+		// A failover can still undo the split for such a partition, and nothing under its lock would show that.
+		if own.Missing != nil || own.NeedsRaise() {
+			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
+		}
+		err = s.addPart(ctx, s.cfg.ForPartition(number), &own)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *survey) addPart(ctx context.Context, cfg *settings.Settings, own *states.Own) error {
+	err := s.checkReached(ctx, own.At)
+	if err != nil {
+		return err
+	}
+	p := part{name: cfg.CheckpointName(), expected: own.Expected(), held: held.NewLog(cfg)}
+	s.parts = append(s.parts, p)
+	_, err = p.held.Named(ctx, own.Held) // so that only later records are read under the lock
+	return err
+}
+
+// checkReached returns an error unless the node has the events before a checkpoint, and they are the ones that the listener has got.
+func (s *survey) checkReached(ctx context.Context, at history.Point) error {
+	log := s.cfg.History(eventstore.AllStreams)
+	verdict, err := log.Check(ctx, at.Mark)
+	switch {
+	case verdict == history.Changed:
+		return errkind.Changed(err, s.cfg.Name)
+	case err != nil, verdict == history.Same:
+		return err
+	case verdict != history.Gone:
+		return errNodeLags
+	}
+	// There is no mark to compare. A checkpoint after an event needs that event, and any other needs the log up to there.
+	end, err := s.cfg.EndOf(ctx, eventstore.AllStreams)
+	if err == nil && !at.Checkpoint.Exclusive() {
+		end, err = log.End(ctx, at.Checkpoint)
+	}
+	if err == nil && ordering.After(at.Checkpoint, end) {
+		return errNodeLags
+	}
+	return err
+}
+
+func (s *survey) checkConnection() error {
+	if s.cfg.Client.Transport().Connection() != s.connection {
+		return errReconnected
+	}
+	return nil
+}
+
+func (s *survey) partOf(stream string) *part {
+	if !s.layout.IsSplit() {
+		return &s.parts[0]
+	}
+	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
+}
+
+// update is called after the events of a stream are read, and before the lock.
+func (s *survey) update(ctx context.Context) error {
+	err := s.tail.extend(ctx)
+	if err != nil || !s.layout.IsSplit() {
+		return err
+	}
+	// Store.Save or a failover can remove the partitions and leave their states behind, which then no longer describe the rows.
+	whole, err := s.keeper.LoadWhole(ctx)
+	if err == nil && whole.Layout != s.layout {
+		return errkind.ErrCheckpointMoved
+	}
+	return err
+}
+
+// appliedEvents returns the events of a stream that a locked state has passed, or refuses the stream if its rows rightly lack one.
+func (s *survey) appliedEvents(ctx context.Context, events *streamEvents, stored checkpoints.State) ([]eventstore.ResolvedEvent, error) {
+	p := s.partOf(events.stream)
+	err := states.Expected{Layout: p.expected.Layout, At: p.expected.At, Held: stored.Held}.Check(stored)
+	if err != nil {
+		return nil, err
+	}
+	heldEvents, err := p.held.Named(ctx, stored.Held)
+	if err != nil {
+		return nil, err
+	}
+	err = heldEvents.Blocks(eventinfo.Name{Stream: events.stream, Number: math.MaxInt64})
+	if err != nil {
+		return nil, refusal{fmt.Errorf("%w; fix the handler first", err)}
+	}
+	// This must precede the first read of the rows. A replay does not take this lock, but it removes a record only after its commit.
+	err = s.skipped.check(ctx, events.stream)
+	if err != nil {
+		return nil, err
+	}
+	n, err := s.tail.countPassed(ctx, events, stored.At)
+	if err != nil {
+		return nil, err
+	}
+	applied, err := events.first(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	return applied, s.checkConnection()
+}

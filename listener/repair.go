@@ -1,0 +1,113 @@
+package listener
+
+import (
+	"context"
+	"iter"
+	"reflect"
+
+	"github.com/goeventstore/eventstore/listener/internal/repair"
+)
+
+// Rows gives [Verify] and [Repair] the rows of one stream. T is the type of the transaction, and both functions must use the one that
+// they get.
+type Rows[T any] struct {
+	// Read returns the rows as a text that is the same whenever they are the same, so sort them. It must leave out generated IDs and
+	// times, and must not fail if the stream has no rows.
+	Read func(ctx context.Context, tx T, stream string) (string, error)
+	// Delete deletes everything that the handler writes for the stream.
+	Delete func(ctx context.Context, tx T, stream string) error
+}
+
+// Difference describes a stream whose rows are wrong. Both texts are results of [Rows.Read].
+type Difference struct {
+	Stream  string
+	Stored  string // the rows in the database
+	Rebuilt string // the rows that the handler makes of the stream's events
+}
+
+// Verify finds the streams whose rows differ from what the handler makes of their events, while the listener keeps running. The library
+// cannot check the conditions for that: a stream's rows depend on that stream alone, the handler has no other effect (a shared total, an
+// outbox, mail, a trigger), and [Rows.Read] leaves out generated IDs and times. Rows without a stream are not found. Functions of
+// [AfterCommit] are called again after a [Repair], but never in Verify.
+//
+//	for difference, err := range listener.Verify(ctx, l, rows) {
+//		fmt.Println(difference.Stream, difference.Stored, difference.Rebuilt, err)
+//	}
+//
+// It checks the named streams, or else all of the listener's category. For each it reads the events, and locks the checkpoint. Then it
+// reads the rows, deletes them, passes the handler the events up to that checkpoint, reads the rows again, and rolls back. It needs no
+// lease, so any process can call it with a listener of the same Config, which need not be running. It logs its progress every 10 s.
+//
+// The listener must come from [NewTx] or [NewTxBatch], follow [eventstore.AllStreams] with exactly one [eventstore.Category], and have
+// the default Config.Key and Config.From. Otherwise the error matches [eventstore.ErrArgument].
+//
+// # Events
+//
+// The handler gets the events that Config.Pick lets through, in batches of at most Config.SaveEvery. They are the same as in a run,
+// except that Position is zero over TCP and on servers before 22.6, which also makes Checkpoint() meaningless. So neither the rows nor
+// Pick may depend on those two.
+//
+// # Errors
+//
+// An error that comes with a Difference.Stream concerns only that stream, and Verify goes on. It refuses a stream that
+//
+//   - is held ([ErrHeld]), or has a skipped or parked event that is not replayed yet ([ErrGivenUp]),
+//   - is deleted or does not exist ([eventstore.ErrStreamDeleted], [eventstore.ErrStreamNotFound]),
+//   - has lost its beginning ([eventstore.ErrEventNotFound]), or is not of the category ([ErrNotFollowed]),
+//   - needs the lock for more than a second, or has more than 100,000 events or 64 MiB,
+//   - makes the handler or a function of Rows fail or panic. There is no second attempt.
+//
+// Any other error is the last item. Verify first tries again for 10 s if the store fails, if the node that serves the reads has not
+// reached the checkpoint, or if the listener is more than 100,000 events behind.
+//
+// # Cost
+//
+// The listener, or the stream's partition, waits while a stream has the lock. Only events that are new by then are read in that time.
+// After a second the handler's context is canceled, and PostgreSQL also ends a transaction whose handler ignores that. To find all
+// streams, Verify reads the log once and remembers their names, which takes about 100 MB for a million.
+func Verify[T any](ctx context.Context, l *Listener, rows Rows[T], streams ...string) iter.Seq2[Difference, error] {
+	return func(yield func(Difference, error) bool) {
+		model, err := modelOf(ctx, l, rows, "Verify")
+		if err != nil {
+			yield(Difference{}, err)
+			return
+		}
+		repair.Verify(l.pauses.MarkInside(ctx), model, streams, func(d repair.Difference, err error) bool { return yield(Difference(d), err) })
+	}
+}
+
+// Repair builds the rows of some streams again from their events, while the listener keeps running. It does what [Verify] does and then
+// commits, so it has the same conditions, which the library cannot check: a stream's rows depend on that stream alone, and the handler
+// has no other effect (a shared total, an outbox, mail, a trigger). Functions of [AfterCommit] are called again. Deploy the fix of a
+// handler first, because the running one applies the next events.
+//
+// Each stream has its own transaction. Repair goes on after a stream that it refuses, and returns the errors of all. It can be repeated
+// after any error, and does nothing without streams.
+//
+// With [RetryThenSkip] or [RetryThenPark] it reads the failure records from the leader of a cluster, so a client that is connected to a
+// follower moves there.
+func Repair[T any](ctx context.Context, l *Listener, rows Rows[T], streams ...string) error {
+	model, err := modelOf(ctx, l, rows, "Repair")
+	if err != nil {
+		return err
+	}
+	return repair.Repair(l.pauses.MarkInside(ctx), model, streams)
+}
+
+// modelOf checks the arguments of Verify or Repair, whose name is caller.
+func modelOf[T any](ctx context.Context, l *Listener, rows Rows[T], caller string) (m repair.Model[T], _ error) {
+	handle, isTx := l.txHandler.(TxBatchHandler[T])
+	reason := repair.Unsupported(l.cfg)
+	switch {
+	case !isTx:
+		return m, invalid(l.cfg.Name, "%s requires NewTx or NewTxBatch with transactions of type %v", caller, reflect.TypeFor[T]())
+	case rows.Read == nil || rows.Delete == nil:
+		return m, invalid(l.cfg.Name, "%s requires both Rows.Read and Rows.Delete", caller)
+	case l.pauses.IsInside(ctx):
+		return m, invalid(l.cfg.Name, "a handler cannot call %s on its own listener", caller)
+	case reason != "":
+		return m, invalid(l.cfg.Name, "%s cannot be exact here, so rebuild the read model instead: %s", caller, reason)
+	}
+	store, _ := l.cfg.Store.(TxStore[T])
+	return repair.Model[T]{Settings: l.cfg, Keeper: l.keeper, Store: store, Handle: handle, Read: rows.Read, Delete: rows.Delete}, nil
+}

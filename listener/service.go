@@ -1,0 +1,71 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/observe"
+)
+
+// RunAll runs the listeners until ctx is done, and then returns nil. If [Listener.Run] of one returns an error, RunAll stops the others
+// and returns that error, so that the process can exit. Either way it returns only when all have ended. A listener that ends through
+// [Listener.Stop] leaves the others running.
+func RunAll(ctx context.Context, listeners ...*Listener) error {
+	if len(listeners) == 0 || slices.Contains(listeners, nil) {
+		return fmt.Errorf("%w: RunAll requires at least one listener, and none may be nil", eventstore.ErrArgument)
+	}
+	ctx, stopAll := context.WithCancel(ctx)
+	defer stopAll()
+	errs := make([]error, len(listeners))
+	var running sync.WaitGroup
+	for i, l := range listeners {
+		running.Go(func() {
+			errs[i] = l.Run(ctx)
+			if errs[i] != nil {
+				stopAll()
+			}
+		})
+	}
+	running.Wait()
+	return errors.Join(errs...)
+}
+
+// probeTime is how long ReadyHandler waits. Kubernetes gives a probe one second by default.
+const probeTime = 750 * time.Millisecond
+
+// ReadyHandler returns the readiness probe of a service with these read models. It answers 503 with the names of those that have not
+// caught up yet, and 200 once each has; see [Listener.CatchUp]. Held keys do not count, so that the release with their fix can start.
+//
+// It then stays ready, because all replicas share the read models, and a probe that failed on their lag would fail on all at once.
+//
+// It answers within a second. A check that needs longer goes on for up to 10 s, and a later request gets its result. The reply never has
+// event data or the text of an error, so the reason goes to the listener's log. It panics if a listener is nil.
+func ReadyHandler(listeners ...*Listener) http.Handler {
+	models := make([]*observe.Readiness, len(listeners))
+	for i, l := range listeners {
+		models[i] = observe.NewReadiness(l.view)
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), probeTime)
+		defer cancel()
+		for _, model := range models {
+			model.StartCheck(ctx)
+		}
+		var missing []string
+		for _, model := range models {
+			if !model.Await(ctx) {
+				missing = append(missing, fmt.Sprintf("the read model %q has not caught up", model.Name()))
+			}
+		}
+		if missing != nil {
+			http.Error(w, strings.Join(missing, "\n"), http.StatusServiceUnavailable)
+		}
+	})
+}
