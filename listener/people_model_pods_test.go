@@ -113,7 +113,10 @@ func (m *people) newListener(r *release, process *mortalProcess, isJob bool) *li
 			}
 		})
 	}
+	return m.newListenerOn(store, r, process)
+}
 
+func (m *people) newListenerOn(store listener.TxStore[*txData], r *release, process *mortalProcess) *listener.Listener {
 	takeTime := func(ctx context.Context) {
 		if r.isSlow.Load() {
 			listener.AfterCommit(ctx, func() { time.Sleep(time.Duration(max(r.cfg.Partitions, 1)) * 2 * eventEvery) }) // the database stays free

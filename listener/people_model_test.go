@@ -25,8 +25,8 @@ import (
 )
 
 // A team rolls out releases that each change one setting, rolls some back, and calls the methods of the listener on its pods and in
-// jobs. Meanwhile events arrive, some fail for a while, pods get too slow, and some die. Each key has a row that lists its events
-// and one with its last event, so a loss, a repetition, a wrong order and an overwrite all show.
+// jobs. Meanwhile events arrive, some fail for a while, pods get too slow, some die, and somebody damages rows, which the team
+// verifies and repairs. Each key has a row that lists its events and one with its last event, so a loss, a repetition, a wrong order and an overwrite all show.
 //
 // SEEDS is the number of seeds, and SEED runs only one.
 func TestPeopleUnderFire(t *testing.T) {
@@ -36,7 +36,7 @@ func TestPeopleUnderFire(t *testing.T) {
 }
 
 func TestPeopleModelFindsPlantedBugs(t *testing.T) {
-	for _, bug := range testenv.ByLane([]plantedBug{patchesWithoutLease}, []plantedBug{patchesWithoutLease, forgetsTheKey}) {
+	for _, bug := range testenv.ByLane([]plantedBug{patchesWithoutLease}, []plantedBug{patchesWithoutLease, forgetsTheKey, repairsWithoutLock}) {
 		t.Run(string(bug), func(t *testing.T) {
 			for seed := range uint64(60) {
 				err := playPeople(t, seed, bug)
@@ -52,6 +52,7 @@ func TestPeopleModelFindsPlantedBugs(t *testing.T) {
 const (
 	patchesWithoutLease plantedBug = "hides the leases from a job"
 	forgetsTheKey       plantedBug = "drops the kind of key from the layout"
+	repairsWithoutLock  plantedBug = "gives a repair the checkpoint from before the lock"
 
 	peopleActions = 10
 	peopleKeys    = 12
@@ -61,7 +62,7 @@ const (
 // people is one run of the model. Apart from the writer and the pods, everything happens in the goroutine of the test.
 type people struct {
 	t      *testing.T
-	srv    *eventstoretest.Server
+	srv    *eventstoretest.ClusterServer
 	db     *leasedTxStore // has the rows, and the checkpoints of listeners with transactions
 	bug    plantedBug
 	random *rand.Rand
@@ -86,7 +87,7 @@ func playPeople(t *testing.T, seed uint64, bug plantedBug) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		m := &people{
-			t: t, srv: eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.ForceEmbedded()), db: newLeasedTxStore(), bug: bug,
+			t: t, srv: eventstoretest.Cluster(t, 3, eventstoretest.InMemory()), db: newLeasedTxStore(), bug: bug,
 			random: rand.New(rand.NewPCG(seed, 3)),
 		}
 		m.current = &release{kind: []string{"NewTx", "plain", "NewTxBatch"}[seed%3], cfg: listener.Config{
@@ -115,7 +116,7 @@ func (m *people) logf(format string, args ...any) {
 }
 
 func (m *people) act() error {
-	choice := m.random.IntN(10)
+	choice := m.random.IntN(13)
 	switch {
 	case choice < 3:
 		return m.rollOut(m.changed())
@@ -131,6 +132,8 @@ func (m *people) act() error {
 		m.logf("a pod dies")
 		m.pods[m.random.IntN(len(m.pods))].crash()
 		return nil
+	case choice < 9:
+		return m.damageAndRepair()
 	}
 	return m.callMethod()
 }
@@ -264,7 +267,9 @@ func (m *people) patch(ctx context.Context, l *listener.Listener) error {
 		calls++
 		time.Sleep(100 * time.Millisecond)
 		return m.changeRows(ctx, func(tx *txData) error {
-			tx.values["last "+e.Event.Stream] = fmt.Sprint(e.Event.Number)
+			if !isNoise(e.Event) {
+				tx.values["last "+e.Event.Stream] = fmt.Sprint(e.Event.Number)
+			}
 			return nil
 		})
 	})

@@ -44,8 +44,8 @@ type Difference struct {
 // # Events
 //
 // The handler gets the events that Config.Pick lets through, in batches of at most Config.SaveEvery. They are the same as in a run,
-// except that Position is zero over TCP and on servers before 22.6, which also makes Checkpoint() meaningless. So neither the rows nor
-// Pick may depend on those two.
+// except for Position and Checkpoint(): over TCP, and on older servers over gRPC, the read of a stream leaves the position zero. So
+// neither the rows nor Pick may depend on those two.
 //
 // # Errors
 //

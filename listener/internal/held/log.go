@@ -45,8 +45,23 @@ func NewLog(cfg *settings.Settings) *Log {
 	return l
 }
 
-// Named returns the events that a stored reference names.
+// Named returns the events that a stored reference names. It waits for a follower of a cluster that does not have the record yet.
 func (l *Log) Named(ctx context.Context, ref checkpoints.HeldRef) (*Set, error) {
+	waits := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
+	for began := time.Now(); ; {
+		set, err := l.NamedNow(ctx, ref)
+		if !errors.Is(err, ErrRecordMissing) || time.Since(began) >= timing.FollowerLag {
+			return set, err
+		}
+		ended := pause.For(ctx, waits.NextBackOff())
+		if ended != nil {
+			return nil, pause.ContextError(ctx, err)
+		}
+	}
+}
+
+// NamedNow is Named for a caller that must not wait. It returns ErrRecordMissing instead.
+func (l *Log) NamedNow(ctx context.Context, ref checkpoints.HeldRef) (*Set, error) {
 	if !ref.IsSet {
 		return None, nil
 	}
@@ -63,7 +78,7 @@ func (l *Log) Named(ctx context.Context, ref checkpoints.HeldRef) (*Set, error) 
 	return set, nil
 }
 
-// listedBy returns the events of a record. It waits for a follower of a cluster that does not have the record yet.
+// listedBy returns the events of a record.
 func (l *Log) listedBy(ctx context.Context, record eventstore.Checkpoint) (*Set, error) {
 	known, connection := None, l.cfg.Client.Transport().Connection()
 	last := l.last.Load()
@@ -73,20 +88,11 @@ func (l *Log) listedBy(ctx context.Context, record eventstore.Checkpoint) (*Set,
 	if known.record == record {
 		return known, nil
 	}
-	waits := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
-	for began := time.Now(); ; {
-		set, _, err := l.records.read(ctx, record, known)
-		if err == nil {
-			l.last.Store(&lastRead{set, connection})
-		}
-		if !errors.Is(err, ErrRecordMissing) || time.Since(began) >= timing.FollowerLag {
-			return set, err
-		}
-		ended := pause.For(ctx, waits.NextBackOff())
-		if ended != nil {
-			return nil, pause.ContextError(ctx, err)
-		}
+	set, _, err := l.records.read(ctx, record, known)
+	if err == nil {
+		l.last.Store(&lastRead{set, connection})
 	}
+	return set, err
 }
 
 // Inherit records a partition's share of the events that the listener holds at its split, and returns the reference to it.

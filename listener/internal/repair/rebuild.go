@@ -22,7 +22,8 @@ import (
 const maxLockTime = time.Second
 
 var (
-	errTooSlow  = fmt.Errorf("it needs the lock of the checkpoint for more than %v, so it was rolled back; rebuild the read model instead", maxLockTime)
+	errTooSlow  = fmt.Errorf("it needs the lock of the checkpoint for more than %v, so it was rolled back; "+
+		"try again, or rebuild the read model", maxLockTime)
 	errRollback = errors.New("nothing is to be committed")
 )
 

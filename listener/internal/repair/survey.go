@@ -41,6 +41,14 @@ type part struct {
 	held     *held.Log
 }
 
+func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.Set, error) {
+	set, err := p.held.NamedNow(ctx, ref)
+	if errors.Is(err, held.ErrRecordMissing) {
+		return nil, errNodeLags
+	}
+	return set, err
+}
+
 func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keeper, isForRepair bool) (*survey, error) {
 	s := &survey{cfg: cfg, keeper: keeper, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg, isForRepair)}
 	whole, err := keeper.LoadWhole(ctx)
@@ -92,7 +100,7 @@ func (s *survey) addPart(ctx context.Context, cfg *settings.Settings, own *state
 	}
 	p := part{name: cfg.CheckpointName(), expected: own.Expected(), held: held.NewLog(cfg)}
 	s.parts = append(s.parts, p)
-	_, err = p.held.Named(ctx, own.Held) // so that only later records are read under the lock
+	_, err = p.heldEvents(ctx, own.Held) // so that only later records are read under the lock
 	return err
 }
 
@@ -154,7 +162,7 @@ func (s *survey) appliedEvents(ctx context.Context, events *streamEvents, stored
 	if err != nil {
 		return nil, err
 	}
-	heldEvents, err := p.held.Named(ctx, stored.Held)
+	heldEvents, err := p.heldEvents(ctx, stored.Held)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,114 @@
+package listener_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+func TestRunAllEndsAllWhenOneFails(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		store := listener.MemoryStore()
+		healthy := newOfKind(t, "plain", c, listener.Config{Name: "healthy", Stream: "s", Store: store, SaveAfter: time.Hour}, succeed)
+		failing := newOfKind(t, "plain", c, listener.Config{Name: "failing", Stream: "s", OnFailure: listener.RetryThenStop(3)}, panicking)
+		write(t, c, 0, 1)
+		err := listener.RunAll(t.Context(), healthy, failing)
+		require.ErrorAs(t, err, new(*listener.HandlerError))
+		require.ErrorContains(t, err, `listener "failing"`)
+		at, err := store.Load(t.Context(), "healthy")
+		require.NoError(t, err)
+		require.Equal(t, eventstore.After(0), at, "RunAll waits for the last save")
+	})
+}
+
+func TestRunAllRunsUntilItsContextEnds(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		var got seen
+		stopped := newOfKind(t, "plain", c, listener.Config{Name: "stopped", Stream: "s"}, succeed)
+		other := newOfKind(t, "plain", c, listener.Config{Name: "other", Stream: "s"}, got.handle)
+		time.AfterFunc(time.Second, stopped.Stop)
+		time.AfterFunc(2*time.Second, func() { write(t, c, 0, 1) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.NoError(t, listener.RunAll(ctx, stopped, other))
+		got.want(t, 0, 1)
+		require.NoError(t, listener.RunAll(ctx, stopped, other))
+
+		require.ErrorIs(t, listener.RunAll(t.Context()), eventstore.ErrArgument)
+		require.ErrorIs(t, listener.RunAll(t.Context(), other, nil), eventstore.ErrArgument)
+	})
+}
+
+// askReady returns the status and the text of the reply, which must come within a second.
+func askReady(t *testing.T, h http.Handler) (int, string) {
+	t.Helper()
+	reply, began := httptest.NewRecorder(), time.Now()
+	h.ServeHTTP(reply, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/ready", nil))
+	require.Less(t, time.Since(began), time.Second)
+	return reply.Code, reply.Body.String()
+}
+
+func TestReadyHandlerNamesTheMissingModelsAndNothingElse(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		var log locked.Text
+		var isFixed atomic.Bool
+		fail := func(context.Context, eventstore.ResolvedEvent) error {
+			if isFixed.Load() {
+				return nil
+			}
+			return errors.New("secret")
+		}
+		write(t, c, 0, 1)
+		stuck := newOfKind(t, "plain", c, listener.Config{Name: "<b>größe\n", Stream: "s", Logger: slog.New(slog.NewTextHandler(&log, nil))}, fail)
+		holds := newOfKind(t, "plain", c, listener.Config{Name: "holds", Stream: "s", OnFailure: listener.RetryThenHold(1)}, panicking)
+		keepRunning(t, stuck)
+		keepRunning(t, holds)
+		ready := listener.ReadyHandler(holds, stuck)
+		code, text := askReady(t, ready)
+		require.Equal(t, http.StatusServiceUnavailable, code)
+		require.Equal(t, `the read model "<b>größe\n" has not caught up`+"\n", text)
+		time.Sleep(10 * time.Second)
+		require.Regexp(t, `a read model is not ready.*0@s.*secret`, log.String())
+
+		isFixed.Store(true)
+		time.Sleep(time.Minute)
+		code, _ = askReady(t, ready)
+		require.Equal(t, http.StatusOK, code)
+
+		isFixed.Store(false)
+		write(t, c, 1, 1)
+		time.Sleep(time.Hour)
+		code, _ = askReady(t, ready)
+		require.Equal(t, http.StatusOK, code, "it stays ready")
+	})
+}
+
+func TestReadyHandlerAnswersInTimeAndGetsReadyWithASlowStore(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		var loads atomic.Int64
+		slow := loadWatcher{newLeasedTxStore(), func() {
+			loads.Add(1)
+			time.Sleep(5 * time.Second) // and it ignores its context
+		}}
+		ready := listener.ReadyHandler(newOfKind(t, "tx", c, listener.Config{Name: "l", Stream: "s", Store: slow}, succeed))
+		for range 6 {
+			code, _ := askReady(t, ready)
+			require.Equal(t, http.StatusServiceUnavailable, code)
+		}
+		code, _ := askReady(t, ready)
+		require.Equal(t, http.StatusOK, code)
+		require.EqualValues(t, 1, loads.Load(), "the requests share one check")
+	})
+}
