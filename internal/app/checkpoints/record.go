@@ -41,6 +41,8 @@ type Listener struct {
 
 	Failures string `json:"failures,omitempty"` // the stream for listener.Failures, if its policy has one
 
+	Partitions int `json:"partitions,omitempty"` // Config.Partitions; 2c300d75 does not write it
+
 	State    string                 `json:"state,omitempty"`     // one of the constants below, or empty
 	Problem  string                 `json:"problem,omitempty"`   // such as "the handler fails"
 	Handled  *eventstore.Checkpoint `json:"handled,omitempty"`   // set if it is ahead of the saved checkpoint

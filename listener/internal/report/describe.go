@@ -43,7 +43,9 @@ func Describe(ctx context.Context, name string, last, next *checkpoints.Record, 
 		}
 	case last.Listener != nil:
 		was := last.Listener
-		d = checkpoints.Listener{Name: was.Name, Stream: was.Stream, From: was.From, Filter: was.Filter, Picks: was.Picks, Failures: was.Failures}
+		d = checkpoints.Listener{
+			Name: was.Name, Stream: was.Stream, From: was.From, Filter: was.Filter, Picks: was.Picks, Failures: was.Failures, Partitions: was.Partitions,
+		}
 	default:
 		return nil
 	}
@@ -120,6 +122,7 @@ func describeFollowed(cfg *settings.Settings) checkpoints.Listener {
 	filter, fits := checkpoints.FilterOf(cfg.Filter)
 	return checkpoints.Listener{
 		Name: cfg.Name, Stream: cfg.Stream, From: cfg.From, Filter: filter, Picks: !fits || cfg.Pick != nil, Failures: cfg.OnFailure.Stream,
+		Partitions: cfg.Partitions,
 	}
 }
 
