@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"time"
 
@@ -40,6 +39,11 @@ type statusItemJSON struct {
 	Failures         []health.Failure `json:"failures,omitempty"`
 	Progress         float64          `json:"progress,omitempty"`
 	RemainingSeconds int64            `json:"remainingSeconds,omitempty"`
+
+	Held               int64          `json:"held,omitempty"`
+	ParkedIsLowerBound bool           `json:"parkedIsLowerBound,omitempty"`
+	Errors             []health.Cause `json:"errors,omitempty"`
+	MoreErrors         int            `json:"moreErrors,omitempty"`
 }
 
 type statusRow struct {
@@ -51,6 +55,7 @@ type statusRow struct {
 	Oldest    string      `json:"oldest"`
 	Consumers *int        `json:"consumers"`
 	Parked    string      `json:"parked"`
+	Held      string      `json:"held"`
 }
 
 func printReport(o output, std streams, r *health.Report) error {
@@ -67,8 +72,8 @@ func printReport(o output, std streams, r *health.Report) error {
 		if item.Detail != "" && needsAdvice(item) {
 			advice.WriteString(printable(fmt.Sprintf("%s %s: %s", item.Kind, item.Name, item.Detail)) + "\n")
 		}
-		for _, f := range item.Failures {
-			advice.WriteString("  " + printable(f.String()) + "\n")
+		for _, line := range item.CauseLines() {
+			advice.WriteString("  " + printable(line) + "\n")
 		}
 	}
 	if err := t.flush(); err != nil {
@@ -109,10 +114,15 @@ func statusRowOf(item *health.Item, now time.Time) statusRow {
 	if !item.OldestWaiting.IsZero() {
 		row.Oldest = health.Age(now.Sub(item.OldestWaiting))
 	}
-	if item.Parked != nil {
-		row.Parked = strconv.FormatInt(*item.Parked, 10)
-	} else if item.Kind == health.Group {
+	if item.Held > 0 {
+		row.Held = lagText(item.Held, item.ParkedIsLowerBound, nil)
+	}
+	switch {
+	case item.Parked == nil && item.Kind == health.Group:
 		row.Parked = "?"
+	case item.Parked == nil:
+	case item.Kind == health.Group, *item.Parked > item.Held:
+		row.Parked = lagText(*item.Parked-item.Held, item.ParkedIsLowerBound, nil)
 	}
 	return row
 }
@@ -152,6 +162,7 @@ func reportJSON(r *health.Report) statusJSON {
 			Lag: i.Lag, LagIsLowerBound: i.LagIsLowerBound, LagAtMost: i.LagAtMost, OldestWaiting: i.OldestWaiting.UTC(),
 			Consumers: i.Consumers, Parked: i.Parked, Filter: i.Filter, CheckpointStream: i.CheckpointStream,
 			Failures: i.Failures, Progress: i.Progress, RemainingSeconds: i.RemainingSeconds,
+			Held: i.Held, ParkedIsLowerBound: i.ParkedIsLowerBound, Errors: i.Causes, MoreErrors: i.MoreCauses,
 		}
 		if !i.OldestWaiting.IsZero() {
 			seconds := int64(max(r.Time.Sub(i.OldestWaiting), 0) / time.Second)

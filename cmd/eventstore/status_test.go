@@ -91,11 +91,11 @@ func TestStatusOutput(t *testing.T) {
 		require.NoError(t, printReport(output{format}, streams{out: &out}, &report))
 		return out.String()
 	}
-	require.Equal(t, `VERDICT       KIND      NAME     STREAM  LAG     OLDEST  CONSUMERS  PARKED
-NO CONSUMERS  group     größe\n  $all    20+     3m      0          2
-behind        group     g        s       5 to 9  -       -          ?
-unknown       listener  l        -       ?       -       -          -
-ok            node      h:1      -       -       -       -          -
+	require.Equal(t, `VERDICT       KIND      NAME     STREAM  LAG     OLDEST  CONSUMERS  PARKED  HELD
+NO CONSUMERS  group     größe\n  $all    20+     3m      0          2       -
+behind        group     g        s       5 to 9  -       -          ?       -
+unknown       listener  l        -       ?       -       -          -       -
+ok            node      h:1      -       -       -       -          -       -
 
 group größe\n: Start one.
 listener l: It runs.
@@ -115,7 +115,10 @@ func TestStatusOutputOfFailedEvents(t *testing.T) {
 	held := int64(3)
 	report := health.Report{Hint: "A hint.", Items: []health.Item{
 		{
-			Kind: health.Listener, Name: "l", Verdict: health.Held, Problem: true, Detail: "Fix it.", Parked: &held,
+			Kind: health.Listener, Name: "l", Verdict: health.Held, Problem: true, Detail: "Fix it.", Parked: &held, Held: 2, MoreCauses: 4,
+			Causes: []health.Cause{
+				{Kind: "stuck", Event: "1@a", Error: "two\nlines\x1b"}, {Kind: "held", Event: "2@b\u202e", Key: "b\x1b", Error: "no", Keys: 1, Events: 2},
+			},
 			Failures: []health.Failure{{Kind: "stuck", Event: "1@a", Error: "two\nlines\x1b"}, {Kind: "held", Event: "2@b", Key: "b", Error: "no"}},
 		},
 		{Kind: health.Listener, Name: "m", Verdict: health.OK, Detail: "Half.", Progress: 0.5, RemainingSeconds: 7},
@@ -124,17 +127,33 @@ func TestStatusOutputOfFailedEvents(t *testing.T) {
 	require.NoError(t, printReport(output{"table"}, streams{out: &out}, &report))
 	require.Contains(t, out.String(), `
 listener l: Fix it.
-  stuck 1@a: two\nlines\x1b
-  held 2@b (key "b"): no
+  stuck at 1@a: two\nlines\x1b
+  1 key held, "b\x1b" at 2@b\u202e: no
+  and 4 more errors
 listener m: Half.
 A hint.
 `)
+	require.Regexp(t, `PARKED +HELD\nHELD .* 1 +2\n`, out.String())
 	out.Reset()
 	require.NoError(t, printReport(output{"json"}, streams{out: &out}, &report))
 	require.JSONEq(t, `{"time": "0001-01-01T00:00:00Z", "problems": 1, "complete": true, "notes": [], "hint": "A hint.", "items": [
 		{"kind": "listener", "name": "l", "verdict": "held", "problem": true, "detail": "Fix it.", "parked": 3, "failures": [
-			{"kind": "stuck", "event": "1@a", "error": "two\nlines\u001b"}, {"kind": "held", "event": "2@b", "key": "b", "error": "no"}]},
+			{"kind": "stuck", "event": "1@a", "error": "two\nlines\u001b"}, {"kind": "held", "event": "2@b", "key": "b", "error": "no"}],
+		 "held": 2, "moreErrors": 4, "errors": [
+			{"kind": "stuck", "event": "1@a", "error": "two\nlines\u001b"},
+			{"kind": "held", "event": "2@b\u202e", "key": "b\u001b", "error": "no", "keys": 1, "events": 2}]},
 		{"kind": "listener", "name": "m", "verdict": "ok", "problem": false, "detail": "Half.", "progress": 0.5, "remainingSeconds": 7}]}`, out.String())
+}
+
+func TestStatusShowsAnErrorOfManyKeysOnce(t *testing.T) {
+	t.Parallel()
+	scene := incidents.New(t, incidents.Options{})
+	scene.Hold("orders", 4, 3, 6, func(int) string { return "value too long" })
+	code, stdout, stderr := runStatus(t, "--connect", scene.URL, "-o", "table", "--listener", "listener_report-orders")
+	require.Equal(t, exitProblems, code, stderr)
+	require.Regexp(t, `PARKED +HELD\nHELD +listener +orders .* - +24\n`, stdout)
+	require.Contains(t, stdout, "will handle them.\n  12 keys held, such as \"order-0\" at 0@order-0: value too long\n")
+	require.Equal(t, 1, strings.Count(stdout, "value too long"))
 }
 
 func TestStatusOfACluster(t *testing.T) {

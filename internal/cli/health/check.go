@@ -58,11 +58,12 @@ type Checker struct {
 	noGossip time.Time // when a single node last left a request for gossip unanswered
 }
 
-// check is one call of Check.
+// check is one call of Check or CheckListener.
 type check struct {
 	*Checker
 	Server
 
+	named []string // the streams of the listeners to check; empty to search for them
 	began time.Time
 	slots chan struct{} // holds a value for each running request
 
@@ -76,6 +77,11 @@ type check struct {
 // most 15 s. It returns an error only if ctx is done or the credentials are rejected; other failures are part of the
 // report.
 func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
+	return c.inTurn(ctx, s, func(ctx context.Context, k *check) { k.run(ctx) })
+}
+
+// inTurn calls run when no other check runs, with the time limit of a check. It returns what run has found.
+func (c *Checker) inTurn(ctx context.Context, s Server, run func(context.Context, *check)) (Report, error) {
 	c.once.Do(func() { c.turn = make(chan struct{}, 1) })
 	select {
 	case c.turn <- struct{}{}:
@@ -83,9 +89,11 @@ func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
 	case <-ctx.Done():
 		return Report{}, ctx.Err()
 	}
-	k := &check{Checker: c, Server: s, began: time.Now(), slots: make(chan struct{}, maxRequests), unknown: map[string][]string{}}
+	k := &check{Checker: c, Server: s, named: c.Listeners, began: time.Now(), slots: make(chan struct{}, maxRequests), unknown: map[string][]string{}}
 	c.history.forgetOld()
-	k.run(ctx)
+	limited, cancel := context.WithTimeout(ctx, checkLimit)
+	defer cancel()
+	run(limited, k)
 	if ctx.Err() != nil {
 		return Report{}, ctx.Err()
 	}
@@ -101,8 +109,6 @@ func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
 }
 
 func (k *check) run(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, checkLimit)
-	defer cancel()
 	var parts sync.WaitGroup
 	var projections []admin.Projection
 	var isListed bool

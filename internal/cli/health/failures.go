@@ -14,8 +14,15 @@ import (
 const (
 	failuresLimit = 2 * time.Second // for reading the failures of one listener
 	maxFailures   = 1000            // that are read
-	shownFailures = 10
+	shownFailures = 10              // of an item, and as many causes
 )
+
+// stuck is the kind of the failure at which a listener waits.
+const stuck = "stuck"
+
+// heldInPartition is between the stream of a listener's failures and the number of a partition, in the name of the stream that
+// lists the events which that partition holds.
+const heldInPartition = "/held/partition-"
 
 // Failure is an event that a listener has not handled, or another error of it.
 type Failure struct {
@@ -25,28 +32,21 @@ type Failure struct {
 	Error string `json:"error"`
 }
 
-// String returns a line such as `held 3@order-2 (key "order-2"): no such column`.
-func (f Failure) String() string {
-	what := strings.TrimSpace(f.Kind + " " + f.Event)
-	if f.Kind == Held {
-		what += fmt.Sprintf(" (key %q)", f.Key)
+// addFailure adds a failure as it is stored to the first ones, and counts it for its cause.
+func (r *ListenerReport) addFailure(kind string, e *FailedEvent, err string) {
+	if len(r.Failures) < shownFailures {
+		r.Failures = append(r.Failures, Failure{kind, fmt.Sprintf("%.200s", e.Name), fmt.Sprintf("%.200s", e.Key), fmt.Sprintf("%.500s", err)})
 	}
-	return what + ": " + f.Error
-}
-
-func (i *Item) addFailure(kind, event, key, err string) {
-	if len(i.Failures) < shownFailures {
-		i.Failures = append(i.Failures, Failure{kind, fmt.Sprintf("%.200s", event), fmt.Sprintf("%.200s", key), fmt.Sprintf("%.500s", err)})
-	}
+	r.addCause(kind, e, err)
 }
 
 // checkFailures adds the error of a listener, and the events that it has set aside. It reads those from their stream, so that they
 // disappear as soon as they are handled.
-func (k *check) checkFailures(ctx context.Context, item *Item, d *checkpoints.Listener) {
+func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpoints.Listener) {
 	if d.Stuck != "" {
-		item.addFailure("stuck", d.Stuck, "", d.Error)
+		r.addFailure(stuck, &FailedEvent{Name: d.Stuck}, d.Error)
 	} else if d.Error != "" {
-		item.addFailure("error", "", "", d.Error)
+		r.addFailure("error", &FailedEvent{}, d.Error)
 	}
 	if d.Failures == "" {
 		return
@@ -57,11 +57,15 @@ func (k *check) checkFailures(ctx context.Context, item *Item, d *checkpoints.Li
 	var read, events int64
 	for f, err := range listener.Failures(ctx, k.Client, d.Failures, eventstore.Options(k.CallOptions...)) {
 		read++
-		if read > maxFailures {
+		switch {
+		case read > maxFailures:
 			err = fmt.Errorf("only the first %d records were read", maxFailures)
+		case err != nil && ctx.Err() != nil:
+			err = fmt.Errorf("not all records could be read within %v", failuresLimit)
 		}
 		if err != nil {
-			k.noteUnknown("The number of failed events", item, err)
+			r.FailuresErr = err
+			k.noteUnknown("The number of failed events", &r.Item, err)
 			break
 		}
 		if f.Listener != d.Name {
@@ -69,20 +73,36 @@ func (k *check) checkFailures(ctx context.Context, item *Item, d *checkpoints.Li
 		}
 		verdict, advice = judgeFailure(&f, d)
 		events += int64(max(f.Held, 1))
-		if f.Event.Event != nil { // the listener may have received a link to it
-			f.Stream, f.Number = f.Event.Event.Stream, f.Event.Event.Number
+		r.Held += int64(f.Held)
+		if verdict == Skipped {
+			r.Skipped++
 		}
-		item.addFailure(verdict, fmt.Sprintf("%d@%s", f.Number, f.Stream), f.Key, f.Error)
+		r.addFailure(verdict, failedEvent(&f, d), f.Error)
 	}
 	if events == 0 {
 		return
 	}
-	item.Parked = &events
-	if item.Problem {
-		item.Detail += " " + advice
+	r.Parked = &events
+	r.ParkedIsLowerBound = r.FailuresErr != nil
+	if r.Problem {
+		r.Detail += " " + advice
 	} else {
-		item.set(verdict, true, "%s", advice)
+		r.set(verdict, true, "%s", advice)
 	}
+}
+
+func failedEvent(f *listener.Failure, d *checkpoints.Listener) *FailedEvent {
+	e := &FailedEvent{Name: fmt.Sprintf("%d@%s", f.Number, f.Stream), Key: f.Key, Held: f.Held}
+	target := f.Event.Event
+	if target != nil { // the listener may have received a link to it
+		e.Name = fmt.Sprintf("%d@%s", target.Number, target.Stream)
+		e.Created = target.Created
+	}
+	partition, hasPartition := strings.CutPrefix(f.Event.Link.Stream, d.Failures+heldInPartition)
+	if hasPartition {
+		e.Partition = partition
+	}
+	return e
 }
 
 func judgeFailure(f *listener.Failure, d *checkpoints.Listener) (verdict, advice string) {

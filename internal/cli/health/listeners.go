@@ -75,7 +75,7 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 		k.fail("Listeners", errNoClient)
 		return
 	}
-	streams, isSearched := slices.Clone(k.Listeners), false
+	streams, isSearched := slices.Clone(k.named), false
 	if len(streams) == 0 {
 		streams, isSearched = k.findListeners(ctx, projections)
 	}
@@ -94,7 +94,7 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 	}
 	each(found, func(l *stored) {
 		if !l.written.IsZero() && !feeds[l.stream] && !slices.ContainsFunc(found, l.isReplacedBy) {
-			k.add(k.checkListener(ctx, *l))
+			k.add(k.checkListener(ctx, *l).Item)
 		}
 	})
 }
@@ -110,7 +110,7 @@ func (k *check) load(ctx context.Context, l *stored) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		k.report.Incomplete = true
-	case l.written.IsZero() && len(k.Listeners) > 0:
+	case l.written.IsZero() && len(k.named) > 0:
 		item.set(Missing, true, "This stream contains no checkpoint; start the listener, or check the store's prefix and the listener's name.")
 		k.add(item)
 	}
@@ -151,7 +151,7 @@ func (k *check) readStream(ctx context.Context, stream string) (stored, error) {
 		state, notState := checkpoints.Decode(*l.Checkpoint) // the seat of an instance is no state
 		switch {
 		case notState == nil && !state.IsPartitioned():
-		case l.Listener != nil && slices.Contains(k.Listeners, stream): // a listener with partitions always reports
+		case l.Listener != nil && slices.Contains(k.named, stream): // a listener with partitions always reports
 			return k.readStream(ctx, checkpoints.ReportPrefix+l.Listener.Name)
 		default:
 			return stored{stream: stream}, err
@@ -163,7 +163,7 @@ func (k *check) readStream(ctx context.Context, stream string) (stored, error) {
 	return l, err
 }
 
-func (k *check) checkListener(ctx context.Context, first stored) Item { //nolint:gocritic // a copy, because others read the original
+func (k *check) checkListener(ctx context.Context, first stored) ListenerReport { //nolint:gocritic // a copy, because others read the original
 	l := &first
 	var s sample
 	again := func() bool {
@@ -188,15 +188,18 @@ func (k *check) checkListener(ctx context.Context, first stored) Item { //nolint
 		p = k.watch(ctx, &s, again)
 	}
 	judgeListener(&s.Item, l, p)
+	r := ListenerReport{Item: s.Item}
+	r.describe(l)
 	if l.Listener != nil {
-		k.limited(func() { k.checkFailures(ctx, &s.Item, l.Listener) })
-		addProgress(&s.Item, l.Listener)
+		k.limited(func() { k.checkFailures(ctx, &r, l.Listener) })
+		r.rankCauses()
+		addProgress(&r.Item, l.Listener)
 	}
-	if d := l.Listener; d != nil && d.Picks && s.mayWait() { // the count includes events that the listener leaves out
-		s.Lag, s.LagIsLowerBound, s.OldestWaiting = nil, false, time.Time{}
-		k.noteUnknown("The lag", &s.Item, errors.New("only the listener knows which events its Pick function selects"))
+	if d := l.Listener; d != nil && d.Picks && r.mayWait() { // the count includes events that the listener leaves out
+		r.Lag, r.LagIsLowerBound, r.OldestWaiting = nil, false, time.Time{}
+		k.noteUnknown("The lag", &r.Item, errors.New("only the listener knows which events its Pick function selects"))
 	}
-	return s.Item
+	return r
 }
 
 func (k *check) listenerSample(ctx context.Context, l *stored) sample {

@@ -43,9 +43,19 @@ func (k *check) checkSources() {
 	for i := range k.report.Items {
 		item := &k.report.Items[i]
 		if p := index.ProjectionOf(item.Stream); p != "" && !inUse[p] && !item.Problem {
-			item.set(NoProjection, true, "Its stream receives no events because the %s projection is not running; start the server with system projections and enable it.", p)
+			item.setNoProjection(p)
 		}
 	}
+}
+
+func (i *Item) setNoProjection(name string) {
+	i.set(NoProjection, true, "Its stream receives no events because the %s projection is not running; start the server with system projections and enable it.", name)
+}
+
+// isUnused reports whether p is a system projection that has never run.
+func isUnused(p *admin.Projection) bool {
+	isAtStart := p.Position == "" || p.Position == beforeTheLog
+	return p.Status == "Stopped" && strings.HasPrefix(p.Name, "$") && isAtStart
 }
 
 func (k *check) checkProjections(ctx context.Context, a *admin.Admin, list []admin.Projection) {
@@ -58,7 +68,7 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 	switch {
 	case strings.HasPrefix(p.Status, "Completed"):
 		return Item{Kind: Projection, Name: p.Name, Verdict: OK, Detail: "It has completed."}
-	case p.Status == "Stopped" && strings.HasPrefix(p.Name, "$") && (p.Position == "" || p.Position == beforeTheLog):
+	case isUnused(p):
 		return Item{Kind: Projection, Name: p.Name, Verdict: Disabled, Detail: "This system projection is not in use."}
 	case p.Position == "" && p.Status == "Running":
 		return Item{Kind: Projection, Name: p.Name, Verdict: OK, Detail: "It is running. " + noPosition}

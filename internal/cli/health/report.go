@@ -102,6 +102,12 @@ type Item struct {
 	Failures         []Failure // of a listener; only the first ones
 	Progress         float64   // of a listener that is catching up, from 0 to 1
 	RemainingSeconds int64     // of that catch-up; 0 if it is not known
+
+	// Of a listener:
+	Held, Skipped      int64   // the parts of Parked
+	ParkedIsLowerBound bool    // not all failures were read, which also concerns the parts and the causes
+	Causes             []Cause // its errors, each once; only the first ones
+	MoreCauses         int     // that are left out
 }
 
 // mayWait reports whether events wait, or whether that cannot be ruled out.

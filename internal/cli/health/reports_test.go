@@ -200,11 +200,11 @@ func TestReportersInTrouble(t *testing.T) {
 			"exited": "stopped!", "failed": "stopped!", "hangs": "stalled!", "killed": "stalled!", "paused": "stalled!", "outage": "stalled!",
 		}, verdicts(r, health.Listener))
 		for name, text := range map[string]string{
-			"exited": `delete the stream "listener_report-exited"`, "failed": "no such column", "hangs": "stuck 0@order-1",
+			"exited": `delete the stream "listener_report-exited"`, "failed": "no such column", "hangs": "stuck at 0@order-1",
 			"killed": "make sure that it is running", "paused": "it is paused", "outage": "connection refused",
 		} {
 			item := itemOf(t, r, name)
-			require.Contains(t, fmt.Sprint(item.Detail, item.Failures), text)
+			require.Contains(t, fmt.Sprint(item.Detail, item.CauseLines()), text)
 		}
 
 		db.isDown.Store(false)
@@ -277,7 +277,8 @@ func TestEventsThatAreSetAsideAreAProblem(t *testing.T) {
 		}, verdicts(r, health.Listener))
 		require.Equal(t, []health.Failure{{Kind: "held", Event: "0@order-2", Key: "order-2", Error: "no such column"}}, itemOf(t, r, "holds").Failures)
 		require.Len(t, itemOf(t, r, "skips").Failures, 10)
-		require.Equal(t, "skipped 0@order-2: no such column", itemOf(t, r, "skips").Failures[0].String())
+		require.Equal(t, []string{"12 events skipped, such as 0@order-2: no such column"}, itemOf(t, r, "skips").CauseLines())
+		require.Equal(t, []string{"12 events parked, such as 0@order-2: no such column"}, itemOf(t, r, "parks").CauseLines())
 		for _, name := range []string{"skips", "parks", "holds"} {
 			require.EqualValues(t, 12, *itemOf(t, r, name).Parked, name)
 		}

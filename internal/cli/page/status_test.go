@@ -97,9 +97,9 @@ func TestEachSessionHasItsOwnChecker(t *testing.T) {
 }
 
 func TestAReportHasItsFailuresAndItsHint(t *testing.T) {
-	item := health.Item{Failures: []health.Failure{{Kind: "stuck", Event: "1@a", Error: "no"}}}
+	item := health.Item{Causes: []health.Cause{{Kind: "stuck", Event: "1@a", Error: "no"}}}
 	shown := showReport(health.Report{Items: []health.Item{item}, Hint: "A hint."})
-	require.Equal(t, []string{"stuck 1@a: no"}, shown.Items[0].Failures)
+	require.Equal(t, []string{"stuck at 1@a: no"}, shown.Items[0].Failures)
 	require.Equal(t, "A hint.", shown.Hint)
 }
 
