@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
@@ -58,15 +59,24 @@ func showGroup(g *admin.Group) shownGroup {
 	if g.Filter != "" {
 		shown.FilterRisk = groupconfig.FilterRisk
 	}
-	if n, ok := g.Checkpoint.Number(); ok {
-		shown.Checkpoint = strconv.FormatInt(n, 10)
-	} else if p, ok := g.Checkpoint.Position(); ok {
-		shown.Checkpoint = p.String()
-	}
+	shown.Checkpoint = showCheckpoint(g.Checkpoint)
 	for _, c := range g.Consumers[:min(len(g.Consumers), maxConsumers)] {
 		shown.Connections = append(shown.Connections, shownConsumer{cut(c.Name, maxName), cut(c.From, maxName), cut(c.User, maxName), c.InFlight, c.Slots, c.Processed})
 	}
 	return shown
+}
+
+// showCheckpoint returns the event number or the position of a checkpoint, or "" if it has neither.
+func showCheckpoint(c eventstore.Checkpoint) string {
+	n, isNumber := c.Number()
+	p, isPosition := c.Position()
+	switch {
+	case isNumber:
+		return strconv.FormatInt(n, 10)
+	case isPosition:
+		return p.String()
+	}
+	return ""
 }
 
 // admin returns a client for the HTTP API that also reads streams, both with the login of the request.

@@ -1,4 +1,4 @@
-// Package page serves the web UI, which shows the status, streams, events and groups of a server. See
+// Package page serves the web UI, which shows the status, streams, events, groups and listeners of a server. See
 // docs/reference/web-ui.md.
 //
 // The files directory contains the HTML, CSS and JavaScript. The JavaScript calls the routes under /api/, each of which
@@ -82,6 +82,7 @@ func New(cfg Config) http.Handler {
 		"GET /api/correlation": correlation,
 		"GET /api/groups":      h.groups,
 		"GET /api/group":       h.group,
+		"GET /api/listener":    h.listener,
 		"GET /api/reasons":     h.reasons,
 		"GET /api/parked":      parked,
 		"POST /api/replay":     h.replay,

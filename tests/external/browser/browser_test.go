@@ -30,11 +30,12 @@ var shots = flag.String("shots", "", "directory for a screenshot of each step")
 
 // site is a server with its page. page.js gets the exported fields.
 type site struct {
-	Page, HTTP          string
-	Incidents           string // the page of another server, which has these problems
-	Problems            []incidents.Finding
-	Proxy, UnknownProxy string // the page behind a proxy, with a name that it knows and with another
-	billing             *persistent.Subscription
+	Page, HTTP               string
+	Incidents                string // the page of another server, which has these problems
+	Problems                 []incidents.Finding
+	Listeners, ListenersHTTP string // the page and the HTTP API of a third server
+	Proxy, UnknownProxy      string // the page behind a proxy, with a name that it knows and with another
+	billing                  *persistent.Subscription
 }
 
 // The desktop shows a server over TCP in light colours, and the phone shows one over gRPC in dark colours.
@@ -63,14 +64,18 @@ func TestThePageInChromium(t *testing.T) {
 	}
 }
 
-func newSite(t *testing.T, grpc bool) site {
-	t.Helper()
+func serverConfig(grpc bool) server.Config {
 	cfg := server.Config{Projections: true, EnableAtomPubOverHTTP: true}
 	if grpc {
 		cfg.Dialect = server.Dialect261() // which has indexes
 		cfg.Dialect.TLS, cfg.Dialect.NoAnonymous = false, false
 	}
-	srv, err := server.Start(cfg)
+	return cfg
+}
+
+func newSite(t *testing.T, grpc bool) site {
+	t.Helper()
+	srv, err := server.Start(serverConfig(grpc))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
 	connect := func(target string) *eventstore.Client {
@@ -120,6 +125,7 @@ func newSite(t *testing.T, grpc bool) site {
 	named := func(host string) string { return strings.Replace(proxy.URL, "127.0.0.1", host, 1) + "/events/" }
 	s := site{Page: web.URL, HTTP: srv.HTTPURL(), Proxy: named("tools.example"), UnknownProxy: named("other.example"), billing: billing}
 	s.Incidents, s.Problems = stageIncidents(t, grpc)
+	s.Listeners, s.ListenersHTTP = stageListeners(t, grpc)
 	return s
 }
 
@@ -127,6 +133,11 @@ func newSite(t *testing.T, grpc bool) site {
 func stageIncidents(t *testing.T, grpc bool) (string, []incidents.Finding) {
 	t.Helper()
 	scene := incidents.Stage(t, incidents.Options{GRPC: grpc})
+	return pageOf(t, scene), scene.Problems
+}
+
+func pageOf(t *testing.T, scene *incidents.Scene) string {
+	t.Helper()
 	anonymous, err := eventstore.Connect(t.Context(), strings.Replace(scene.URL, "admin:changeit@", "", 1))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, anonymous.Close()) })
@@ -137,7 +148,7 @@ func stageIncidents(t *testing.T, grpc bool) (string, []incidents.Finding) {
 		},
 	}))
 	t.Cleanup(web.Close)
-	return web.URL, scene.Problems
+	return web.URL
 }
 
 func writeEvents(t *testing.T, c *eventstore.Client) {

@@ -4,6 +4,7 @@ const assert = require('node:assert/strict');
 const {randomUUID} = require('node:crypto');
 const {readFile} = require('node:fs/promises');
 const {chromium} = require('playwright-core');
+const listeners = require('./listeners.js');
 
 const settings = JSON.parse(process.argv[2]);
 const hostile = '<script>alert(1)</script>/ü?%#&\\u202e'; // as the page shows it
@@ -20,7 +21,7 @@ async function visit(browser, device, options) {
   page.on('console', message => ['error', 'warning'].includes(message.type()) && !message.location().url.includes('.example:') && problems.push(message.text()));
   page.on('pageerror', error => problems.push(error.stack));
   page.on('dialog', dialog => problems.push(`a script has run: ${dialog.message()}`) && dialog.dismiss());
-  page.on('request', request => [site.Page, site.Incidents, site.Proxy, site.UnknownProxy].some(address => request.url().includes(new URL(address).origin)) || problems.push(`a request to ${request.url()}`));
+  page.on('request', request => [site.Page, site.Incidents, site.Listeners, site.Proxy, site.UnknownProxy].some(address => request.url().includes(new URL(address).origin)) || problems.push(`a request to ${request.url()}`));
 
   const text = () => page.evaluate(() => document.querySelector('main').innerText);
   const until = (condition, argument) => page.waitForFunction(condition, argument, {polling: 20});
@@ -56,8 +57,8 @@ async function visit(browser, device, options) {
     await page.keyboard.insertText(password);
     await go(() => page.keyboard.press('Enter'), wanted);
   };
-  const append = async (stream, eventType, data, n = 1) => {
-    const reply = await fetch(`${site.HTTP}/streams/${stream}`, {
+  const append = async (stream, eventType, data, n = 1, server = site.HTTP) => {
+    const reply = await fetch(`${server}/streams/${stream}`, {
       method: 'POST', headers: {'Content-Type': 'application/vnd.eventstore.events+json'},
       body: JSON.stringify(Array.from({length: n}, () => ({eventId: randomUUID(), eventType, data}))),
     });
@@ -66,7 +67,7 @@ async function visit(browser, device, options) {
 
   try {
     const elsewhere = settings.full ? [] : {desktop: [lookups, live], phone: [jumps, proxies]}[device]; // the fast lane takes these once
-    for (const tour of [status, events, jumps, lookups, names, live, groups, proxies].filter(t => !elsewhere.includes(t))) {
+    for (const tour of [status, events, jumps, lookups, names, live, groups, proxies, listeners].filter(t => !elsewhere.includes(t))) {
       await tour({device, site, page, text, texts, until, see, go, open, press, click, enter, look, signIn, append});
     }
   } catch (error) {
@@ -319,7 +320,7 @@ async function status({site, page, text, texts, see, go, press, signIn, look}) {
   assert.deepEqual(names.map((name, i) => `${name.split(' on ')[0]}: ${verdicts[i]}`), site.Problems.map(p => `${p.Kind} ${p.Name}: ${p.Verdict}`));
   assert.equal(verdicts.length, 5);
   assert.match(await text(), /billing.*?Consumers\s+0\s+Parked\s+0\s+Lag\s+30\s+Oldest waiting\s+1\d min.*Everything else.*stock.*totals/s);
-  assert.equal(await page.getAttribute('a:text-is("balances")', 'href'), '#stream?name=checkpoint-balances');
+  assert.equal(await page.getAttribute('a:text-is("balances")', 'href'), '#listener?stream=checkpoint-balances');
   assert.match((await texts('.system'))[0], /^System projections: ok .*\$by_event_type, /);
   await look('status');
   await go(() => press('emails'), 'the address is not valid');
@@ -328,12 +329,12 @@ async function status({site, page, text, texts, see, go, press, signIn, look}) {
   await page.route('**/api/status*', async route => {
     const item = {kind: 'listener', verdict: 'behind', lagIsLowerBound: true};
     const items = [{...item, name: 'a', lag: '20000'}, {...item, name: 'b', lag: '510', lagAtMost: '100012'}];
-    const failures = ['held 1@order-2 (key "order-2"): <img src=x>', `held 0@order-9 (key "order-9"): ${'long'.repeat(120)}`];
-    items.unshift({kind: 'listener', name: 'c', verdict: 'held', isProblem: true, detail: 'It holds events.', lag: '0', parked: '1200', failures});
+    const failures = ['1 key held, "order-2" at 1@order-2: <img src=x>', `1 key held, "order-9" at 0@order-9: ${'long'.repeat(120)}`];
+    items.unshift({kind: 'listener', name: 'c', verdict: 'held', isProblem: true, detail: 'It holds events.', lag: '0', parked: '1203', held: '1200', failures});
     await route.fulfill({json: {time: new Date(), items, total: 3, problems: 1, notes: [], hint: 'A hint.'}});
   });
   await go(() => page.evaluate(() => location.hash = 'status'), 'It holds events.');
-  assert.match(await text(), /"order-2"\): <img src=x>.*Set aside\s+1,200.*A hint/s);
+  assert.match(await text(), /1@order-2: <img src=x>.*Held\s+1,200\s+Parked\s+3\s.*A hint/s);
   assert.deepEqual(await texts('td[data-title=Lag]'), ['20,000+', '510 to 100,012']);
   await look('status-bounds');
   await page.unroute('**/api/status*');

@@ -41,6 +41,10 @@ export const query = params => new URLSearchParams(Object.entries(params).filter
 export const url = (view, params = {}) => `#${view}?${query(params)}`.replace(/\?$/, '');
 export const link = (text, view, params) => h('a', {href: url(view, params)}, text);
 export const streamLink = name => link(name, 'stream', {name});
+export const checkpointLink = ({stream, checkpoint}) =>
+  !checkpoint ? 'none' : !stream ? checkpoint : link(checkpoint, 'stream', {name: stream, at: checkpoint, system: stream === '$all' && 1});
+export const fact = (title, ...value) => h('div', null, h('dt', null, title), h('dd', null, value));
+export const tile = (title, value, ...more) => h('div.card', null, h('p.kind', null, title), h('p.value', null, value), more);
 export const note = (...children) => h('p.note', null, children);
 export const checkbox = (label, attributes) => h('label.check', null, h('input', {type: 'checkbox', ...attributes}), label);
 export const textbox = attributes => h('input', {type: 'search', autocapitalize: 'off', autocomplete: 'off', spellcheck: 'false', ...attributes});

@@ -8,15 +8,21 @@ const quiet = {ok: 'span.verdict.good', disabled: 'span.verdict.off'};
 
 function nameOf({kind, name, stream, checkpointStream}) {
   if (kind === 'group') return link(name, 'group', {stream, name});
-  return checkpointStream ? link(name, 'stream', {name: checkpointStream}) : h('bdi', null, name);
+  return checkpointStream ? link(name, 'listener', {stream: checkpointStream}) : h('bdi', null, name);
 }
 
 export const verdict = item => h(item.isProblem ? 'span.verdict.bad' : quiet[item.verdict] ?? 'span.verdict.notable', null, item.verdict);
 
+// unhandled returns the figures of the events that a listener holds or has given up on.
+function unhandled({parked = 0, held = 0, skipped = 0, parkedIsLowerBound}) {
+  return [['Held', held], ['Skipped', skipped], ['Parked', parked - held - skipped]]
+    .filter(([, n]) => n > 0).map(([title, n]) => [title, number(n) + (parkedIsLowerBound ? '+' : '')]);
+}
+
 // figures returns the titles and the values of what is measured for a kind of item.
 const figures = (item, now) => [
   ...item.kind === 'group' ? [['Consumers', item.consumers?.toString()], ['Parked', parkedCount(item.parked)]] : [],
-  ...item.kind === 'listener' && item.parked ? [['Set aside', number(item.parked)]] : [],
+  ...item.kind === 'listener' ? unhandled(item) : [],
   ...item.kind === 'node' ? [] : [['Lag', lag(item) ?? '?'], ['Oldest waiting', age(item.oldestWaiting, now)]],
 ];
 
@@ -58,6 +64,8 @@ function summary({problems, notes, incomplete, total, time: now}) {
     isAnonymous && h('button.primary', {click: () => dispatchEvent(new Event('sign-in'))}, 'Sign in'));
 }
 
+export const notChecked = notes => notes?.length > 0 && [h('h2.part', null, 'Not checked'), h('ul.note.notes', null, notes.map(text => h('li', null, text)))];
+
 function content(report) {
   const {items, notes, total, time: now} = report;
   const rows = items.filter(item => !item.isProblem && !isQuietSystemProjection(item));
@@ -65,7 +73,7 @@ function content(report) {
   return [
     summary(report),
     report.problems > 0 && h('ul.card.problems', null, items.filter(item => item.isProblem).map(item => problem(item, now))),
-    notes.length > 0 && [h('h2.part', null, 'Not checked'), h('ul.note.notes', null, notes.map(text => h('li', null, text)))],
+    notChecked(notes),
     others.length > 0 && h('h2.part', null, report.problems > 0 ? 'Everything else' : 'Checked'),
     others.map(([kind, some]) => section(kind, some, now)),
     systemProjections(items.filter(isQuietSystemProjection)),

@@ -1,0 +1,51 @@
+// The view of a listener.
+import {get, repeat} from './api.js';
+import {chart, record} from './chart.js';
+import {checkpointLink, fact, h, heading, lag, link, number, refill, streamLink, tile} from './dom.js';
+import {failuresPart, ownError, partitions} from './failures.js';
+import {notChecked, verdict} from './status.js';
+import {age, duration} from './time.js';
+
+function facts(l) {
+  return h('dl.card.facts', null,
+    fact('Stream', l.stream ? streamLink(l.stream) : '?'),
+    fact('Checkpoint', checkpointLink(l)),
+    fact('Oldest waiting', age(l.oldestWaiting, l.time) || '–'),
+    fact(l.isReport ? 'Reporting instance' : 'Instance', h('bdi', null, l.owner || '–')),
+    fact(l.isReport ? 'Last report' : 'Last record', l.state && `${l.state}, `,
+      link([age(l.written, l.time), ' ago'], 'stream', {name: l.checkpointStream})));
+}
+
+// progressTile shows how much of its stream a listener has passed. It reports that only while it is far from the end.
+function progressTile(l) {
+  const show = (value, part, hint) => tile('Progress', value, h('progress.meter', {value: part, 'aria-label': 'Progress'}), h('p.axis', null, hint));
+  if (l.progress) return show(`${Math.floor(l.progress * 100)}%`, l.progress, l.remainingSeconds ? `about ${duration(l.remainingSeconds)} left` : 'of its stream');
+  const isAtEnd = l.lag === '0' && !l.lagIsLowerBound;
+  const keepsUp = l.state === 'caught up' && !['stalled', 'behind', 'unknown'].includes(l.verdict);
+  if (!isAtEnd && !keepsUp) return show('–', 0, 'not reported');
+  const kind = ['held', 'skipped'].find(part => l[part] === l.parked) ?? 'failed';
+  const except = l.parked && `except ${number(l.parked)}${l.parkedIsLowerBound ? '+' : ''} ${kind}`;
+  return show('Caught up', 1, except || 'with its stream');
+}
+
+export async function listener(params, signal, progress) {
+  const [above, below] = [h('div'), h('div')];
+  const status = h('p.error', {role: 'alert'});
+  const failures = failuresPart(params);
+
+  async function update() {
+    const l = await get('listener', {stream: params.stream}, signal);
+    const samples = record(l.checkpointStream, l);
+    refill(above,
+      h('p.note.judged', null, verdict(l), ' ', l.detail || 'No event has been waiting long.'), ownError(l), facts(l),
+      h('div.tiles', null, tile('Lag', lag(l) ?? '?', chart(samples, 'lag')), progressTile(l)));
+    failures.update(l);
+    refill(below, partitions(l, params), notChecked(l.notes));
+    return l;
+  }
+
+  progress('Checking the listener…');
+  const {name} = await update();
+  repeat(5000, signal, status, update);
+  return [heading('Listener', name), status, above, failures.element, below];
+}

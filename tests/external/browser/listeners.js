@@ -1,0 +1,88 @@
+// The tour of page.js through the views of the listeners that listeners_test.go stages.
+'use strict';
+const assert = require('node:assert/strict');
+
+const hostile = '<img src=x onerror=alert(1)>/ü?%#&\\u001b\\u202e'; // as the page shows it
+
+module.exports = async function listeners({site, page, text, texts, until, see, go, open, press, click, signIn, look, append}) {
+  const openReport = (name, wanted) => open(`listener?stream=listener_report-${name}`, wanted);
+  const keys = () => texts('td[data-title=Key]');
+
+  // A user sees only what the server lets them read.
+  await page.goto(`${site.Listeners}/#listener?stream=listener_report-exited`);
+  await see('Sign in');
+  await signIn('guest', 'welcome', 'The user guest is not allowed to see this.');
+  await openReport('sales', 'You are not allowed to read the records');
+  assert.doesNotMatch(await text(), /sale-104|currency|None holds keys|It has no held/);
+  await look('listener-denied');
+  await open('listener?stream=listener_report-exited', 'Access denied');
+  await go(() => click('Sign out'), 'Use your credentials');
+  await signIn('admin', 'changeit', 'It exited');
+  assert.match(await text(), /stopped.*Last report\s+exited, /s);
+
+  // The status view has each error once, and leads to the listener.
+  await open('status', '8 keys held, such as');
+  assert.match(await text(), /Held\s+2,000\+/);
+  assert.match(await text(), /Skipped\s+8\s.*Held\s+19\s/s);
+  assert.doesNotMatch(await text(), /in table|Set aside/);
+  await look('listener-status');
+  await go(() => page.click('a:text-is("sales")'), 'Held keys');
+  assert.match(await text(), /Reporting instance\s+shop-7d9f8b-x2k4q.*Lag\s+0\s.*Progress\s+Caught up\s+except 19 held.*It has 8 partitions/s);
+  assert.deepEqual((await texts('.cause h3')).map(error => error.slice(0, 24)), ['the database has refused', 'unknown currency']);
+  assert.deepEqual(await texts('.cause h3 + p'), ['8 keys, 15 events', '2 keys, 4 events']);
+  assert.equal((await keys()).length, 7);
+  await look('listener');
+
+  // A refresh keeps an opened list, and the focus.
+  await press('Show all 8 keys');
+  await append('sale-1048', 'placed', {}, 1, site.ListenersHTTP);
+  await see('2 keys, 5 events');
+  assert.equal((await keys()).length, 10);
+  assert.equal(await page.evaluate(() => document.activeElement.textContent), 'Show only the first 5 keys');
+
+  const partition = await page.textContent('tr:has-text("sale-1048") td[data-title=Partition]');
+  await go(() => press(`#${partition}`), `Held keys of partition ${partition}`);
+  assert.deepEqual([...new Set(await texts('td[data-title=Partition]'))], [partition]);
+  await look('listener-partition');
+  await go(() => click('0@sale-1048'), 'Show in the stream');
+  assert.match(page.url(), /#event\?stream=sale-1048&at=0$/);
+
+  // Names, keys and errors stay text, also in links.
+  await open('status', hostile);
+  await go(() => click(hostile), 'Held keys');
+  assert.equal(await page.title(), `${hostile} – eventstore`);
+  assert((await keys())[0].startsWith(`${hostile}longlong`));
+  assert.match((await texts('.cause h3'))[0], /^<img .*\n(long)+l?o?n?…$/);
+  assert.equal(await page.locator('main img').count(), 0);
+  await look('listener-hostile');
+  await go(() => click(`0@${hostile}`), 'Show in the stream');
+
+  // Many held keys, with a report that does not have the number of partitions.
+  await openReport('large', 'Only a part of its held');
+  assert.match(await text(), /1,000\+ keys, 2,000\+ events, 31 errors.*does not say how many partitions.*At least 200 hold keys/s);
+  assert.equal((await keys()).length, 9);
+  await look('listener-large');
+  await click('Show all 31 errors');
+  await click('Show all 970 keys');
+  await until(() => document.querySelectorAll('.cause tbody tr').length === 1000);
+
+  await open('listener?stream=checkpoint-mails', 'Skipped events');
+  assert.deepEqual(await texts('.cause h3, .cause h3 + p'), ['the address is not valid', '8 events']);
+  await look('listener-skipped');
+  await open('listener?stream=checkpoint-totals', 'shop-5c6b7a-m8n2p');
+  assert.match(await text(), /ok .*Checkpoint\s+7\s.*Last record/s);
+  assert.doesNotMatch(await text(), /Partitions|Held/);
+  await look('listener-ok');
+  await go(() => click(' ago'), 'checkpoint-totals');
+  await openReport('stuck', 'Stuck at 3@invoices');
+  assert.match((await texts('.warning code'))[0], /^the database has refused/);
+  await look('listener-stuck');
+  await openReport('failed', 'OnInit: no such table');
+  assert.match(await text(), /with an error;.*Last report\s+failed, /s);
+  await look('listener-failed');
+  await openReport('rebuilds', 'about 3 min 20 s left');
+  assert.match(await text(), /Lag\s+5\s.*Progress\s+37%.*It has 4 partitions.*None holds keys/s);
+  await look('listener-rebuilds');
+  await openReport('unknown', 'no listener has a report or a checkpoint in "listener_report-unknown"');
+  await look('listener-unknown');
+};
