@@ -71,7 +71,8 @@ type Config struct {
 	// because a Listener reclaims only the first lease that it acquires.
 	ReclaimLease bool
 	// LeaseTTL is how long a lease lasts without renewal, after which another instance can take over. It applies only
-	// if Store is a [Leaser]. Default: 15 s.
+	// if Store is a [Leaser]. PostgreSQL also ends a handler's transaction that sends nothing for this long, so it must exceed the
+	// longest wait of the handler. Default: 15 s.
 	LeaseTTL time.Duration
 	// OnFailure decides what happens when the handler fails. Default: [RetryForever].
 	OnFailure Policy

@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
 // leasedTxStore is a memoryTxStore with leases.
@@ -40,7 +41,7 @@ func (l *leasedTxStore) Acquire(ctx context.Context, name, owner string, ttl tim
 		l.mu.Lock()
 		have := l.leases[name]
 		mine := &memoryLease{store: l, name: name, owner: owner, ttl: ttl, until: time.Now().Add(ttl)}
-		wait := ttl / 10
+		wait := timing.LeasePoll(ttl)
 		free := have == nil || !time.Now().Before(have.until) || have.owner == owner && listener.MayReclaimLease(ctx)
 		if free {
 			l.count++

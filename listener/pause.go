@@ -19,7 +19,7 @@ import (
 //
 // The listener stays paused until [Listener.Resume] is called, even across Stop and another Run, and it keeps its
 // lease. If it is not running, the next Run starts paused. On a standby, Pause does not affect the active instance, and logs a
-// warning.
+// warning. A paused standby can still acquire the lease, and then no instance handles events until you resume it.
 //
 // With [Config.Partitions], all instances pause for as long as this one is running and paused. Pause waits for them, and returns the
 // earliest checkpoint. The context of a handler that has not returned after Config.LeaseTTL is canceled. An instance that wakes up
@@ -34,7 +34,8 @@ func (l *Listener) Pause(ctx context.Context) (eventstore.Checkpoint, error) {
 		return l.runnerOf(ctx).Tracker().Snapshot().At.Checkpoint, nil
 	}
 	if l.parts == nil && l.head.Tracker().Snapshot().State == progress.Waiting {
-		l.cfg.Logger.WarnContext(ctx, "a standby is paused, but the active instance keeps handling events", slog.String("listener", l.cfg.Name))
+		l.cfg.Logger.WarnContext(ctx, "a standby is paused, but the active instance keeps handling events", slog.String("listener", l.cfg.Name),
+			slog.String("advice", "resume it, because if it gets the lease while it is paused, no instance handles events"))
 	}
 	return l.awaitPause(ctx)
 }

@@ -25,11 +25,12 @@ import (
 
 // strained has pods whose handlers take some time, while an event arrives every 3 s.
 type strained struct {
-	t      *testing.T
-	srv    *eventstoretest.Server
-	store  *eventstoretest.Server
-	log    locked.Text
-	broken atomic.Int64 // calls whose context was canceled
+	t        *testing.T
+	srv      *eventstoretest.Server
+	store    *eventstoretest.Server
+	log      locked.Text
+	leaseTTL time.Duration // of the next pod
+	broken   atomic.Int64  // calls whose context was canceled
 }
 
 func withSteadyWrites(t *testing.T, test func(t *testing.T, s *strained)) {
@@ -50,7 +51,7 @@ func withSteadyWrites(t *testing.T, test func(t *testing.T, s *strained)) {
 
 func (s *strained) pod(c *eventstore.Client, partitions int, takes time.Duration) *listener.Listener {
 	l, err := listener.New(c, listener.Config{
-		Name: "l", Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("order-"), Partitions: partitions,
+		Name: "l", Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("order-"), Partitions: partitions, LeaseTTL: s.leaseTTL,
 		Store: listener.StreamStore(s.store.Client(s.t), "checkpoint-"), Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
 	}, func(ctx context.Context, _ eventstore.ResolvedEvent) error {
 		err := pause.For(ctx, takes)
@@ -214,4 +215,20 @@ func TestAStandbyWithoutItsStoreSaysSo(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, "the listener waits for the lease", standby.Status().Problem)
 	})
+}
+
+func TestTheCureGetsItsTurnWithAnotherLeaseTTL(t *testing.T) {
+	for _, ttls := range [][2]time.Duration{{15 * time.Second, 5 * time.Minute}, {5 * time.Second, 15 * time.Second}, {time.Minute, 5 * time.Second}} {
+		for phase := range 5 {
+			withSteadyWrites(t, func(t *testing.T, s *strained) {
+				s.leaseTTL = ttls[0]
+				s.pod(s.srv.Client(t), 0, 4*time.Second)
+				time.Sleep(time.Minute + time.Duration(phase)*300*time.Millisecond)
+				s.leaseTTL = ttls[1]
+				cure := s.pod(s.srv.Client(t), 0, 0)
+				time.Sleep(3 * time.Minute)
+				require.NoError(t, catchUpWithin(t, cure, 2*time.Second), ttls)
+			})
+		}
+	}
 }

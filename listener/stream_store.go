@@ -259,7 +259,8 @@ func (s *streamStore) Acquire(ctx context.Context, name, owner string, ttl time.
 			continue
 		}
 		ReportLeaseOwner(ctx, seen.Owner, time.Now().Add(left))
-		if err := pause.For(ctx, min(left, max(ttl/10, time.Millisecond))); err != nil {
+		err = pause.For(ctx, min(left, timing.LeasePoll(ttl)))
+		if err != nil {
 			return nil, err
 		}
 	}

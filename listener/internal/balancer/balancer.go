@@ -9,6 +9,7 @@ package balancer
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -39,9 +40,6 @@ type Listener struct {
 
 // head takes the place of a partition's number for Listener.Head.
 const head = -1
-
-// longestWait is the longest time between two steps. It is that of the default Config.LeaseTTL.
-const longestWait = 1500 * time.Millisecond
 
 // balancer is the state of one call of Run. Only the goroutine of Run calls its methods, apart from those that workers and helpers run.
 type balancer struct {
@@ -101,7 +99,7 @@ func (b *balancer) step(ctx context.Context) (time.Duration, <-chan struct{}, er
 
 // coordinate reads the store, starts and ends workers, and writes the own seat. It returns how long the next step can wait.
 func (b *balancer) coordinate(ctx context.Context) (wait time.Duration, _ error) {
-	wait = min(b.cfg.LeaseTTL/10, longestWait)
+	wait = timing.LeasePoll(b.cfg.LeaseTTL)
 	usual := wait
 	b.resumeIfAsked(ctx)
 	asking, cancel := context.WithTimeout(bookkeeping.Mark(ctx), b.cfg.LeaseTTL/2)
@@ -247,9 +245,11 @@ func (b *balancer) nextSeat(isPaused bool) seat {
 	// overload would take away the capacity when it is needed most.
 	next.Strain = b.strain()
 	hasRelief := b.seats.others(func(other *seat) bool { return !other.IsStarting && other.Strain < next.Strain })
-	if hasRelief {
-		next.IsStarting = true
+	if hasRelief && !next.IsStarting && !b.seats.own.IsStarting {
+		b.cfg.Logger.Info("a listener leaves its partitions to the other instances", slog.String("listener", b.cfg.Name),
+			slog.String("reason", "it cannot keep up, or cannot reach the event store"))
 	}
+	next.IsStarting = next.IsStarting || hasRelief
 	if b.seats.lookout() < 0 {
 		next.View = b.seats.view(b.layout)
 	}

@@ -242,5 +242,5 @@ func (h *Holder) giveWay(ctx context.Context) error {
 	if h.tracker.Snapshot().State != progress.Retrying { // without a standby, that soon continues
 		h.tracker.SetState(progress.Waiting)
 	}
-	return pause.For(ctx, h.cfg.LeaseTTL/8)
+	return pause.For(ctx, timing.LeaseOffer(h.cfg.LeaseTTL))
 }

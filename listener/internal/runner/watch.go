@@ -28,6 +28,9 @@ const partitionsPerWatch = 16
 // strainCheck is how often a runner asks its tracker whether another instance should try.
 const strainCheck = 5 * time.Second
 
+// hangCheck is how much later than timing.Hang a call that hangs may be reported.
+const hangCheck = 10 * time.Second
+
 // startWatching starts the goroutines that notice what the loop of a run cannot. They call end if the run must end.
 func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
@@ -71,15 +74,23 @@ var (
 // watchCalls reports the problem p with err while the calls hang, until ctx ends.
 func (r *Runner) watchCalls(ctx context.Context, c *calls, p problems.Kind, err error) {
 	defer r.problems.Solved(p)
-	for ended, wasActive := c.ended.Load(), false; pause.For(ctx, timing.Hang) == nil; {
+	var ended int64
+	var busySince time.Time // zero unless a call was active at the last look
+	for pause.For(ctx, hangCheck) == nil {
 		now := c.ended.Load()
-		if now == ended && wasActive {
+		switch {
+		case c.active.Load() == 0:
+			busySince = time.Time{}
+		case now != ended, busySince.IsZero():
+			busySince = time.Now()
+		}
+		ended = now
+		if !busySince.IsZero() && time.Since(busySince) >= timing.Hang {
 			r.problems.SetEvent(p, c.anyEvent())
 			r.tracker.NoteProblem(p, err)
 		} else {
 			r.problems.Solved(p)
 		}
-		ended, wasActive = now, c.active.Load() > 0
 	}
 }
 

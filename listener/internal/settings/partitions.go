@@ -99,7 +99,7 @@ func (s *Settings) CheckKey(stored checkpoints.KeyKind, what, advice string) err
 	if stored == "" || stored == s.KeyKind() {
 		return nil
 	}
-	undo := "set it again"
+	undo := "set it as in the release that has stored this"
 	if stored == checkpoints.DefaultKey {
 		undo = "remove it"
 	}

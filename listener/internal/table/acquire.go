@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
 // Acquire implements listener.Leaser.
@@ -44,7 +45,8 @@ func (s *Store[T]) Acquire(ctx context.Context, name, owner string, ttl time.Dur
 		}
 		left := time.Duration(r.expires-r.now) * time.Millisecond
 		listener.ReportLeaseOwner(ctx, r.owner, time.Now().Add(left))
-		if err := pause.For(ctx, min(left, max(ttl/10, time.Millisecond))); err != nil {
+		err = pause.For(ctx, min(left, timing.LeasePoll(ttl)))
+		if err != nil {
 			return nil, s.wrap(ctx, name, err)
 		}
 	}

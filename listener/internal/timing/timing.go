@@ -41,6 +41,20 @@ const (
 	FollowerPoll = time.Second
 )
 
+// LeasePoll returns how often a standby looks at a lease. The limit is for a release with a long Config.LeaseTTL, which would otherwise
+// miss the moment in which an instance with the default offers the lease.
+func LeasePoll(ttl time.Duration) time.Duration {
+	return min(max(ttl/10, time.Millisecond), longestLeasePoll)
+}
+
+// LeaseOffer returns how long an instance leaves a lease free, so that each standby has looked at it. That includes one with the
+// default Config.LeaseTTL, unless ttl is as short as in a test.
+func LeaseOffer(ttl time.Duration) time.Duration {
+	return max(ttl/8, min(ttl/2, longestLeasePoll*5/4))
+}
+
+const longestLeasePoll = 1500 * time.Millisecond
+
 // WhileOpen calls work with a context that also ends when the client is closed. The error then matches
 // eventstore.ErrClosed.
 func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Context) error) error {
