@@ -272,7 +272,7 @@ func TestAnObserverForgetsTheHeldEventsOfAnotherHistory(t *testing.T) {
 
 func TestTheStoredFormOfWhatChangesNeed(t *testing.T) {
 	withTeam(t, "tx", func(t *testing.T, m *team) {
-		m.cfg.OnFailure = listener.RetryThenHold(1)
+		m.cfg.OnFailure, m.cfg.Report = listener.RetryThenHold(1), true
 		m.failFor("order-1", "a")
 		m.round()
 		m.start("a", partitions(1), withKey)
@@ -286,6 +286,9 @@ func TestTheStoredFormOfWhatChangesNeed(t *testing.T) {
 		record, err := m.client.LastEvent(t.Context(), "skipped-l/held/partition-0")
 		require.NoError(t, err)
 		require.Regexp(t, `"size":\d+}\],"keys":"own key"}$`, string(record.Event.Data))
+		record, err = m.client.LastEvent(t.Context(), "listener_report-l")
+		require.NoError(t, err)
+		require.Contains(t, string(record.Event.Data), `"partitions":1`)
 	})
 }
 

@@ -26,7 +26,8 @@
 // A [Policy] decides what happens when the handler fails; use [RetryThenHold] for a read model. [Listener.WaitFor] blocks
 // until a write has reached the read model, [Listener.CatchUp] and [Listener.Check] serve probes, and [Listener.Status]
 // reports the lag and any problem. With a store that is a [Leaser], such as [StreamStore], you can run standby instances,
-// or share the work through [Config.Partitions]. [Reset] starts a read model over.
+// or share the work through [Config.Partitions]. [RunAll] and [ReadyHandler] serve a process with several read models.
+// [Verify] finds wrong rows, [Repair] corrects them, and [Reset] starts a read model over.
 //
 // A [Fanout] delivers the live events of one subscription to many consumers in the process, without a checkpoint.
 // Listeners can share its subscription through [Config.Fanout].

@@ -64,7 +64,7 @@ type Difference struct {
 //
 // The listener, or the stream's partition, waits while a stream has the lock. Only events that are new by then are read in that time.
 // After a second the handler's context is canceled, and PostgreSQL also ends a transaction whose handler ignores that. To find all
-// streams, Verify reads the log once and remembers their names, which takes about 100 MB for a million.
+// streams, Verify reads the log once and remembers their names, which takes 100 MiB for a million names with a UUID.
 func Verify[T any](ctx context.Context, l *Listener, rows Rows[T], streams ...string) iter.Seq2[Difference, error] {
 	return func(yield func(Difference, error) bool) {
 		model, err := modelOf(ctx, l, rows, "Verify")

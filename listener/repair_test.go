@@ -19,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/causation"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -491,6 +492,27 @@ func TestTheLimitsOfARepair(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.ErrorContains(t, s.repair("order-large"), "more than 100000 events or 64 MiB")
+	})
+}
+
+func TestAJobRefusesAListenerThatIsFarBehindButNotOneThatKeepsUp(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	withShop(t, func(t *testing.T, s *shop) {
+		s.handle = func(context.Context, *txData, eventstore.ResolvedEvent) error { return nil }
+		writeMany := func() {
+			for i := range 101 {
+				s.write(fmt.Sprint("order-many", i), slices.Repeat([]string{"changed"}, 1000)...)
+			}
+		}
+		s.write("order-1", "placed")
+		s.build()
+		overtaken := s.instanceOn(s.client, beforeLock{s.db, once(func() {
+			writeMany()
+			s.build()
+		})})
+		require.NoError(t, listener.Repair(t.Context(), overtaken, orderRows, "order-1"))
+		writeMany()
+		require.ErrorContains(t, s.repair("order-1"), "the listener is more than 100000 events behind")
 	})
 }
 

@@ -22,7 +22,7 @@ import (
 const maxLockTime = time.Second
 
 var (
-	errTooSlow  = fmt.Errorf("it needs the lock of the checkpoint for more than %v, so it was rolled back; "+
+	errTooSlow = fmt.Errorf("it needs the lock of the checkpoint for more than %v, so it was rolled back; "+
 		"try again, or rebuild the read model", maxLockTime)
 	errRollback = errors.New("nothing is to be committed")
 )
@@ -42,7 +42,7 @@ func (j *job[T]) rebuild(ctx context.Context, stream string) (Difference, error)
 		if err != nil {
 			return err
 		}
-		err = s.update(ctx)
+		err = s.prepareLock(ctx)
 		if err != nil {
 			return err
 		}

@@ -17,24 +17,17 @@ import (
 type skippedStreams struct {
 	cfg     *settings.Settings
 	records string // the stream with the records
-	options []eventstore.ReadOption
 	next    eventstore.Checkpoint
 	events  map[string]int64 // the number of a skipped event, by its stream
 }
 
-func newSkippedStreams(cfg *settings.Settings, isForRepair bool) *skippedStreams {
-	s := &skippedStreams{cfg: cfg, records: skipped.NewLog(cfg).Stream(), options: cfg.ReadOptions(), events: make(map[string]int64)}
-	// A record comes later in the log than its event, so a follower can have reached the checkpoint and still lack it.
-	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
-	if isForRepair && skipsEvents {
-		s.options = append(s.options, eventstore.RequireLeader(true))
-	}
-	return s
+func newSkippedStreams(cfg *settings.Settings) *skippedStreams {
+	return &skippedStreams{cfg: cfg, records: skipped.NewLog(cfg).Stream(), events: make(map[string]int64)}
 }
 
 // update reads the new records.
 func (s *skippedStreams) update(ctx context.Context) error {
-	for record, err := range skipped.Records(ctx, s.cfg.Client, s.records, s.next, s.options) {
+	for record, err := range skipped.Records(ctx, s.cfg.Client, s.records, s.next, s.cfg.ReadOptions()) {
 		if errors.Is(err, eventstore.ErrAccessDenied) && s.cfg.OnFailure.Stream == "" { // such a listener needs no access
 			return nil
 		}
@@ -49,12 +42,8 @@ func (s *skippedStreams) update(ctx context.Context) error {
 	return nil
 }
 
-// check is called under the lock, because the listener stores a record before its checkpoint passes the event.
-func (s *skippedStreams) check(ctx context.Context, stream string) error {
-	err := s.update(ctx)
-	if err != nil {
-		return err
-	}
+// check refuses a stream with a skipped event.
+func (s *skippedStreams) check(stream string) error {
 	number, isSkipped := s.events[stream]
 	if isSkipped {
 		return refusal{fmt.Errorf("%w: %d@%s is recorded in %q; call ReplayFailed first", errkind.ErrGivenUp, number, stream, s.records)}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
@@ -16,6 +17,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
+
+// maxUnread is for how long the new part of the log may be left to be read under the lock.
+const maxUnread = 20 * time.Millisecond
 
 var (
 	errReconnected = errors.New("the client has reconnected")
@@ -32,6 +36,10 @@ type survey struct {
 	parts      []part // the partitions, or else only the listener
 	tail       *tail
 	skipped    *skippedStreams
+
+	endOptions []eventstore.ReadOption
+	end        eventstore.Checkpoint // of the log, up to which tail and skipped are complete
+	endReadAt  time.Time
 }
 
 // part is a checkpoint that can be locked.
@@ -50,7 +58,13 @@ func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.S
 }
 
 func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keeper, isForRepair bool) (*survey, error) {
-	s := &survey{cfg: cfg, keeper: keeper, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg, isForRepair)}
+	s := &survey{cfg: cfg, keeper: keeper, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg)}
+	s.endOptions = []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()}
+	// The record of a skipped event comes later in the log than the event, so a follower can have reached the checkpoint and still lack it.
+	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
+	if isForRepair && skipsEvents {
+		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
+	}
 	whole, err := keeper.LoadWhole(ctx)
 	switch {
 	case err != nil:
@@ -68,7 +82,7 @@ func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keepe
 		return nil, err
 	}
 	s.tail = newTail(cfg, s.parts, s.partOf)
-	err = s.skipped.update(ctx)
+	err = s.readNew(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -141,11 +155,38 @@ func (s *survey) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// update is called after the events of a stream are read, and before the lock.
-func (s *survey) update(ctx context.Context) error {
-	err := s.tail.extend(ctx)
-	if err != nil || !s.layout.IsSplit() {
+// readNew reads what the log has got since the last call.
+func (s *survey) readNew(ctx context.Context) error {
+	s.endReadAt = time.Now()
+	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)
+	switch {
+	case errkind.IsMissing(err): // the log is empty
+		return nil
+	case err != nil, last.Checkpoint() == s.end:
 		return err
+	}
+	err = s.tail.extend(ctx, last.Checkpoint())
+	if err != nil {
+		return err
+	}
+	err = s.skipped.update(ctx)
+	if err != nil {
+		return err
+	}
+	s.end = last.Checkpoint()
+	return nil
+}
+
+// prepareLock does what need not wait for the lock.
+func (s *survey) prepareLock(ctx context.Context) error {
+	if time.Since(s.endReadAt) > maxUnread {
+		err := s.readNew(ctx)
+		if err != nil {
+			return err
+		}
+	}
+	if !s.layout.IsSplit() {
+		return nil
 	}
 	// Store.Save or a failover can remove the partitions and leave their states behind, which then no longer describe the rows.
 	whole, err := s.keeper.LoadWhole(ctx)
@@ -162,6 +203,11 @@ func (s *survey) appliedEvents(ctx context.Context, events *streamEvents, stored
 	if err != nil {
 		return nil, err
 	}
+	// This must precede the first read of the rows. A replay does not take this lock, but it removes a record only after its commit.
+	err = s.readNew(ctx)
+	if err != nil {
+		return nil, err
+	}
 	heldEvents, err := p.heldEvents(ctx, stored.Held)
 	if err != nil {
 		return nil, err
@@ -170,12 +216,11 @@ func (s *survey) appliedEvents(ctx context.Context, events *streamEvents, stored
 	if err != nil {
 		return nil, refusal{fmt.Errorf("%w; fix the handler first", err)}
 	}
-	// This must precede the first read of the rows. A replay does not take this lock, but it removes a record only after its commit.
-	err = s.skipped.check(ctx, events.stream)
+	err = s.skipped.check(events.stream)
 	if err != nil {
 		return nil, err
 	}
-	n, err := s.tail.countPassed(ctx, events, stored.At)
+	n, err := s.tail.countPassed(events, stored.At)
 	if err != nil {
 		return nil, err
 	}

@@ -41,11 +41,10 @@ func newTail(cfg *settings.Settings, parts []part, partOf func(string) *part) *t
 	return t
 }
 
-// extend reads up to the present end of the log.
-func (t *tail) extend(ctx context.Context) error {
-	end, err := t.cfg.EndOf(ctx, eventstore.AllStreams)
-	if err != nil || !ordering.After(end, t.readTo) {
-		return err
+// extend reads up to an event that the node has.
+func (t *tail) extend(ctx context.Context, end eventstore.Checkpoint) error {
+	if !ordering.After(end, t.readTo) {
+		return nil
 	}
 	for e, err := range t.cfg.Client.ReadAll(ctx, t.readTo, t.cfg.PageOptions()...) {
 		if err != nil {
@@ -79,13 +78,7 @@ func (t *tail) add(e *eventstore.ResolvedEvent) error {
 }
 
 // countPassed returns how many events of a stream are before a checkpoint. extend must have been called since they were read.
-func (t *tail) countPassed(ctx context.Context, events *streamEvents, at eventstore.Checkpoint) (int64, error) {
-	if ordering.After(at, t.reached) {
-		err := t.extend(ctx)
-		if err != nil {
-			return 0, err
-		}
-	}
+func (t *tail) countPassed(events *streamEvents, at eventstore.Checkpoint) (int64, error) {
 	if ordering.After(at, t.reached) { // or it is after the last event, which the next survey finds out from its mark
 		return 0, errNodeLags
 	}

@@ -82,13 +82,13 @@ func (v *verification[T]) searchLog(ctx context.Context, found func(stream strin
 		var first *survey // at the beginning of this read
 		err := v.withSurvey(ctx, func(s *survey) error {
 			first = s
-			return s.tail.extend(ctx)
+			return nil
 		})
 		if err != nil {
 			return err
 		}
 		if v.end.IsStart() {
-			v.end = first.tail.reached
+			v.end = first.end
 		}
 		for e, err := range cfg.Client.ReadAll(ctx, v.listedTo, cfg.PageOptions()...) {
 			if err != nil || ordering.After(e.Checkpoint(), v.end) {
