@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -58,6 +59,8 @@ type anyStore interface {
 	newTx(*eventstore.Client, listener.Config, handler) (*listener.Listener, error)
 	newTxBatch(*eventstore.Client, listener.Config, batchHandler) (*listener.Listener, error)
 	reset(ctx context.Context, l *listener.Listener, deleteData func(context.Context, txn) error) error
+	repair(ctx context.Context, l *listener.Listener, rows listener.Rows[txn], streams ...string) error
+	verify(ctx context.Context, l *listener.Listener, rows listener.Rows[txn]) iter.Seq2[listener.Difference, error]
 	// exec runs a statement on the pool.
 	exec(ctx context.Context, statement string, args ...any) error
 	// plant adds a bug to the store.
@@ -107,6 +110,23 @@ func (s *storeOf[T]) newTxBatch(c *eventstore.Client, cfg listener.Config, h bat
 
 func (s *storeOf[T]) reset(ctx context.Context, l *listener.Listener, deleteData func(context.Context, txn) error) error {
 	return listener.Reset(ctx, l, func(ctx context.Context, tx T) error { return deleteData(ctx, s.wrap(tx)) })
+}
+
+func (s *storeOf[T]) repair(ctx context.Context, l *listener.Listener, rows listener.Rows[txn], streams ...string) error {
+	return listener.Repair(ctx, l, s.rowsOf(rows), streams...)
+}
+
+func (s *storeOf[T]) verify(ctx context.Context, l *listener.Listener, rows listener.Rows[txn]) iter.Seq2[listener.Difference, error] {
+	return listener.Verify(ctx, l, s.rowsOf(rows))
+}
+
+func (s *storeOf[T]) rowsOf(rows listener.Rows[txn]) listener.Rows[T] {
+	return listener.Rows[T]{
+		Read: func(ctx context.Context, tx T, stream string) (string, error) {
+			return rows.Read(ctx, s.wrap(tx), stream)
+		},
+		Delete: func(ctx context.Context, tx T, stream string) error { return rows.Delete(ctx, s.wrap(tx), stream) },
+	}
 }
 
 type sqlStore struct {

@@ -13,7 +13,6 @@ import (
 	"os/signal"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -145,7 +144,7 @@ func (r replica) newHandler(l *listener.Listener, pool *pgxpool.Pool) http.Handl
 	if r.IsAlwaysReady {
 		mux.HandleFunc("GET /ready", func(http.ResponseWriter, *http.Request) {})
 	} else {
-		addProbes(mux, l)
+		mux.Handle("GET /ready", listener.ReadyHandler(l))
 	}
 	mux.HandleFunc("GET /totals", func(w http.ResponseWriter, request *http.Request) {
 		var events, total int64
@@ -163,25 +162,6 @@ func (r replica) newHandler(l *listener.Listener, pool *pgxpool.Pool) http.Handl
 		ctx, cancel := context.WithTimeout(request.Context(), timeout)
 		defer cancel()
 		mux.ServeHTTP(w, request.WithContext(ctx))
-	})
-}
-
-// addProbes adds the probes for Kubernetes. A process becomes ready when the read model has caught up, and stays ready.
-func addProbes(mux *http.ServeMux, l *listener.Listener) {
-	var isReady atomic.Bool
-	mux.HandleFunc("GET /live", func(http.ResponseWriter, *http.Request) {})
-	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, r *http.Request) {
-		if isReady.Load() {
-			return
-		}
-		ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second)
-		defer cancel()
-		err := l.CatchUp(ctx)
-		if err != nil && !errors.Is(err, listener.ErrHeld) {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		isReady.Store(true)
 	})
 }
 

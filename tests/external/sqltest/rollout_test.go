@@ -147,9 +147,3 @@ func codeOfThePage(t *testing.T, text string) string {
 	require.GreaterOrEqual(t, i, 0, "the page has no code with %q", text)
 	return blocks[i][1]
 }
-
-func TestRolloutUsesTheProbesOfThePage(t *testing.T) {
-	source, err := os.ReadFile("replica_test.go")
-	require.NoError(t, err)
-	require.Contains(t, string(source), codeOfThePage(t, "func addProbes"))
-}
