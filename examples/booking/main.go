@@ -29,6 +29,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -52,6 +53,8 @@ func run(ctx context.Context, args []string, listening func(url string)) error {
 	database := flags.String("database", "", "connection string of PostgreSQL, such as postgres://user:password@host/booking")
 	listen := flags.String("listen", "127.0.0.1:8080", "address on which to serve commands and probes")
 	reset := flags.Bool("reset", false, "empty the calendar so that it is built again, and exit")
+	verify := flags.Bool("verify", false, "list the streams whose nights in the calendar are wrong, and exit")
+	repair := flags.String("repair", "", "build the nights of these streams again, such as room-7,room-9, and exit")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // Parse has already printed the error
 	}
@@ -84,8 +87,13 @@ func run(ctx context.Context, args []string, listening func(url string)) error {
 	if err != nil {
 		return err
 	}
-	if *reset {
+	switch {
+	case *reset:
 		return h.calendar.reset(ctx)
+	case *verify:
+		return h.calendar.verify(ctx)
+	case *repair != "":
+		return h.calendar.repair(ctx, strings.Split(*repair, ","))
 	}
 	port, err := new(net.ListenConfig).Listen(ctx, "tcp", *listen)
 	if err != nil {
@@ -99,7 +107,8 @@ func run(ctx context.Context, args []string, listening func(url string)) error {
 func (h *hotel) serve(ctx context.Context, port net.Listener) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /{$}", h.handleCommand)
-	addProbes(mux, h.calendar.listener)
+	mux.HandleFunc("GET /live", func(http.ResponseWriter, *http.Request) {})
+	mux.Handle("GET /ready", listener.ReadyHandler(h.calendar.listener))
 	web := &http.Server{Handler: mux, ReadTimeout: 5 * time.Second}
 
 	group, stopping := errgroup.WithContext(ctx) // done after SIGTERM, or when a job fails

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"os"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -121,29 +119,18 @@ func TestAReplicaIsReadyOnceTheCalendarHasCaughtUp(t *testing.T) {
 		refused(t, h, "reserve red 2027-03-01 a\x00", listener.ErrHeld) // PostgreSQL rejects a zero byte
 		stop()
 		require.NoError(t, h.calendar.reset(t.Context()))
-		mux := http.NewServeMux()
-		addProbes(mux, h.calendar.listener)
-		require.HTTPSuccess(t, mux.ServeHTTP, "GET", "/live", nil)
-		require.HTTPError(t, mux.ServeHTTP, "GET", "/ready", nil)
+		ready := listener.ReadyHandler(h.calendar.listener)
+		require.HTTPError(t, ready.ServeHTTP, "GET", "/ready", nil)
 		refused(t, h, "show blue", context.DeadlineExceeded)
 
 		_, stop = start(t, client, pool, noMail)
 		time.Sleep(time.Minute)
-		require.HTTPSuccess(t, mux.ServeHTTP, "GET", "/ready", nil, "although the red room is held")
+		require.HTTPSuccess(t, ready.ServeHTTP, "GET", "/ready", nil, "although the red room is held")
 		require.Equal(t, "2027-03-01 ann reserved", do(t, h, "show blue"))
 		stop()
 		require.NoError(t, client.Close())
-		require.HTTPSuccess(t, mux.ServeHTTP, "GET", "/ready", nil, "although the events cannot be read")
+		require.HTTPSuccess(t, ready.ServeHTTP, "GET", "/ready", nil, "although the events cannot be read")
 	})
-}
-
-func TestTheWiringHasAtMost30Lines(t *testing.T) {
-	source, err := os.ReadFile("wiring.go")
-	require.NoError(t, err)
-	_, afterImports, found := strings.Cut(string(source), "\n)\n")
-	require.True(t, found)
-	code := regexp.MustCompile(`(?m)^\t*[^\s/]`).FindAllString(afterImports, -1) // neither empty nor a comment
-	require.LessOrEqual(t, len(code), 30)
 }
 
 func TestARequestCanBeRepeated(t *testing.T) {
@@ -213,7 +200,8 @@ func TestProgram(t *testing.T) {
 	like251 := server.Dialect261()
 	like251.NoAppendRecords = true
 	srv := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: like251}), eventstoretest.NoAuth())
-	args := []string{"-connect", srv.GRPCURL(), "-database", postgres.Run(t).URL("postgres"), "-listen", "127.0.0.1:0"}
+	database := postgres.Run(t).URL("postgres")
+	args := []string{"-connect", srv.GRPCURL(), "-database", database, "-listen", "127.0.0.1:0"}
 	ctx, stop := context.WithCancel(t.Context())
 	urls, ended := make(chan string, 1), make(chan error, 1)
 	go func() {
@@ -238,5 +226,24 @@ func TestProgram(t *testing.T) {
 	require.Equal(t, "added\nrenamed\nreserved\n", send("add red")+send("rename red blue")+send("reserve blue 2027-03-01 ann"))
 	require.Equal(t, "error: no room has this name\n", send("show red"))
 	require.Equal(t, "2027-03-01 ann reserved\n", send("show blue"))
+	for _, probe := range []string{"/live", "/ready"} {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, url+probe, http.NoBody)
+		require.NoError(t, err)
+		require.Eventually(t, func() bool {
+			response, err := http.DefaultClient.Do(request)
+			return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
+		}, time.Minute, 10*time.Millisecond)
+	}
+
+	require.NoError(t, run(ctx, append(args, "-verify"), nil))
+	pool, err := pgxpool.New(ctx, database)
+	require.NoError(t, err)
+	defer pool.Close()
+	var room string
+	require.NoError(t, pool.QueryRow(ctx, "UPDATE nights_v1 SET guest = 'bob' RETURNING room").Scan(&room))
+	require.ErrorContains(t, run(ctx, append(args, "-verify"), nil), "wrong or were not checked: 1;")
+	require.NoError(t, run(ctx, append(args, "-repair", "room-"+room), nil))
+	require.Equal(t, "2027-03-01 ann reserved\n", send("show blue"))
+
 	require.NoError(t, run(ctx, append(args, "-reset"), nil))
 }

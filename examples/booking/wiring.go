@@ -2,10 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"net/http"
-	"sync/atomic"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -31,23 +27,4 @@ func newListener(client *eventstore.Client, store *pgxstore.Store) (*listener.Li
 		Name: "calendar-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("room"),
 		OnFailure: listener.RetryThenHold(5), Report: true,
 	}, store, typed.TxHandler(roomEvents, updateNights))
-}
-
-// addProbes adds the probes for Kubernetes. A process becomes ready when the read model has caught up, and stays ready.
-func addProbes(mux *http.ServeMux, l *listener.Listener) {
-	var isReady atomic.Bool
-	mux.HandleFunc("GET /live", func(http.ResponseWriter, *http.Request) {})
-	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, r *http.Request) {
-		if isReady.Load() {
-			return
-		}
-		ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second)
-		defer cancel()
-		err := l.CatchUp(ctx)
-		if err != nil && !errors.Is(err, listener.ErrHeld) {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		isReady.Store(true)
-	})
 }

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/pgxstore"
+)
+
+// nights has the rows of the calendar that belong to the stream of a room.
+var nights = listener.Rows[*pgxstore.Tx]{
+	Read: func(ctx context.Context, tx *pgxstore.Tx, stream string) (text string, err error) {
+		const query = "SELECT coalesce(jsonb_agg(n ORDER BY night), '[]')::text FROM nights_v1 n WHERE room = $1"
+		err = tx.QueryRow(ctx, query, strings.TrimPrefix(stream, "room-")).Scan(&text)
+		return text, err
+	},
+	Delete: func(_ context.Context, tx *pgxstore.Tx, stream string) error {
+		tx.Queue("DELETE FROM nights_v1 WHERE room = $1", strings.TrimPrefix(stream, "room-"))
+		return nil
+	},
+}
+
+// verify prints the streams whose nights are wrong or cannot be checked, and returns an error if there are any.
+func (c *calendar) verify(ctx context.Context) error {
+	findings := 0
+	for difference, err := range listener.Verify(ctx, c.listener, nights) {
+		findings++
+		if err != nil {
+			fmt.Println("not checked:", err)
+			continue
+		}
+		fmt.Printf("%q is wrong\n  stored:  %s\n  rebuilt: %s\n", difference.Stream, difference.Stored, difference.Rebuilt)
+	}
+	if findings > 0 {
+		return fmt.Errorf("streams that are wrong or were not checked: %d; correct wrong ones with -repair", findings)
+	}
+	fmt.Println("the calendar is right")
+	return nil
+}
+
+func (c *calendar) repair(ctx context.Context, streams []string) error {
+	return listener.Repair(ctx, c.listener, nights, streams...)
+}
