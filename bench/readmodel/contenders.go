@@ -96,7 +96,10 @@ func runUntilCaughtUp(ctx context.Context, l *listener.Listener) error {
 
 // newListener returns the listener of a contender, with the default settings unless cfg has others.
 func newListener(ctx context.Context, client *eventstore.Client, t orders.Task, cfg listener.Config) (l *listener.Listener, disconnect func(), err error) {
-	cfg.Name, cfg.Stream, cfg.Where = "orders", eventstore.AllStreams, eventstore.StreamPrefix(orders.Prefix)
+	cfg.Name, cfg.Stream = "orders", eventstore.AllStreams
+	if cfg.Where.IsZero() {
+		cfg.Where = eventstore.StreamPrefix(orders.Prefix)
+	}
 	if t.Contender == unqueued {
 		return newSQLListener(ctx, client, t.Database, cfg)
 	}

@@ -69,13 +69,15 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return err
 	}
 	cases, liveCases := o.choose(networks, contenders), o.choose([]string{"live"}, []string{queued, unqueued})
+	verifyCases := o.choose([]string{"verify"}, []string{queued, queuedInParts})
 	switch {
 	case f.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; -help shows the flags", f.Arg(0))
 	case o.events < eventsPerOrder || o.rounds < 1:
 		return fmt.Errorf("-events must be at least %d and -rounds at least 1, got %d and %d", eventsPerOrder, o.events, o.rounds)
-	case len(cases)+len(liveCases) == 0:
-		return fmt.Errorf("-case %q selects nothing; the cases are %v, live/%s and live/%s", o.only, options{}.choose(networks, contenders), queued, unqueued)
+	case len(cases)+len(liveCases)+len(verifyCases) == 0:
+		return fmt.Errorf("-case %q selects nothing; the cases are %v, live/%s, live/%s, verify/%[3]s and verify/%[5]s",
+			o.only, options{}.choose(networks, contenders), queued, unqueued, queuedInParts)
 	}
 	db, err := startDatabase(ctx)
 	if err != nil {
@@ -105,5 +107,5 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		}
 		reportRoundTrips(w, c, trips)
 	}
-	return nil
+	return runVerify(ctx, db, verifyCases, o, w)
 }

@@ -40,6 +40,7 @@ func TestEveryCase(t *testing.T) {
 		}
 	}
 	require.Regexp(t, `(\nlive/\w+ +\S+ +[1-9].*){4}`, out.String())
+	require.Regexp(t, `(\nverify/\S+ +70 +[1-9].*){2}`, out.String())
 }
 
 func TestInvalidFlags(t *testing.T) {
