@@ -322,7 +322,7 @@ func TestAnotherStreamIsRefused(t *testing.T) {
 }
 
 func TestAKeyCanChangeWithOnePartition(t *testing.T) {
-	withTeam(t, "tx", func(t *testing.T, m *team) {
+	withTeam(t, "tx", func(_ *testing.T, m *team) {
 		m.cfg.Partitions = 1
 		m.round()
 		l, stop := m.start("first")

@@ -127,6 +127,7 @@ type unluckyStore struct {
 	process *mortalProcess
 }
 
+//nolint:contextcheck // the helpers use the context of the test
 func (s unluckyStore) InTx(ctx context.Context, name string, do txFunc) error {
 	m, db := s.model, s.model.db
 	if s.process.isDead.Load() {

@@ -26,7 +26,8 @@ import (
 
 // A team rolls out releases that each change one setting, rolls some back, and calls the methods of the listener on its pods and in
 // jobs. Meanwhile events arrive, some fail for a while, pods get too slow, some die, and somebody damages rows, which the team
-// verifies and repairs. Each key has a row that lists its events and one with its last event, so a loss, a repetition, a wrong order and an overwrite all show.
+// verifies and repairs. Each key has a row that lists its events and one with its last event, so a loss, a repetition,
+// a wrong order and an overwrite all show.
 //
 // SEEDS is the number of seeds, and SEED runs only one.
 func TestPeopleUnderFire(t *testing.T) {

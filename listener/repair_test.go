@@ -447,7 +447,7 @@ func TestAfterCommitRunsOnceAfterARepairAndNeverInVerify(t *testing.T) {
 		s.setRow("order-1", "wrong")
 		var seenAfterCommit []string
 		s.handle = func(ctx context.Context, tx *txData, e eventstore.ResolvedEvent) error {
-			listener.AfterCommit(ctx, func() { seenAfterCommit = append(seenAfterCommit, s.row("order-1")) })
+			listener.AfterCommit(ctx, func() { seenAfterCommit = append(seenAfterCommit, s.row("order-1")) }) //nolint:contextcheck // that of the test
 			return s.listType(ctx, tx, e)
 		}
 		s.requireDifferent("order-1")

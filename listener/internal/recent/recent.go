@@ -98,8 +98,9 @@ func (r *Events) NoteReplayed(received, target eventinfo.Name) {
 		return
 	}
 	// After a move to another server, the number of the link can belong to another event.
-	hasOtherTarget := e.stream != 0 && (e.stream != hashOf(target.Stream) || e.number != target.Number)
-	if received.Stream != r.stream || !hasOtherTarget {
+	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
+	wasUnresolved := e.stream == 0
+	if received.Stream != r.stream || hasThisTarget || wasUnresolved {
 		e.givenUpAt = 0
 	}
 }

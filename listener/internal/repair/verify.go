@@ -49,11 +49,11 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 			return
 		}
 		if time.Since(loggedAt) >= logEvery {
-			v.log(ctx, "a listener is verifying its rows", slog.Int("percent", v.percent(len(named))))
+			v.logger().InfoContext(ctx, "a listener is verifying its rows", slog.Int("percent", v.percent(len(named))))
 			loggedAt = time.Now()
 		}
 	}
-	v.log(ctx, "a listener has verified its rows")
+	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
 
 // list returns the named streams, or else each stream of the category that has an event in the log.
@@ -120,9 +120,8 @@ func (v *verification[T]) percent(named int) int {
 	return int(100 * at.Commit / max(end.Commit, 1))
 }
 
-func (v *verification[T]) log(ctx context.Context, message string, more ...slog.Attr) {
-	attrs := []slog.Attr{
-		slog.String("listener", v.Settings.Name), slog.Int("streams", v.streams), slog.Int("different", v.different), slog.Int("refused", v.refused),
-	}
-	v.Settings.Logger.LogAttrs(ctx, slog.LevelInfo, message, append(attrs, more...)...)
+// logger returns a logger that adds the counts so far.
+func (v *verification[T]) logger() *slog.Logger {
+	return v.Settings.Logger.With(slog.String("listener", v.Settings.Name),
+		slog.Int("streams", v.streams), slog.Int("different", v.different), slog.Int("refused", v.refused))
 }

@@ -89,7 +89,9 @@ type Record struct {
 func (r *Record) IsAfter(at eventstore.Checkpoint) bool { return r.stored.isAfter(at) }
 
 // Records returns the records of a stream, oldest first and including void ones.
-func Records(ctx context.Context, c *eventstore.Client, stream string, from eventstore.Checkpoint, opts []eventstore.ReadOption) iter.Seq2[Record, error] {
+func Records(
+	ctx context.Context, c *eventstore.Client, stream string, from eventstore.Checkpoint, opts []eventstore.ReadOption,
+) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		loadVoids := sync.OnceValues(func() (voidList, error) { return readVoids(ctx, c, stream, opts) })
 		for e, err := range c.ReadStream(ctx, stream, from, opts...) {

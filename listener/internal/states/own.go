@@ -89,7 +89,8 @@ func (k *Keeper) checkWhole(stored checkpoints.State) error {
 	return k.cfg.CheckKey(stored.Key, "while the listener has partitions", howToSplitAgain)
 }
 
-const howToSplitAgain = "stop all instances and then call Reset; to keep the data, stop the writers, wait until CatchUp returns nil, which it does not while a key is held, " +
+const howToSplitAgain = "stop all instances and then call Reset; to keep the data, stop the writers, " +
+	"wait until CatchUp returns nil, which it does not while a key is held, " +
 	"and save the checkpoint of the last event with Store.Save instead"
 
 func (k *Keeper) loadPartition(ctx context.Context, store settings.Store, number int, whole *Own) (Own, error) {
