@@ -36,7 +36,8 @@ type Difference struct {
 //
 // It checks the named streams, or else all of the listener's category. For each it reads the events, and locks the checkpoint. Then it
 // reads the rows, deletes them, passes the handler the events up to that checkpoint, reads the rows again, and rolls back. It needs no
-// lease, so any process can call it with a listener of the same Config, which need not be running. It logs its progress every 10 s.
+// lease, so any process can call it with a listener of the same Config, which need not be running. It logs its progress every 10 s
+// at level Info, which the default logger leaves out.
 //
 // The listener must come from [NewTx] or [NewTxBatch], follow [eventstore.AllStreams] with exactly one [eventstore.Category], and have
 // the default Config.Key and Config.From. Otherwise the error matches [eventstore.ErrArgument].
@@ -57,13 +58,17 @@ type Difference struct {
 //   - needs the lock for more than a second, or has more than 100,000 events or 64 MiB,
 //   - makes the handler or a function of Rows fail or panic. There is no second attempt.
 //
-// Any other error is the last item. Verify first tries again for 10 s if the store fails, if the node that serves the reads has not
-// reached the checkpoint, or if the listener is more than 100,000 events behind.
+// Any other error is the last item. Verify first tries again for 10 s if the database fails, if the node that serves the reads has not
+// reached the checkpoint, or if the listener is more than 100,000 events behind. It waits for an event store that is down until ctx ends.
+//
+// With [RetryThenSkip] or [RetryThenPark] it must read from the leader of a cluster, so a client that is connected to a follower moves
+// there. It sees only the records of the present Config.OnFailure, so replay those of an earlier one first.
 //
 // # Cost
 //
 // The listener, or the stream's partition, waits while a stream has the lock. Only events that are new by then are read in that time.
-// After a second the handler's context is canceled, and PostgreSQL also ends a transaction whose handler ignores that. To find all
+// That takes about ten round trips, so run the job close to both servers. After a second the handler's context is canceled, and it gets
+// no further event. PostgreSQL also ends the transaction if the handler ignores that, or if the process freezes or dies. To find all
 // streams, Verify reads the log once and remembers their names, which takes 100 MiB for a million names with a UUID.
 func Verify[T any](ctx context.Context, l *Listener, rows Rows[T], streams ...string) iter.Seq2[Difference, error] {
 	return func(yield func(Difference, error) bool) {
@@ -84,8 +89,8 @@ func Verify[T any](ctx context.Context, l *Listener, rows Rows[T], streams ...st
 // Each stream has its own transaction. Repair goes on after a stream that it refuses, and returns the errors of all. It can be repeated
 // after any error, and does nothing without streams.
 //
-// With [RetryThenSkip] or [RetryThenPark] it reads the failure records from the leader of a cluster, so a client that is connected to a
-// follower moves there.
+// No patch may be running or unfinished, because it would change the rebuilt rows again. Do not move the checkpoint with Store.Save
+// during a repair.
 func Repair[T any](ctx context.Context, l *Listener, rows Rows[T], streams ...string) error {
 	model, err := modelOf(ctx, l, rows, "Repair")
 	if err != nil {

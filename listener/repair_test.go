@@ -467,18 +467,20 @@ func TestAfterCommitRunsOnceAfterARepairAndNeverInVerify(t *testing.T) {
 }
 
 func TestAStreamHasTheLockForASecond(t *testing.T) {
-	withShop(t, func(t *testing.T, s *shop) {
+	eachShop(t, func(t *testing.T, s *shop) {
+		s.cfg.SaveEvery = 3
 		s.write("order-long", slices.Repeat([]string{"changed"}, 100)...)
 		s.write("order-short", "placed")
 		s.build()
 		s.setRow("order-long", "wrong")
 		s.setRow("order-short", "wrong")
 		s.handle = func(ctx context.Context, tx *txData, e eventstore.ResolvedEvent) error {
-			return errors.Join(pause.For(ctx, 100*time.Millisecond), s.listType(ctx, tx, e))
+			time.Sleep(90 * time.Millisecond) // it ignores its context
+			return s.listType(ctx, tx, e)
 		}
 		began := time.Now()
 		require.ErrorContains(t, s.repair("order-long", "order-short"), `"order-long": it needs the lock of the checkpoint for more than 1s`)
-		require.Equal(t, 1100*time.Millisecond, time.Since(began))
+		require.Equal(t, 13*90*time.Millisecond, time.Since(began))
 		require.Equal(t, []string{"wrong", "placed"}, []string{s.row("order-long"), s.row("order-short")})
 	})
 }
@@ -525,7 +527,7 @@ func TestAJobEndsWhenTheStoreStaysAway(t *testing.T) {
 		began := time.Now()
 		err := s.repair("order-1", "order-2")
 		require.ErrorIs(t, err, listener.ErrStoreUnavailable)
-		require.NotContains(t, err.Error(), "order-2")
+		require.ErrorContains(t, err, `stopped at "order-1", which is stream 1 of 2`)
 		require.InDelta(t, 11, time.Since(began).Seconds(), 1)
 
 		ended, cancel := context.WithCancel(t.Context())
@@ -596,7 +598,7 @@ func TestARepairWaitsForAFollowerThatLacksTheCheckpoint(t *testing.T) {
 	})
 }
 
-func TestARepairSeesASkippedEventWhoseRecordTheFollowerLacks(t *testing.T) {
+func TestAJobSeesASkippedEventWhoseRecordTheFollowerLacks(t *testing.T) {
 	withFollower(t, func(t *testing.T, s *shop, follower *eventstore.Client, lag, heal func()) {
 		s.cfg.OnFailure = listener.RetryThenSkip(1)
 		s.write("order-1", "placed", "bad")
@@ -606,6 +608,8 @@ func TestARepairSeesASkippedEventWhoseRecordTheFollowerLacks(t *testing.T) {
 		require.NoError(t, catchUpWithin(t, l, time.Minute))
 		s.isFixed.Store(true)
 		time.AfterFunc(2*time.Second, heal)
-		require.ErrorIs(t, listener.Repair(t.Context(), s.instanceOn(follower, s.db), orderRows, "order-1"), listener.ErrGivenUp)
+		s.client = follower
+		_, errs := s.verify()
+		require.ErrorIs(t, errs["order-1"], listener.ErrGivenUp)
 	})
 }

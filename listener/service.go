@@ -46,7 +46,7 @@ const probeTime = 750 * time.Millisecond
 // It then stays ready, because all replicas share the read models, and a probe that failed on their lag would fail on all at once.
 //
 // It answers within a second. A check that needs longer goes on for up to 10 s, and a later request gets its result. The reply never has
-// event data or the text of an error, so the reason goes to the listener's log. It panics if a listener is nil.
+// event data or the text of an error, so the listener logs the reason as a warning. It panics if a listener is nil.
 func ReadyHandler(listeners ...*Listener) http.Handler {
 	models := make([]*observe.Readiness, len(listeners))
 	for i, l := range listeners {

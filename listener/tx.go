@@ -67,7 +67,10 @@ func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]
 	}
 	return newTx(c, cfg, s, runner.ForTxEvents(h), func(ctx context.Context, tx T, batch []eventstore.ResolvedEvent) error {
 		for _, e := range batch {
-			err := h(causation.HandlerContext(ctx, e), tx, e)
+			err := ctx.Err() // a handler need not look at it
+			if err == nil {
+				err = h(causation.HandlerContext(ctx, e), tx, e)
+			}
 			if err != nil {
 				return fmt.Errorf("event %d: %w", e.Original().Number, err)
 			}

@@ -15,6 +15,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -61,7 +62,12 @@ func run(ctx context.Context, args []string, listening func(url string)) error {
 	if *target == "" || *database == "" {
 		return errors.New("-connect and -database are required; see docs/how-to/booking.md")
 	}
-	client, err := eventstore.Connect(ctx, *target)
+	isJob := *verify || *repair != ""
+	var options []eventstore.Option
+	if isJob {
+		options = append(options, eventstore.WithLogger(slog.Default())) // the progress has level Info
+	}
+	client, err := eventstore.Connect(ctx, *target, options...)
 	if err != nil {
 		return err
 	}
@@ -71,6 +77,9 @@ func run(ctx context.Context, args []string, listening func(url string)) error {
 		return err
 	}
 	defer pool.Close()
+	if isJob {
+		return runJob(ctx, client, pool, *repair)
+	}
 	storePool, err := pgxpool.New(ctx, *database)
 	if err != nil {
 		return err
@@ -87,13 +96,8 @@ func run(ctx context.Context, args []string, listening func(url string)) error {
 	if err != nil {
 		return err
 	}
-	switch {
-	case *reset:
+	if *reset {
 		return h.calendar.reset(ctx)
-	case *verify:
-		return h.calendar.verify(ctx)
-	case *repair != "":
-		return h.calendar.repair(ctx, strings.Split(*repair, ","))
 	}
 	port, err := new(net.ListenConfig).Listen(ctx, "tcp", *listen)
 	if err != nil {
@@ -101,6 +105,18 @@ func run(ctx context.Context, args []string, listening func(url string)) error {
 	}
 	listening("http://" + port.Addr().String())
 	return h.serve(ctx, port)
+}
+
+// runJob repairs the streams of a list with commas, or verifies all if that is empty.
+func runJob(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool, streams string) error {
+	c, err := openForJob(ctx, client, pool)
+	if err != nil {
+		return err
+	}
+	if streams == "" {
+		return c.verify(ctx)
+	}
+	return c.repair(ctx, strings.Split(streams, ","))
 }
 
 // serve runs the web server and the jobs. The jobs stop last, because requests wait for the calendar.

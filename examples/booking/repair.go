@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
@@ -22,16 +25,30 @@ var nights = listener.Rows[*pgxstore.Tx]{
 	},
 }
 
+// openForJob opens the calendar for -verify and -repair. It creates nothing, because even CREATE INDEX IF NOT EXISTS can keep the
+// running listener waiting.
+func openForJob(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool) (*calendar, error) {
+	store, err := pgxstore.New(ctx, pool, "checkpoints")
+	if err != nil {
+		return nil, err
+	}
+	l, err := newListener(client, store)
+	return &calendar{pool: pool, listener: l}, err
+}
+
 // verify prints the streams whose nights are wrong or cannot be checked, and returns an error if there are any.
 func (c *calendar) verify(ctx context.Context) error {
 	findings := 0
 	for difference, err := range listener.Verify(ctx, c.listener, nights) {
 		findings++
-		if err != nil {
+		switch {
+		case err == nil:
+			fmt.Printf("%q is wrong\n  stored:  %s\n  rebuilt: %s\n", difference.Stream, difference.Stored, difference.Rebuilt)
+		case difference.Stream != "": // Verify goes on with the next stream
 			fmt.Println("not checked:", err)
-			continue
+		default:
+			return err
 		}
-		fmt.Printf("%q is wrong\n  stored:  %s\n  rebuilt: %s\n", difference.Stream, difference.Stored, difference.Rebuilt)
 	}
 	if findings > 0 {
 		return fmt.Errorf("streams that are wrong or were not checked: %d; correct wrong ones with -repair", findings)

@@ -146,6 +146,9 @@ func (s *Set) firstOf(key string, n int) (events []Event) {
 func (s *Set) Blocks(name eventinfo.Name) error {
 	for _, e := range s.events {
 		for _, text := range []string{e.Name, e.Target} {
+			if !strings.HasSuffix(text, name.Stream) { // much quicker than parsing it
+				continue
+			}
 			other := eventinfo.ParseName(text)
 			if other.Stream == name.Stream && other.Number <= name.Number {
 				return s.events[s.first[e.Key]].Err()

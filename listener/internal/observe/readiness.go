@@ -2,11 +2,13 @@ package observe
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
@@ -50,8 +52,8 @@ func (r *Readiness) run(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, readinessCheck)
 	defer cancel()
 	err := timing.WhileOpen(limited, cfg.Client, func(ctx context.Context) error { return r.view.catchUp(ctx, r.view.lacksUnheld) })
-	if err != nil {
-		cfg.Logger.InfoContext(ctx, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.failed("catch up", err)))
+	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
+		cfg.Logger.WarnContext(ctx, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.failed("catch up", err)))
 	}
 	r.isReady.Store(err == nil)
 }

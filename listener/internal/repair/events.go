@@ -57,7 +57,7 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 		switch {
 		case errkind.IsMissing(err):
 			return refusal{fmt.Errorf("%w; without its events, nothing says which rows it should have", err)}
-		case errors.Is(err, eventstore.ErrAccessDenied):
+		case errors.Is(err, eventstore.ErrAccessDenied), errors.Is(err, eventstore.ErrArgument): // the second is about the name
 			return refusal{err}
 		case err != nil:
 			return err

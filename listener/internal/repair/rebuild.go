@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,7 +84,7 @@ func (j *job[T]) replaceRows(ctx context.Context, tx T, stream string, events []
 		}
 		doing = "handle the events"
 		for batch := range slices.Chunk(j.picked(events), j.Settings.SaveEvery) {
-			err = j.Handle(ctx, tx, batch)
+			err = cmp.Or(j.Handle(ctx, tx, batch), ctx.Err())
 			if err != nil {
 				return err
 			}
@@ -113,9 +114,9 @@ func (j *job[T]) picked(events []eventstore.ResolvedEvent) []eventstore.Resolved
 func (j *job[T]) underLock(ctx context.Context, name string, work func(context.Context, T, checkpoints.State) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	// The timer below cannot help if this process freezes, or if the handler ignores its context. Then the database ends the
-	// transaction. A row that the database refuses is blamed on its stream, as under RetryThenHold, because nothing is lost by that.
-	limits := txcontext.Listener{IdleLimit: maxLockTime, HoldsEvents: true}
+	// The timer below cannot help if this process freezes or dies, or if the handler ignores its context. Then the database ends
+	// the transaction. A row that the database refuses is blamed on its stream, as under RetryThenHold, because nothing is lost by that.
+	limits := txcontext.Listener{IdleLimit: maxLockTime, StatementLimit: maxLockTime, HoldsEvents: true}
 	var workErr error
 	err := j.Store.InTx(txcontext.With(ctx, limits), name, func(tx T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 		timer := time.AfterFunc(maxLockTime, func() { cancel(errTooSlow) })

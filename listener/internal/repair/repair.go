@@ -74,14 +74,16 @@ func isRefusal(err error) bool { return errors.As(err, new(refusal)) && !errkind
 func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	j := &job[T]{Model: m, commits: true}
 	var errs []error
-	for _, stream := range streams {
+	for i, stream := range streams {
 		_, err := j.rebuild(ctx, stream)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("listener %q: repair %q: %w", m.Settings.Name, stream, err))
+		if err == nil {
+			continue
 		}
-		if err != nil && !isRefusal(err) {
-			break
+		if !isRefusal(err) {
+			stop := fmt.Errorf("listener %q: repair: stopped at %q, which is stream %d of %d: %w", m.Settings.Name, stream, i+1, len(streams), err)
+			return errors.Join(append(errs, stop)...)
 		}
+		errs = append(errs, fmt.Errorf("listener %q: repair %q: %w", m.Settings.Name, stream, err))
 	}
 	return errors.Join(errs...)
 }
@@ -94,7 +96,7 @@ func (j *job[T]) withSurvey(ctx context.Context, attempt func(*survey) error) er
 	for {
 		var err error
 		if j.survey == nil || j.survey.checkConnection() != nil {
-			j.survey, err = newSurvey(ctx, j.Settings, j.Keeper, j.commits)
+			j.survey, err = newSurvey(ctx, j.Settings, j.Keeper)
 		}
 		if err == nil {
 			err = attempt(j.survey)

@@ -57,12 +57,12 @@ func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.S
 	return set, err
 }
 
-func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keeper, isForRepair bool) (*survey, error) {
+func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keeper) (*survey, error) {
 	s := &survey{cfg: cfg, keeper: keeper, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg)}
 	s.endOptions = []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()}
 	// The record of a skipped event comes later in the log than the event, so a follower can have reached the checkpoint and still lack it.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
-	if isForRepair && skipsEvents {
+	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
 	}
 	whole, err := keeper.LoadWhole(ctx)

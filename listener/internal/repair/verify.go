@@ -20,12 +20,13 @@ type verification[T any] struct {
 	job[T]
 	listedTo, end               eventstore.Checkpoint // of the search for streams; both are Start if they were named
 	streams, different, refused int
+	named                       int
+	loggedAt                    time.Time
 }
 
 // Verify implements listener.Verify.
 func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(Difference, error) bool) {
-	v := &verification[T]{job: job[T]{Model: m}}
-	loggedAt := time.Now()
+	v := &verification[T]{job: job[T]{Model: m}, named: len(named), loggedAt: time.Now()}
 	for stream, err := range v.list(ctx, named) {
 		var rows Difference
 		if err == nil {
@@ -48,10 +49,7 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 		if !goesOn {
 			return
 		}
-		if time.Since(loggedAt) >= logEvery {
-			v.logger().InfoContext(ctx, "a listener is verifying its rows", slog.Int("percent", v.percent(len(named))))
-			loggedAt = time.Now()
-		}
+		v.logProgress(ctx)
 	}
 	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
@@ -95,6 +93,7 @@ func (v *verification[T]) searchLog(ctx context.Context, found func(stream strin
 				return err
 			}
 			v.listedTo = e.Checkpoint()
+			v.logProgress(ctx)
 			_, isSeen := seen[e.Original().Stream]
 			if isSeen {
 				continue
@@ -111,9 +110,17 @@ func (v *verification[T]) searchLog(ctx context.Context, found func(stream strin
 	}
 }
 
-func (v *verification[T]) percent(named int) int {
-	if named > 0 {
-		return 100 * v.streams / named
+// logProgress logs how far the job is, if that is due.
+func (v *verification[T]) logProgress(ctx context.Context) {
+	if time.Since(v.loggedAt) >= logEvery {
+		v.logger().InfoContext(ctx, "a listener is verifying its rows", slog.Int("percent", v.percent()))
+		v.loggedAt = time.Now()
+	}
+}
+
+func (v *verification[T]) percent() int {
+	if v.named > 0 {
+		return 100 * v.streams / v.named
 	}
 	at, _ := v.listedTo.Position()
 	end, _ := v.end.Position()

@@ -75,22 +75,22 @@ var (
 func (r *Runner) watchCalls(ctx context.Context, c *calls, p problems.Kind, err error) {
 	defer r.problems.Solved(p)
 	var ended int64
-	var busySince time.Time // zero unless a call was active at the last look
+	var reportAt time.Time // zero unless a call was active at the last look
 	for pause.For(ctx, hangCheck) == nil {
 		now := c.ended.Load()
 		switch {
 		case c.active.Load() == 0:
-			busySince = time.Time{}
-		case now != ended, busySince.IsZero():
-			busySince = time.Now()
-		}
-		ended = now
-		if !busySince.IsZero() && time.Since(busySince) >= timing.Hang {
+			r.problems.Solved(p)
+			reportAt = time.Time{}
+		case now != ended, reportAt.IsZero():
+			r.problems.Solved(p)
+			reportAt = time.Now().Add(timing.Hang)
+		case !time.Now().Before(reportAt):
 			r.problems.SetEvent(p, c.anyEvent())
 			r.tracker.NoteProblem(p, err)
-		} else {
-			r.problems.Solved(p)
+			reportAt = time.Now().Add(timing.Hang)
 		}
+		ended = now
 	}
 }
 

@@ -120,7 +120,23 @@ func (s *Store[T]) mayDelete(ctx context.Context, tx T) (may bool, err error) {
 func (s *Store[T]) InTx(ctx context.Context, name string, do Work[T]) error {
 	t := noLease
 	t.ttl = txcontext.From(ctx).IdleLimit
-	return s.inTx(ctx, name, t, func(*row) error { return nil }, do)
+	return s.inTx(ctx, name, t, func(*row) error { return nil }, s.withStatementLimit(ctx, do))
+}
+
+// withStatementLimit adds the limit that the listener asks for. A statement that waits for a row is not idle, so it would keep the
+// checkpoint locked even after its process has died.
+func (s *Store[T]) withStatementLimit(ctx context.Context, do Work[T]) Work[T] {
+	limit := txcontext.From(ctx).StatementLimit
+	if limit == 0 || s.db.IsSQLite() {
+		return do
+	}
+	return func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		err := s.db.Exec(ctx, tx, `SET LOCAL statement_timeout = `+milliseconds(limit))
+		if err != nil {
+			return at, err
+		}
+		return do(tx, at)
+	}
 }
 
 // inTx calls do and saves its result, in a transaction that has locked the row, if onLocked returns nil for that row.

@@ -11,6 +11,8 @@ import (
 type Listener struct {
 	// IdleLimit is how long the transaction may send nothing before the database ends it, or 0 for no limit.
 	IdleLimit time.Duration
+	// StatementLimit is how long a statement may take once the checkpoint is locked, or 0 for the setting of the database.
+	StatementLimit time.Duration
 	// HoldsEvents is true under RetryThenHold, where an event that is blamed by mistake is only delayed.
 	HoldsEvents bool
 }

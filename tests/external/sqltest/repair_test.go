@@ -178,3 +178,33 @@ func TestARepairNeedsOneConnectionAndSurvivesItsLoss(t *testing.T) {
 		require.Equal(t, []string{"order-0", "order-2", "order-3", "order-4"}, job.wrongStreams())
 	})
 }
+
+// The statement of a job waits for a row, and the job never cancels it, as if it had died.
+func TestAJobThatGoesSilentInAStatementLosesItsLock(t *testing.T) {
+	t.Parallel()
+	each(t, "a locked row", bothStores, func(t *testing.T, f *fixture) {
+		active := f.followOrders(0)
+		operator := f.session()
+		operator(`BEGIN; UPDATE orders SET events = 'x' WHERE id = 'order-1'`)
+		store, err := f.kind.open(t.Context(), f.direct.source)
+		require.NoError(t, err)
+		defer store.close()
+		l, err := store.newTx(f.client, ordersConfig(0), listNumber)
+		require.NoError(t, err)
+		hasLock, result := make(chan struct{}), make(chan error, 1)
+		rows := orderRows
+		rows.Delete = func(ctx context.Context, tx txn, stream string) error {
+			close(hasLock)
+			return tx.exec(context.WithoutCancel(ctx), `DELETE FROM orders WHERE id = $1`, stream)
+		}
+		go func() { result <- store.repair(t.Context(), l, rows, "order-1") }()
+		<-hasLock
+		f.appendTo("order-2", 1)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		err = active.WaitFor(ctx, "order-2", 2)
+		operator(`ROLLBACK`)
+		require.NoError(t, err)
+		require.ErrorContains(t, <-result, "for more than 1s")
+	})
+}
