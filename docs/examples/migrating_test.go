@@ -10,7 +10,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -73,21 +72,6 @@ func consumerFromDotNet(
 	}
 	defer sub.Close()
 	return sub.RunEvents(ctx, 1, eventAppeared) // one event at a time, as with autoAck
-}
-
-func fromExtreme(ctx context.Context, client *eventstore.Client, store listener.Store, lastEvent int64, processPush listener.Handler) error {
-	_, err := store.Load(ctx, "people")
-	if errors.Is(err, listener.ErrNoCheckpoint) { // at the first start, which only one instance may make
-		err = store.Save(ctx, "people", eventstore.ExpectedVersion(lastEvent).Next())
-	}
-	if err != nil {
-		return err
-	}
-	l, err := listener.New(client, listener.Config{Name: "people", Stream: "people", Store: store}, processPush)
-	if err != nil {
-		return err
-	}
-	return l.Run(ctx)
 }
 
 // appendTypes appends an event of each type.
@@ -155,25 +139,4 @@ func TestMigratingFromDotNet(t *testing.T) {
 		return nil
 	}))
 	require.Equal(t, []string{"placed", "placed"}, got)
-}
-
-func TestMigratingFromExtreme(t *testing.T) {
-	client := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
-	next := func(store listener.Store, lastEvent int64) (got []string) {
-		ctx, stop := context.WithCancel(t.Context())
-		defer stop()
-		require.NoError(t, fromExtreme(ctx, client, store, lastEvent, func(_ context.Context, e eventstore.ResolvedEvent) error {
-			if got = append(got, e.Event.Type); e.Event.Type == "last" {
-				stop()
-			}
-			return nil
-		}))
-		return got
-	}
-	appendTypes(t, client, "people", "first", "second", "last")
-	require.Equal(t, []string{"first", "second", "last"}, next(listener.MemoryStore(), -1))
-	store := listener.MemoryStore()
-	require.Equal(t, []string{"second", "last"}, next(store, 0))
-	appendTypes(t, client, "people", "last")
-	require.Equal(t, []string{"last"}, next(store, 0), "the stored checkpoint has precedence")
 }

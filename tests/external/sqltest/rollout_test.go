@@ -140,10 +140,16 @@ func (d *deployment) streamsOf(v version) (names []string) {
 // codeOfThePage returns the first block of code in the page about read models that contains a text.
 func codeOfThePage(t *testing.T, text string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/how-to/read-models.md")
+	return codeOf(t, "read-models.md", text)
+}
+
+// codeOf returns the first block of code in a how-to page that contains a text.
+func codeOf(t *testing.T, name, text string) string {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/how-to/" + name)
 	require.NoError(t, err)
 	blocks := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	i := slices.IndexFunc(blocks, func(block []string) bool { return strings.Contains(block[1], text) })
-	require.GreaterOrEqual(t, i, 0, "the page has no code with %q", text)
+	require.GreaterOrEqual(t, i, 0, "%s has no code with %q", name, text)
 	return blocks[i][1]
 }
