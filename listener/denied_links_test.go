@@ -100,3 +100,22 @@ func TestACheckpointAtADeniedLink(t *testing.T) {
 		})
 	}
 }
+
+// A read at the position of the scavenged event finds the link.
+func TestADeniedLinkDoesNotKeepAScavengedEventHeld(t *testing.T) {
+	withReaderOfAll(t, func(t *testing.T, _ *eventstoretest.Server, root, user *eventstore.Client) {
+		var model orders
+		cfg := holding()
+		writeTypes(t, root, "order-1", "bad")
+		linkTo(t, root, "links", "0@$secret")
+		writeTypes(t, root, "order-1", "paid")
+		l := newOfKind(t, "tx", user, cfg, model.handle)
+		require.NoError(t, runFor(t, l, 10*time.Second))
+		require.NoError(t, root.TruncateBefore(t.Context(), "order-1", 1))
+		_, err := root.Scavenge(t.Context())
+		require.NoError(t, err)
+		time.Sleep(10 * time.Second)
+		require.NoError(t, runFor(t, l, 10*time.Second))
+		require.Equal(t, "paid", model.row("order-1"))
+	})
+}

@@ -65,6 +65,14 @@ func (w *Writer) readOne(ctx context.Context, wanted *Event) (eventstore.Resolve
 		place = eventstore.AtPosition(position)
 	}
 	e, err := w.cfg.Client.ReadEvent(ctx, w.cfg.Stream, place, w.cfg.Call())
+	if isAll && errors.Is(err, eventstore.ErrAccessDenied) {
+		// If the event was scavenged, the server has found the next record. That can be a link whose target the user may not read.
+		raw, rawErr := w.cfg.Client.ReadEvent(ctx, w.cfg.Stream, place, w.cfg.Call(), eventstore.RawLinks())
+		isOther := rawErr == nil && raw.Original().ID != wanted.ID
+		if isOther || errkind.IsMissing(rawErr) {
+			return e, eventstore.ErrEventNotFound
+		}
+	}
 	if err != nil {
 		return e, err
 	}

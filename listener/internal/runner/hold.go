@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener/internal/held"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -40,11 +41,12 @@ type holder struct {
 	// and a wait for a mutex would stop the clock of testing/synctest.
 	busy      chan struct{}
 	writer    *held.Writer
-	retrySize int             // how many events the next retry may handle
-	largest   int             // size of the largest event that a retry has read
-	untried   []string        // the keys that the current round of retries has not finished
-	hasFailed map[string]bool // the keys whose error this run has recorded
-	isProbed  bool            // the store keeps suffixes
+	retrySize int               // how many events the next retry may handle
+	largest   int               // size of the largest event that a retry has read
+	untried   []string          // the keys that the current round of retries has not finished
+	hasFailed map[string]bool   // the keys whose error this run has recorded
+	outages   throttle.Reminder // of retries that have failed through no fault of the handler
+	isProbed  bool              // the store keeps suffixes
 }
 
 // heldChange is a change of the held events, together with the events that the handler gets in the same commit.

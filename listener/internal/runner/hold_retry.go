@@ -103,6 +103,7 @@ func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err err
 	}
 	h.publish(recorded)
 	delete(h.hasFailed, key)
+	h.outages.Over()
 	if !next.Has(key) {
 		r.cfg.Logger.InfoContext(ctx, "a listener has handled the held events of a key", slog.String("listener", r.cfg.Name), slog.String("key", key))
 		return false, nil
@@ -136,6 +137,9 @@ func (r *run) noteFailedRetry(ctx context.Context, e *held.Event, failure error)
 	}
 	r.tracker.CountFailure()
 	isOutage := errkind.IsStoreError(failure) && e.Error != ""
+	if isOutage { // the record keeps the error of the handler
+		r.warnOfOutage(ctx, e, failure)
+	}
 	if isOutage || h.hasFailed[e.Key] {
 		return nil
 	}
@@ -157,4 +161,13 @@ func (r *run) noteFailedRetry(ctx context.Context, e *held.Event, failure error)
 		return finalError(ctx, err) // otherwise the next round tries again
 	}
 	return nil
+}
+
+// warnOfOutage says why a key stays held although its handler may be fixed, for example because a permission is missing.
+func (r *run) warnOfOutage(ctx context.Context, e *held.Event, failure error) {
+	isDue, _ := r.holder.outages.Due()
+	if isDue {
+		r.cfg.Logger.WarnContext(ctx, "a listener cannot retry a held event", slog.String("listener", r.cfg.Name),
+			slog.String("event", e.Target), slog.Any("err", failure))
+	}
 }

@@ -42,9 +42,6 @@ func TestEachPermissionOfThePageIsNeeded(t *testing.T) {
 					require.ErrorContains(t, err, "table checkpoints does not exist")
 					return
 				}
-				if missing.object == "skipped-balances" && errors.Is(err, errRetryFails) { // the erased event cannot be recorded
-					return
-				}
 				require.ErrorContains(t, err, "denied")
 				require.Regexp(t, `[ "]`+regexp.QuoteMeta(missing.object)+`[ "\\]`, err.Error())
 			})

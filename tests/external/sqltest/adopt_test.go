@@ -29,10 +29,7 @@ const (
 	poison    = "poison"  // the type of the events on which the first release fails
 )
 
-var (
-	asAdmin       = eventstore.WithCredentials("admin", "changeit")
-	errRetryFails = errors.New("the fixed release fails on a held event")
-)
+var asAdmin = eventstore.WithCredentials("admin", "changeit")
 
 // takeOver is the code of docs/how-to/adopt.md.
 func takeOver(ctx context.Context, store listener.Store, at eventstore.Checkpoint) error {
@@ -79,6 +76,9 @@ func TestAdoptionUpToAPoisonEventAndItsFix(t *testing.T) {
 			t.Parallel()
 			a := newAdoption(t, s)
 			a.grant(s.permissions(t))
+			if s.dialect == "4.1" { // it checks the targets of links
+				a.setDefaultReaders(adopter)
+			}
 			require.NoError(t, a.adopt())
 			require.NoError(t, a.survivePoison())
 			require.ErrorContains(t, takeOver(a.ctx, a.store, a.stoppedAt), "already", "a second run of the job")
@@ -98,9 +98,6 @@ type setting struct {
 	stream     string
 	partitions int
 }
-
-// checksLinks reports whether the server denies a link to a stream that the user may not read.
-func (s setting) checksLinks() bool { return s.dialect == "4.1" }
 
 // adoption is an application whose old projector has stopped. It has counted the events of each account in the table balances.
 // The role billing owns nothing, and neither it nor the user billing has any permission at first.
@@ -255,9 +252,7 @@ func (a *adoption) survivePoison() error {
 	if err != nil {
 		return err
 	}
-	if !a.checksLinks() { // otherwise the read at the erased position finds a link, whose target the user may not read
-		a.erase("erased")
-	}
+	a.erase("erased")
 	l, err := a.catchUp()
 	if err != nil {
 		return err
@@ -277,11 +272,7 @@ func (a *adoption) catchUp() (*listener.Listener, error) {
 	l, stop := a.deploy(true)
 	defer stop()
 	err := a.await("the rows of the fixed release", func() bool {
-		status := l.Status()
-		if status.Failures > 0 {
-			a.fail(errRetryFails)
-		}
-		return status.Held == nil && maps.Equal(a.want, a.rows())
+		return l.Status().Held == nil && maps.Equal(a.want, a.rows())
 	})
 	if err == nil {
 		err = l.CatchUp(a.ctx)

@@ -97,7 +97,7 @@ func withStream(t *testing.T, kind storeKind) *fixture {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
 	f := &fixture{t: t, kind: kind, target: srv.URL()}
-	f.client, err = eventstore.Connect(t.Context(), f.target, eventstore.WithCredentials("admin", "changeit")) // who may read $all
+	f.client, err = eventstore.Connect(t.Context(), f.target, asAdmin) // who may read $all
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, f.client.Close()) })
 	return f
