@@ -58,8 +58,8 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	inOtherModules := []string{
 		"../../eventsrc/*/example_test.go", "../../chief/*/example_test.go", "../../examples/booking/*.go",
 		"../../tests/official/clients/example_test.go", "../../tests/official/clients/migrating_test.go",
-		"../../listener/pgxstore/example_test.go",
-		"../../tests/external/brokers/example_test.go", "../../tests/external/sqltest/readme_test.go",
+		"../../listener/pgxstore/example_test.go", "../../listener/pgxstore/examples/accounts/main.go",
+		"../../tests/external/brokers/example_test.go",
 		"../../tests/external/sqltest/service_test.go",
 	}
 	for _, examples := range inOtherModules {

@@ -2,58 +2,46 @@ package sqltest
 
 import (
 	"context"
+	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
-
-	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/listener"
-	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
-// readModelOfTheREADME has the second block of code in README.md.
-func readModelOfTheREADME(ctx context.Context, client *eventstore.Client, check func(error)) {
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
-	check(err)
-	defer pool.Close()
-	_, err = pool.Exec(ctx, `CREATE TABLE IF NOT EXISTS accounts (id text PRIMARY KEY, events int)`)
-	check(err)
-	check(pgxstore.CreateTable(ctx, pool, "checkpoints"))
-	store, err := pgxstore.New(ctx, pool, "checkpoints")
-	check(err)
-
-	cfg := listener.Config{Name: "accounts", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
-	l, err := listener.NewTx(client, cfg, store, func(_ context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) error {
-		tx.Queue(`INSERT INTO accounts VALUES ($1, 1) ON CONFLICT (id) DO UPDATE SET events = accounts.events + 1`, e.StreamKey())
-		return nil
-	})
-	check(err)
-	check(l.Run(ctx)) // until ctx ends
-}
-
+// The README has an excerpt of this program. Each run is a new process, and prints what the program's comment says.
 func TestTheReadModelOfTheREADMEContinuesAfterARestart(t *testing.T) {
+	t.Parallel()
+	const example = "../../../listener/pgxstore/examples/accounts"
 	d := postgres(t)
-	t.Setenv("DATABASE_URL", d.source)
-	client, db := eventstoretest.Run(t).Client(t), d.open(t)
-	for want := 1; want <= 2; want++ {
-		_, err := client.AppendOne(t.Context(), "account-7", eventstore.Any, eventstore.JSONEvent("changed", nil))
-		require.NoError(t, err)
+	source, err := os.ReadFile(example + "/main.go")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	program := filepath.Join(dir, "accounts.exe")
+	out, err := exec.CommandContext(t.Context(), "go", "build", "-C", example, "-ldflags=-s -w", "-o", program).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	run := func(database string) (string, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		counted := make(chan int, 1)
-		go func() {
-			defer cancel()
-			events := 0
-			for events < want && ctx.Err() == nil {
-				time.Sleep(10 * time.Millisecond)
-				_ = db.QueryRowContext(ctx, "SELECT events FROM accounts WHERE id = '7'").Scan(&events) // the table may not exist yet
-			}
-			counted <- events
-		}()
-		readModelOfTheREADME(ctx, client, func(err error) { require.NoError(t, err) })
-		require.Equal(t, want, <-counted)
+		defer cancel()
+		cmd := exec.CommandContext(ctx, program)
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "DATABASE_URL="+database)
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
+
+	printed, err := run("")
+	require.Error(t, err)
+	require.Contains(t, printed, "DATABASE_URL is not set")
+
+	for runs := 1; runs <= 2; runs++ {
+		printed, err = run(d.source)
+		require.NoError(t, err, printed)
+		want := fmt.Sprintf("events handled in this run: 1, counted for account 7: %d\n", runs)
+		require.Contains(t, printed, want)
+		require.Contains(t, string(source), "//\t"+want)
 	}
 }

@@ -31,7 +31,7 @@ var layers = []layer{
 	{name: "cli", packages: []string{"internal/cli/...", "cmd/...", "chief/cmd/..."}},
 	{name: "tests", packages: []string{
 		"eventstoretest", "listener/storetest", "chief/chieftest", "chief/examples/...", "internal/testkit/...", "internal/tools/...",
-		"tests/...", "bench/...", "examples/...", "docs/...",
+		"tests/...", "bench/...", "examples/...", "listener/pgxstore/examples/...", "docs/...",
 	}},
 }
 
