@@ -2,7 +2,8 @@
 .PHONY: test check full lint fmt generate
 
 test: # the tests that need only Go
-	go test -p 4 ./tests/external/sqltest ./... ./chief/... ./plugin/otel/... ./listener/pgxstore/... ./atomicstore/atomicgrpc/...
+	go test -p 4 ./...
+	go test -p 4 ./tests/external/sqltest ./chief/... ./plugin/otel/... ./listener/pgxstore/... ./atomicstore/atomicgrpc/...
 
 check: # the fast lane, which every change must pass
 	.ci/run
