@@ -4,6 +4,9 @@
 //
 // It adds commits to the branch main and tags them. It pushes nothing. It works in a temporary clone, so a failure
 // leaves the repository as it was. docs/maintainers/releasing.md has the steps before and after it.
+//
+// Between releases, the argument require makes the public nested modules require the last commit, and the argument lag
+// prints a reminder if they require older code.
 package main
 
 import (
@@ -27,8 +30,15 @@ var validVersion = regexp.MustCompile(`^v[01](\.(0|[1-9][0-9]*)){2}(-[a-z]+(\.(0
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := errors.New("give one version, as in: go run ./tests/repo/release v0.1.0")
-	if len(os.Args) == 2 {
+	var err error
+	switch {
+	case len(os.Args) != 2:
+		err = errors.New("give require, lag or one version, as in: go run ./tests/repo/release v0.1.0")
+	case os.Args[1] == "require":
+		err = requireHead(ctx, ".", os.Stdout)
+	case os.Args[1] == "lag":
+		err = printLag(ctx, ".", os.Stdout)
+	default:
 		err = release(ctx, ".", os.Args[1], os.Stdout)
 	}
 	stop()

@@ -18,7 +18,8 @@ var private = regexp.MustCompile(`^(bench|examples|internal|testdata|tests)(/|$)
 // module is a nested module.
 type module struct {
 	dir      string
-	requires []string // paths of the modules of this repository that it requires
+	requires []string          // paths of the modules of this repository that it requires
+	versions map[string]string // the required version of each
 }
 
 func (m module) path() string { return rootModule + "/" + m.dir }
@@ -34,14 +35,17 @@ func nestedModules(ctx context.Context, repository string) (modules []module, er
 		if err != nil {
 			return nil, err
 		}
-		var parsed struct{ Require []struct{ Path string } }
+		var parsed struct {
+			Require []struct{ Path, Version string }
+		}
 		if err := json.Unmarshal([]byte(text), &parsed); err != nil {
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}
-		m := module{dir: path.Dir(file)}
+		m := module{dir: path.Dir(file), versions: make(map[string]string)}
 		for _, required := range parsed.Require {
 			if strings.HasPrefix(required.Path+"/", rootModule+"/") {
 				m.requires = append(m.requires, required.Path)
+				m.versions[required.Path] = required.Version
 			}
 		}
 		if len(m.requires) > 0 {

@@ -52,9 +52,9 @@ func TestARefusedReleaseChangesNothing(t *testing.T) {
 }
 
 func TestTheOrderOfModules(t *testing.T) {
-	chief := module{"chief", []string{rootModule, rootModule + "/plugin/otel"}}
-	otel := module{"plugin/otel", []string{rootModule}}
-	bench := module{"bench", []string{rootModule}}
+	chief := module{dir: "chief", requires: []string{rootModule, rootModule + "/plugin/otel"}}
+	otel := module{dir: "plugin/otel", requires: []string{rootModule}}
+	bench := module{dir: "bench", requires: []string{rootModule}}
 	ordered, err := publicInOrder([]module{bench, chief, otel})
 	require.NoError(t, err)
 	require.Equal(t, []module{otel, chief}, ordered)
