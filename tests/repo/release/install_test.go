@@ -56,8 +56,22 @@ func published(t *testing.T, source string) string {
 	return repository
 }
 
+// readmeBlock returns the first block of code in the README that begins with start.
+func readmeBlock(t *testing.T, language, start string) string {
+	t.Helper()
+	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	require.NoError(t, err)
+	require.NotRegexp(t, `git config|go env -w`, string(readme), "the README must change no global setting")
+	found := regexp.MustCompile("(?s)```" + language + "\n(" + start + ".*?)```").FindStringSubmatch(string(readme))
+	require.NotEmpty(t, found, "README.md must have a block that begins with %q", start)
+	return found[1]
+}
+
+// pgxstore is the nested module that the README's commands name.
+const pgxstore = "listener/pgxstore"
+
 // useEachModule builds a program with each public module, which the shell script get adds to an empty module. The script
-// names chief in place of that module. The version of the module and of the root module must contain want.
+// names pgxstore in place of that module. The version of the module and of the root module must contain want.
 func useEachModule(t *testing.T, env []string, get, want string) {
 	t.Helper()
 	for _, m := range publicModules(t) {
@@ -65,7 +79,14 @@ func useEachModule(t *testing.T, env []string, get, want string) {
 		must(t, app, env, "go", "mod", "init", "app")
 		program := fmt.Sprintf("package main\n\nimport (\n_ %q\n_ %q\n)\n\nfunc main() {}\n", rootModule, m.path())
 		require.NoError(t, os.WriteFile(filepath.Join(app, "main.go"), []byte(program), 0o600))
-		must(t, app, env, "sh", "-ec", strings.ReplaceAll(get, "/chief", "/"+m.dir)+"\ngo mod tidy\ngo run .")
+		script := strings.ReplaceAll(get, pgxstore, m.dir)
+		if m.dir == "chief" && strings.Contains(get, "-replace") {
+			script += strings.ReplaceAll(get, pgxstore, "plugin/otel")
+		}
+		if m.dir == pgxstore { // its example must compile outside the repository too
+			require.NoError(t, os.CopyFS(filepath.Join(app, "example"), os.DirFS(filepath.Join(root, pgxstore, "examples/accounts"))))
+		}
+		must(t, app, env, "sh", "-ec", script+"\ngo mod tidy\ngo build ./...\ngo run .")
 		for _, name := range []string{rootModule, m.path()} {
 			require.Contains(t, must(t, app, env, "go", "list", "-m", name), want)
 		}
@@ -85,16 +106,11 @@ func TestPublicModulesRequireRealVersions(t *testing.T) {
 // change to any global setting.
 func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	testenv.FullLaneOnly(t)
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
-	require.NoError(t, err)
 	repository := filepath.Join(t.TempDir(), "my clone")
 	must(t, ".", nil, "git", "clone", published(t, root), repository)
 	block := func(language, start string) string {
-		found := regexp.MustCompile("(?s)```" + language + "\n(" + start + ".*?)```").FindStringSubmatch(string(readme))
-		require.NotEmpty(t, found, "README.md must have a block that begins with %q", start)
-		return strings.ReplaceAll(found[1], "/path/to/eventstore", repository)
+		return strings.ReplaceAll(readmeBlock(t, language, start), "/path/to/eventstore", repository)
 	}
-	require.NotRegexp(t, `git config|GOPRIVATE|go env -w`, string(readme))
 
 	home, env := newUser(t)
 	app := t.TempDir()
@@ -110,13 +126,12 @@ func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	require.FileExists(t, filepath.Join(home, "chief"))
 }
 
-// go get finds the last commit of each public module in a repository, with the versions that these modules require.
+// The README's commands for a git URL find the last commit of each public module, with the versions that these modules require.
 func TestGoGetFromARepository(t *testing.T) {
 	testenv.FullLaneOnly(t)
-	home, env := newUser(t)
-	must(t, home, env, "git", "config", "--global", "url.file://"+published(t, root)+".insteadOf", "https://"+rootModule)
-	get := "go get " + rootModule + "@main " + rootModule + "/chief@main"
-	useEachModule(t, append(env, "GOPRIVATE="+rootModule), get, must(t, root, nil, "git", "rev-parse", "HEAD")[:12])
+	_, env := newUser(t)
+	get := strings.ReplaceAll(readmeBlock(t, "sh", "export GOPRIVATE"), "GIT_URL", "file://"+published(t, root))
+	useEachModule(t, env, get, must(t, root, nil, "git", "rev-parse", "HEAD")[:12])
 }
 
 func TestARelease(t *testing.T) {
@@ -146,7 +161,7 @@ func TestARelease(t *testing.T) {
 			must(t, home, env, "go", "install", rootModule+"/"+program+"@latest")
 			require.Contains(t, must(t, home, env, filepath.Join(home, path.Base(program)), "version"), version)
 		}
-		useEachModule(t, env, "go get "+rootModule+"/chief", version)
+		useEachModule(t, env, "go get "+rootModule+"/"+pgxstore, version)
 	}
 	gitHome, env := newUser(t)
 	require.True(t, t.Run("git URL", func(t *testing.T) {
