@@ -228,7 +228,7 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 	case strings.HasPrefix(text, "unknown flag ") && !plainFlag.MatchString(text):
 		return fmt.Errorf("unknown flag, %s: write --flag VALUE as two arguments, and see %s --help", hidden, command.FullPath())
 	case unexpected && len(command.Children) > 0:
-		return fmt.Errorf("unknown command, %s: see %s --help", hidden, command.FullPath())
+		return fmt.Errorf("unknown command, %s: see %s --help, or try %s", hidden, command.FullPath(), suggestCommands(command, stray))
 	case unexpected && (hasLogin || len(command.Positional) > 0 || !IsPlainWord(stray)):
 		return errors.New("unexpected argument, " + hidden + ": the usage is " + command.Summary() + ". Quote any value that contains spaces")
 	}
