@@ -1,7 +1,7 @@
 # Builds the chief image (see docs/chief/deploy.md). The build context must be the root of the repository, because the
 # chief module depends on other modules there:
 #
-#   docker build --file chief/deploy/Dockerfile --tag chief:1 .
+#   DOCKER_BUILDKIT=1 docker build --file chief/deploy/Dockerfile --tag chief:1 .
 
 FROM golang:1.26 AS build
 ENV CGO_ENABLED=0 GOCACHE=/cache/build GOMODCACHE=/cache/modules
@@ -13,6 +13,8 @@ FROM scratch
 # The certificates let the program trust write handlers and other servers with TLS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /chief /chief
+# For docker exec and kubectl exec.
+ENV PATH=/
 # For CHIEF_DB. A new volume at this path inherits the directory's owner.
 COPY --from=build --chown=65532:65532 /data /data
 USER 65532:65532

@@ -49,6 +49,16 @@ func inContainer(app *kong.Application, args, environ []string) (translated, ign
 	return append([]string{"serve"}, result.Flags...), result.Ignored, nil
 }
 
+// versionInContainer returns the command version if the image's entry point is followed by --version, whatever the other
+// settings are. It does not change other command lines.
+func versionInContainer(args []string) []string {
+	at := containerAt(args)
+	if at >= 0 && container.AsksForVersion(args[at+1:]) {
+		return []string{"version"}
+	}
+	return args
+}
+
 // containerAt returns the index of containerFlag in a command line of serve, or -1.
 func containerAt(args []string) int {
 	if len(args) == 0 || args[0] != "serve" {

@@ -132,6 +132,7 @@ func skipOtherCommands(args []string) kong.Option {
 func run(ctx context.Context, args []string, std streams) int {
 	line := commandLine{Completion: program.Completion{Program: "eventstore"}}
 	helped := false
+	args = versionInContainer(args)
 	parser, err := kong.New(&line,
 		kong.Name("eventstore"),
 		kong.Description(description),

@@ -71,6 +71,12 @@ func readFlags(args []string) (flags []flag) {
 	return flags
 }
 
+// AsksForVersion reports whether the arguments of a container have --version. A variable does not count, because
+// KURRENTDB_VERSION is more likely meant to choose an image.
+func AsksForVersion(args []string) bool {
+	return slices.ContainsFunc(readFlags(args), func(f flag) bool { return f.key() == "version" && strings.EqualFold(f.value, "true") })
+}
+
 // key returns the key of a flag, which may begin with the section of the whole server, as in --KurrentDB:MemDb.
 func (f flag) key() string {
 	key := keyOf(f.name)

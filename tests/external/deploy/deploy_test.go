@@ -152,6 +152,18 @@ func TestTheUserCanWriteToTheVolume(t *testing.T) {
 	require.Contains(t, read(t, "chief/deploy/Dockerfile"), fmt.Sprintf("--chown=%s %s %[2]s\n", instruction(t, "USER"), folder[1]))
 }
 
+func TestTheProgramIsOnThePath(t *testing.T) {
+	var entrypoint []string
+	require.NoError(t, json.Unmarshal([]byte(instruction(t, "ENTRYPOINT")), &entrypoint))
+	_, image, _ := strings.Cut(read(t, "chief/deploy/Dockerfile"), "\nFROM scratch\n")
+	require.Contains(t, image, "\nENV PATH="+filepath.Dir(entrypoint[0])+"\n")
+}
+
+// Without BuildKit, which Docker before 23 does not use by default, RUN has no --mount.
+func TestThePageBuildsWithBuildKit(t *testing.T) {
+	require.Contains(t, read(t, "docs/chief/deploy.md"), "\nDOCKER_BUILDKIT=1 docker build --file chief/deploy/Dockerfile ")
+}
+
 func port(t *testing.T, container corev1.Container, name string) int32 {
 	t.Helper()
 	for _, p := range container.Ports {
@@ -183,7 +195,8 @@ func TestTheProgramRunsInThePods(t *testing.T) {
 	require.Contains(t, command, " -o /chief ")
 	build := exec.CommandContext(t.Context(), "go", strings.Fields(strings.Replace(command, "/chief", root+"/chief", 1))...)
 	build.Dir = repository
-	build.Env = append(os.Environ(), strings.Fields(instruction(t, "ENV"))[0])
+	require.Contains(t, read(t, "chief/deploy/Dockerfile"), "\nENV CGO_ENABLED=0 ")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	binary, err := elf.Open(filepath.Join(root, "chief"))
