@@ -1,0 +1,72 @@
+//go:build linux
+
+package mongodb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+	"go.mongodb.org/mongo-driver/v2/mongo/writeconcern"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// The code of how-to/other-databases.md.
+
+func writesFor(batch []eventstore.ResolvedEvent) ([]mongo.WriteModel, error) {
+	var writes []mongo.WriteModel
+	for _, e := range batch {
+		var data struct{ Amount int64 }
+		err := e.Event.Decode(&data)
+		if err != nil {
+			return nil, err
+		}
+		id, n := e.StreamKey(), e.Event.Number
+		create := mongo.NewUpdateOneModel().SetUpsert(true).
+			SetFilter(bson.M{"_id": id}).
+			SetUpdate(bson.M{"$setOnInsert": bson.M{"balance": 0}})
+		change := mongo.NewUpdateOneModel().
+			SetFilter(bson.M{"_id": id, "version": bson.M{"$not": bson.M{"$gte": n}}}). // the guard
+			SetUpdate(bson.M{"$set": bson.M{"version": n}, "$inc": bson.M{"balance": data.Amount}})
+		writes = append(writes, create, change)
+	}
+	return writes, nil
+}
+
+func configure(client *eventstore.Client, db *mongo.Database) (*mongo.Collection, listener.Config) {
+	accounts := db.Collection("accounts", options.Collection().SetWriteConcern(writeconcern.Majority()))
+	cfg := listener.Config{
+		Name: "accounts", Stream: eventstore.AllStreams, Where: eventstore.Category("account"),
+		Store: listener.StreamStore(client, "checkpoint-"), OnFailure: listener.RetryThenHold(5),
+	}
+	return accounts, cfg
+}
+
+// collection is a *mongo.Collection, or one with the faults of a test.
+type collection interface {
+	BulkWrite(context.Context, []mongo.WriteModel, ...options.Lister[options.BulkWriteOptions]) (*mongo.BulkWriteResult, error)
+}
+
+func newListener(client *eventstore.Client, accounts collection, cfg listener.Config) (*listener.Listener, error) {
+	return listener.NewBatch(client, cfg, func(ctx context.Context, batch []eventstore.ResolvedEvent) error {
+		writes, err := writesFor(batch)
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		_, err = accounts.BulkWrite(ctx, writes, options.BulkWrite().SetOrdered(true))
+		var bulk mongo.BulkWriteException
+		isRefused := errors.As(err, &bulk) && len(bulk.WriteErrors) > 0
+		if err != nil && !isRefused { // an outage, which is not the event's fault
+			return fmt.Errorf("%w: %w", listener.ErrStoreUnavailable, err)
+		}
+		return err
+	})
+}
