@@ -27,6 +27,7 @@ jobs:
         with:
           version: v2.11.2
           install-only: true
+      - uses: mamba-org/setup-micromamba@v2 # .ci/run installs MongoDB with it
       - run: .ci/run full
 
   real-server:
