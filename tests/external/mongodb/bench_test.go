@@ -16,7 +16,7 @@ import (
 // BenchmarkCatchUp compares the listener of the manual with hand-written loops. Each iteration is a round. bench/README.md has the method.
 func BenchmarkCatchUp(b *testing.B) {
 	const accounts, eventsEach = 1000, 10
-	f := newFixture(b, runReplicaSet(b, 3))
+	f := newFixture(b, runReplicaSet(b, 1)) // replication on the same cores would hide the cost of the listener
 	for i := range accounts * eventsEach {
 		f.deposit(fmt.Sprint(i%accounts), int64(i+1))
 	}
