@@ -60,7 +60,7 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 		"../../tests/official/clients/example_test.go", "../../tests/official/clients/migrating_test.go",
 		"../../listener/pgxstore/example_test.go",
 		"../../tests/external/brokers/example_test.go", "../../tests/external/sqltest/readme_test.go",
-		"../../tests/external/sqltest/service_test.go",
+		"../../tests/external/sqltest/service_test.go", "../../tests/external/mongodb/example_test.go",
 	}
 	for _, examples := range inOtherModules {
 		nested, err := filepath.Glob(examples)
