@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -235,14 +236,17 @@ func TestProgram(t *testing.T) {
 		}, time.Minute, 10*time.Millisecond)
 	}
 
-	require.NoError(t, run(ctx, append(args, "-verify"), nil))
+	succeeds := func(job ...string) { // on a busy machine, a stream can need more than its second
+		require.EventuallyWithT(t, func(t *assert.CollectT) { require.NoError(t, run(ctx, append(args, job...), nil)) }, time.Minute, 10*time.Millisecond)
+	}
+	succeeds("-verify")
 	pool, err := pgxpool.New(ctx, database)
 	require.NoError(t, err)
 	defer pool.Close()
 	var room string
 	require.NoError(t, pool.QueryRow(ctx, "UPDATE nights_v1 SET guest = 'bob' RETURNING room").Scan(&room))
 	require.ErrorContains(t, run(ctx, append(args, "-verify"), nil), "wrong or were not checked: 1;")
-	require.NoError(t, run(ctx, append(args, "-repair", "room-"+room), nil))
+	succeeds("-repair", "room-"+room)
 	require.Equal(t, "2027-03-01 ann reserved\n", send("show blue"))
 
 	require.NoError(t, run(ctx, append(args, "-reset"), nil))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
@@ -14,7 +15,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/boltstore"
 )
 
-func TestVerifyAndRepair(t *testing.T) {
+func TestVerifyAndRepair(t *testing.T) { synctest.Test(t, testVerifyAndRepair) }
+
+func testVerifyAndRepair(t *testing.T) {
 	const stream = "order-größe"
 	db, bucket := open(t, filepath.Join(t.TempDir(), "test.db")), []byte("orders")
 	store, err := boltstore.New(db, "checkpoints")
@@ -33,7 +36,7 @@ func TestVerifyAndRepair(t *testing.T) {
 		},
 	}
 
-	client := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
+	client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
 	_, err = client.AppendOne(t.Context(), stream, eventstore.NoStream, eventstore.JSONEvent("placed", nil))
 	require.NoError(t, err)
 	ctx, stop := context.WithCancel(t.Context())

@@ -119,12 +119,13 @@ func (j *job[T]) underLock(ctx context.Context, name string, work func(context.C
 	limits := txcontext.Listener{IdleLimit: maxLockTime, StatementLimit: maxLockTime, HoldsEvents: true}
 	var workErr error
 	err := j.Store.InTx(txcontext.With(ctx, limits), name, func(tx T, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		began := time.Now()
 		timer := time.AfterFunc(maxLockTime, func() { cancel(errTooSlow) })
 		state, _ := checkpoints.Decode(stored) // work refuses a partial one
 		workErr = work(ctx, tx, state)
-		isInTime := timer.Stop()
+		hasFired := !timer.Stop()
 		switch {
-		case !isInTime:
+		case hasFired, time.Since(began) >= maxLockTime: // the limit of the database can strike before the timer
 			workErr = errTooSlow
 		case workErr == nil && !j.commits:
 			workErr = errRollback

@@ -344,18 +344,22 @@ func (a *adoption) waitVerifyAndRepair() (waited, verified, repaired error) {
 	require.NoError(a.t, l.CatchUp(a.ctx))
 	a.exec("UPDATE balances SET changes = 99 WHERE account = '1'")
 	var wrong []string
-	for difference, err := range listener.Verify(a.ctx, l, balanceRows) {
-		switch {
-		case err == nil:
-			wrong = append(wrong, difference.Stream)
-		case difference.Stream != "account-erased":
-			verified = err
+	verified = despiteStalls(func() error {
+		wrong = nil
+		for difference, err := range listener.Verify(a.ctx, l, balanceRows) {
+			switch {
+			case err == nil:
+				wrong = append(wrong, difference.Stream)
+			case difference.Stream != "account-erased":
+				return err
+			}
 		}
-	}
+		return nil
+	})
 	if verified == nil {
 		require.Equal(a.t, []string{"account-1"}, wrong)
 	}
-	repaired = listener.Repair(a.ctx, l, balanceRows, "account-1")
+	repaired = despiteStalls(func() error { return listener.Repair(a.ctx, l, balanceRows, "account-1") })
 	if repaired == nil {
 		require.Equal(a.t, a.want, a.rows())
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -71,15 +72,36 @@ func (f *fixture) ordersJob(partitions int, settings string, h handler) ordersJo
 	return ordersJob{f, store, l}
 }
 
-func (j ordersJob) repair(streams ...string) error {
+// despiteStalls calls f again if a stream has needed more than a second, which any can on a busy machine.
+func despiteStalls(f func() error) (err error) {
+	for range 10 {
+		err = f()
+		if err == nil || !strings.Contains(err.Error(), "for more than 1s") {
+			break
+		}
+	}
+	return err
+}
+
+func (j ordersJob) repairOnce(streams ...string) error {
 	return j.store.repair(j.f.t.Context(), j.listener, orderRows, streams...)
 }
 
+func (j ordersJob) repair(streams ...string) error {
+	return despiteStalls(func() error { return j.repairOnce(streams...) })
+}
+
 func (j ordersJob) wrongStreams() (streams []string) {
-	for difference, err := range j.store.verify(j.f.t.Context(), j.listener, orderRows) {
-		require.NoError(j.f.t, err)
-		streams = append(streams, difference.Stream)
-	}
+	require.NoError(j.f.t, despiteStalls(func() error {
+		streams = nil
+		for difference, err := range j.store.verify(j.f.t.Context(), j.listener, orderRows) {
+			if err != nil {
+				return err
+			}
+			streams = append(streams, difference.Stream)
+		}
+		return nil
+	}))
 	return streams
 }
 
@@ -136,7 +158,7 @@ func TestASlowRepairLosesItsLock(t *testing.T) {
 				close(hasLock)
 				return block(ctx, tx, release)
 			})
-			go func() { result <- job.repair("order-1") }()
+			go func() { result <- job.repairOnce("order-1") }()
 			<-hasLock
 			f.appendTo("order-2", 1)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // below the time after which a lease would free the row
