@@ -3,7 +3,7 @@ module github.com/goeventstore/eventstore/listener/pgxstore
 go 1.25.0
 
 require (
-	github.com/goeventstore/eventstore v0.0.0-20261230002831-32a8caa2ac87
+	github.com/goeventstore/eventstore v0.0.0-20261231060819-6ec8facae513
 	github.com/jackc/pgx/v5 v5.13.0
 )
 
