@@ -11,8 +11,8 @@ import (
 )
 
 // pageReader reads a stream or AllStreams, page by page. It turns checkpoints into the places of pages, and replies into
-// events: for streams here, and for AllStreams in page_reader_all.go. page_reader_history.go keeps the pages within one
-// history, and package paging decides about the requests.
+// events: for streams here, and for AllStreams in page_reader_all.go. history.go keeps the pages within one history, and
+// package paging decides about the requests.
 type pageReader struct {
 	c       *Client
 	stream  string
@@ -37,7 +37,7 @@ type pageReader struct {
 	isSeeking     bool                // the filter has left out all events that the current page has examined
 	first         ResolvedEvent       // the first event of a filtered page, until the caller has it
 
-	// See page_reader_links.go:
+	// See fetchAllowed:
 	avoidsTargets bool                       // the next page is requested without the targets of its links
 	resolved      map[Position]ResolvedEvent // the wanted links of the current page, if that was requested so
 }
