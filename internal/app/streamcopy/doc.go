@@ -1,6 +1,7 @@
 // Package streamcopy copies streams from a [Source] to a [Sink]. It has both for servers, which is all that
 // eventsrc.CopyStreams needs. Package transfer adds groups and files for the CLI, and most exported names are for that
-// package, whose tests cover this one too. Package scope decides what happens to each stream.
+// package, whose tests cover the rules that a server and a file have in common.
+// Package scope decides what happens to each stream.
 //
 // [Plan.Run] works in rounds, and makes only one unless Options.Stop is set. Each round has five steps:
 //

@@ -11,34 +11,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
 
-func (s side) put(stream, eventType, data string) {
-	s.t.Helper()
-	s.must(s.AppendOne(s.t.Context(), stream, eventstore.Any, eventstore.EventData{Type: eventType, JSON: true, Data: []byte(data)}))
-}
-
 // define stores the definition of a system projection as a real server does.
 func (s side) define(projection, query string, enabled bool) {
-	s.t.Helper()
-	s.put("$projections-"+projection, "$ProjectionUpdated", fmt.Sprintf(`{"query":%q,"enabled":%v}`, query, enabled))
-}
-
-func (s side) addUser(login string) eventstore.CallOption {
-	s.t.Helper()
-	require.NoError(s.t, s.server.Admin(s.t).CreateUser(s.t.Context(), admin.NewUser{Login: login, FullName: login, Password: "secret"}))
-	return eventstore.As(login, "secret")
+	s.T.Helper()
+	s.Put("$projections-"+projection, "$ProjectionUpdated", fmt.Sprintf(`{"query":%q,"enabled":%v}`, query, enabled))
 }
 
 // requireRefused checks that a dry run and a run refuse for a reason, and store nothing.
 func requireRefused(t *testing.T, to side, newJob func() transfer.Job, reason string) {
 	t.Helper()
-	before := to.position()
+	before := to.Position()
 	for _, dry := range []bool{true, false} {
 		j := newJob()
 		j.DryRun, j.AcceptAccess = dry, false
@@ -46,7 +34,7 @@ func requireRefused(t *testing.T, to side, newJob func() transfer.Job, reason st
 		require.ErrorIs(t, err, streamcopy.ErrRefused, reason)
 		require.ErrorContains(t, errors.Join(r.Errors...), reason)
 	}
-	require.Equal(t, before, to.position(), reason)
+	require.Equal(t, before, to.Position(), reason)
 }
 
 const staffReads = `{"$userStreamAcl":{"$r":"staff"},}`
@@ -54,27 +42,27 @@ const staffReads = `{"$userStreamAcl":{"$r":"staff"},}`
 func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 	for reason, c := range map[string]struct{ open, fix func(to, from side) }{
 		`let role "$all" read "a-1"`: {
-			func(_, from side) { from.put("$settings", "$settings", staffReads) },
-			func(to, _ side) { to.put("$settings", "$settings", `{"$userStreamAcl":{"$r":["$admins"]}}`) },
+			func(_, from side) { from.Put("$settings", "$settings", staffReads) },
+			func(to, _ side) { to.Put("$settings", "$settings", `{"$userStreamAcl":{"$r":["$admins"]}}`) },
 		},
 		`let role "guest" read "a-1" or its metadata`: {
 			func(to, from side) {
-				from.put("$settings", "$settings", `{"$userStreamAcl":{"$mr":"staff"}}`)
-				to.put("$settings", "$settings", `{"$userStreamAcl":{"$mr":["staff","guest"]}}`)
+				from.Put("$settings", "$settings", `{"$userStreamAcl":{"$mr":"staff"}}`)
+				to.Put("$settings", "$settings", `{"$userStreamAcl":{"$mr":["staff","guest"]}}`)
 			},
-			func(_, from side) { from.setMetadata("a-1", `{"$acl":{"$mr":"staff"}}`) },
+			func(_, from side) { from.PutMetadata("a-1", `{"$acl":{"$mr":"staff"}}`) },
 		},
 		`role "guest" can read $all`: {
-			func(to, from side) { from.addUser("ada"); to.setMetadata("$all", `{"$acl":{"$r":"guest"}}`) },
-			func(to, _ side) { to.setMetadata("$all", `{}`) },
+			func(to, from side) { from.AddUser("ada"); to.PutMetadata("$all", `{"$acl":{"$r":"guest"}}`) },
+			func(to, _ side) { to.PutMetadata("$all", `{}`) },
 		},
 		"authorization policies": {
-			func(_, from side) { from.put("$authorization-policy-settings", "changed", `{"type":"streampolicy"}`) },
-			func(to, _ side) { to.put("$authorization-policy-settings", "changed", `{ "type": "streampolicy" }`) },
+			func(_, from side) { from.Put("$authorization-policy-settings", "changed", `{"type":"streampolicy"}`) },
+			func(to, _ side) { to.Put("$authorization-policy-settings", "changed", `{ "type": "streampolicy" }`) },
 		},
 		"only the target runs $by_event_type": {
 			func(to, from side) {
-				from.setMetadata("a-1", `{"$acl":{"$r":"hr"}}`)
+				from.PutMetadata("a-1", `{"$acl":{"$r":"hr"}}`)
 				from.define("$by_event_type", "", false)
 				to.define("$by_event_type", "", true)
 			},
@@ -82,7 +70,7 @@ func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 		},
 		"$ce-a has its own ACL": {
 			func(_, from side) {
-				from.setMetadata("$ce-a", `{"$acl":{"$r":"hr"}}`)
+				from.PutMetadata("$ce-a", `{"$acl":{"$r":"hr"}}`)
 				from.define("$by_category", "last\r\n-", true)
 			},
 			func(to, _ side) { to.define("$by_category", "last\n-\n", true) },
@@ -91,7 +79,7 @@ func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 		for _, ways := range []func(*testing.T, side, side) transfer.Job{importJob, func(_ *testing.T, to, from side) transfer.Job { return job(to, from) }} {
 			synctest.Test(t, func(t *testing.T) {
 				to, from := newSide(t, "26.1").overGRPC(), newSide(t, "23.10")
-				from.add("a-1")
+				from.Add("a-1")
 				synctest.Wait() // for the projections
 				c.open(to, from)
 				requireRefused(t, to, func() transfer.Job { return ways(t, to, from) }, reason)
@@ -118,18 +106,18 @@ func TestLinksThatOnlyTheSourceProtectsStopTheCopy(t *testing.T) {
 		for _, newJob := range []func(*testing.T, side, side) transfer.Job{importJob, func(_ *testing.T, to, from side) transfer.Job { return job(to, from) }} {
 			synctest.Test(t, func(t *testing.T) {
 				to, from := newSide(t, c.to), newSide(t, c.from)
-				from.setMetadata("hr-1", `{"$acl":{"$r":"hr"}}`)
-				from.add("hr-1")
-				from.must(from.AppendOne(t.Context(), "index-1", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@hr-1")}))
+				from.PutMetadata("hr-1", `{"$acl":{"$r":"hr"}}`)
+				from.Add("hr-1")
+				from.Must(from.AppendOne(t.Context(), "index-1", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@hr-1")}))
 				reads := func(s side) bool {
 					synctest.Wait()
-					e, err := s.ReadEvent(t.Context(), c.through, eventstore.Start, s.addUser("bob"))
+					e, err := s.ReadEvent(t.Context(), c.through, eventstore.Start, s.AddUser("bob"))
 					return err == nil && e.Event != nil && e.Event.Stream == "hr-1"
 				}
 				before := reads(from)
 				withHTTP := func() transfer.Job {
 					j := newJob(t, to, from)
-					j.ToHTTP = to.server.Admin(t)
+					j.ToHTTP = to.Server.Admin(t)
 					return j
 				}
 				if c.reason != "" {
@@ -144,9 +132,9 @@ func TestLinksThatOnlyTheSourceProtectsStopTheCopy(t *testing.T) {
 
 func TestACopyOfACategoryChecksTheDefaultsToo(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
-		from.put("$settings", "$settings", staffReads)
-		for reason, user := range map[string]eventstore.CallOption{"let role": nil, "not allowed to read those of the target": to.addUser("app")} {
+		from.Add("a-1")
+		from.Put("$settings", "$settings", staffReads)
+		for reason, user := range map[string]eventstore.CallOption{"let role": nil, "not allowed to read those of the target": to.AddUser("app")} {
 			requireRefused(t, to, func() transfer.Job {
 				j := job(to, from)
 				j.To, j.Select.Category, j.InUse = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: user}), "a", true
@@ -158,11 +146,11 @@ func TestACopyOfACategoryChecksTheDefaultsToo(t *testing.T) {
 
 func TestDefaultsThatChangeWhileFollowingStopTheCopy(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
+		from.Add("a-1")
 		j, stop := job(to, from), make(chan struct{})
 		j.Stop, j.AcceptAccess = stop, false
 		j.OnRound = func(bool) {
-			from.put("$settings", "$settings", staffReads)
+			from.Put("$settings", "$settings", staffReads)
 			close(stop)
 		}
 		r, err := transfer.Run(t.Context(), j)
@@ -174,11 +162,11 @@ func TestDefaultsThatChangeWhileFollowingStopTheCopy(t *testing.T) {
 func TestATargetWithoutAuthenticationGetsOnlyPublicStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from, openSource := sideWith(t, server.Config{NoAuth: true}), newSide(t, "4.1"), sideWith(t, server.Config{NoAuth: true})
-		from.add("a-1")
+		from.Add("a-1")
 		require.NotContains(t, notes(directly(t, to, from)), "expose protected data")
-		from.setMetadata("a-2", `{"$acl":{"$r":"hr"}}`)
+		from.PutMetadata("a-2", `{"$acl":{"$r":"hr"}}`)
 		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `runs without authentication, so everyone could read "a-2"`)
-		openSource.setMetadata("b-1", `{"$acl":{"$r":"hr"}}`)
+		openSource.PutMetadata("b-1", `{"$acl":{"$r":"hr"}}`)
 		require.NotContains(t, notes(directly(t, to, openSource)), "expose protected data")
 	})
 }
@@ -187,12 +175,12 @@ const projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 
 func TestTheAccessListOfAProjectedStreamIsCopied(t *testing.T) {
 	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
-		from.add("a-1", "a-1", "b-1")
+		from.Add("a-1", "a-1", "b-1")
 		synctest.Wait() // for the projections
-		from.setMetadata("$ce-a", `{"$tb":1,"$acl":{"$r":"hr"}}`)
-		from.setMetadata("$et-added", `{}`) // it removes the access list that the projection has written
-		from.setMetadata("$ce-b", projectedMetadata)
-		to.setMetadata("$et-added", projectedMetadata)
+		from.PutMetadata("$ce-a", `{"$tb":1,"$acl":{"$r":"hr"}}`)
+		from.PutMetadata("$et-added", `{}`) // it removes the access list that the projection has written
+		from.PutMetadata("$ce-b", projectedMetadata)
+		to.PutMetadata("$et-added", projectedMetadata)
 		move()
 		synctest.Wait()
 		require.JSONEq(t, `{"$acl":{"$r":"hr"}}`, to.rawMetadata("$ce-a"))
@@ -201,7 +189,7 @@ func TestTheAccessListOfAProjectedStreamIsCopied(t *testing.T) {
 		require.NoError(t, err)
 		require.Zero(t, own.Event.Number, "only the projection has written them")
 
-		to.setMetadata("$ce-a", `{"$acl":{"$r":"bank"}}`)
+		to.PutMetadata("$ce-a", `{"$acl":{"$r":"bank"}}`)
 		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `metadata of "$ce-a": the copy would overwrite different metadata`)
 	})
 }
@@ -210,13 +198,13 @@ func TestTheAccessListOfAProjectedStreamIsCopied(t *testing.T) {
 func TestAnAccessListIsRestoredAfterTheProjectionHasReplacedIt(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		const hr = `{"$acl":{"$r":"hr"}}`
-		from.add("a-1")
-		from.setMetadata("$ce-late", hr)
+		from.Add("a-1")
+		from.PutMetadata("$ce-late", hr)
 		j, stop := job(to, from), make(chan struct{})
 		j.Stop = stop
 		j.OnRound = func(bool) {
 			require.JSONEq(t, hr, to.rawMetadata("$ce-late"))
-			to.setMetadata("$ce-late", projectedMetadata)
+			to.PutMetadata("$ce-late", projectedMetadata)
 			time.Sleep(time.Second)
 			close(stop)
 		}
@@ -230,9 +218,9 @@ func TestAKeyThatIsErasedOnOneSideOnlyIsAnError(t *testing.T) {
 		"erased on the target": func(t *testing.T, to, _ side) {
 			require.NoError(t, typed.StreamKeys(to.Client, "person").Erase(t.Context(), "7"))
 		},
-		"erased on the target is still readable": func(t *testing.T, to, _ side) { to.must(to.HardDelete(t.Context(), "person-7", eventstore.Any)) },
+		"erased on the target is still readable": func(t *testing.T, to, _ side) { to.Must(to.HardDelete(t.Context(), "person-7", eventstore.Any)) },
 		"erased in the source": func(t *testing.T, _, from side) {
-			from.must(from.Delete(t.Context(), "person-7", eventstore.Any))
+			from.Must(from.Delete(t.Context(), "person-7", eventstore.Any))
 		},
 	} {
 		withTwo(t, func(t *testing.T, to, from side) {
@@ -255,7 +243,7 @@ func inUse(to, from side, category string) transfer.Job {
 
 func TestEventsThatOnlyTheTargetHasDeletedAreNamed(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1")
+		from.Add("a-1", "a-1")
 		run(t, inUse(to, from, "a"))
 		require.NoError(t, to.TruncateBefore(t.Context(), "a-1", 1))
 		require.Contains(t, notes(run(t, inUse(to, from, "a"))), `delete them in the source too ("a-1")`)

@@ -27,29 +27,29 @@ import (
 
 // storeCheckpoint stores the checkpoint of a group as a server does.
 func (s side) storeCheckpoint(stream, name string, at eventstore.Checkpoint) {
-	s.t.Helper()
+	s.T.Helper()
 	s.storeCheckpointText(stream, name, strings.TrimPrefix(at.String(), "after "))
 }
 
 func (s side) storeCheckpointText(stream, name, text string) {
-	s.t.Helper()
-	s.must(s.AppendOne(s.t.Context(), groupconfig.CheckpointStream(stream, name), eventstore.Any, eventstore.JSONEvent(groupconfig.CheckpointType, text)))
+	s.T.Helper()
+	s.Must(s.AppendOne(s.T.Context(), groupconfig.CheckpointStream(stream, name), eventstore.Any, eventstore.JSONEvent(groupconfig.CheckpointType, text)))
 }
 
 // group returns a stored group, or nil.
 func (s side) group(stream, name string) *groupconfig.Group {
-	s.t.Helper()
-	g, err := groupconfig.Find(s.t.Context(), s.Client, stream, name)
-	require.NoError(s.t, err)
+	s.T.Helper()
+	g, err := groupconfig.Find(s.T.Context(), s.Client, stream, name)
+	require.NoError(s.T, err)
 	return g
 }
 
 // checkpoints returns the checkpoint after each event of a stream.
 func (s side) checkpoints(stream string, from eventstore.Checkpoint) (all []eventstore.Checkpoint) {
-	s.t.Helper()
+	s.T.Helper()
 	synctest.Wait()
-	for e, err := range s.ReadStream(s.t.Context(), stream, from, eventstore.RawLinks()) {
-		require.NoError(s.t, err)
+	for e, err := range s.ReadStream(s.T.Context(), stream, from, eventstore.RawLinks()) {
+		require.NoError(s.T, err)
 		all = append(all, e.Checkpoint())
 	}
 	return all
@@ -68,7 +68,7 @@ func following(t *testing.T, j transfer.Job, f func(round int) bool) streamcopy.
 }
 
 // The source changes at random, and its groups get checkpoints anywhere, also earlier ones than before. Each copy of a group
-// must deliver what the original would, and after an ordered copy nothing else.
+// Must deliver what the original would, and after an ordered copy nothing else.
 func TestGroupsContinueAtRandomCheckpoints(t *testing.T) {
 	for seed := range uint64(testenv.ByLane(4, 40)) {
 		unordered, file := seed%2 == 1, seed%4 >= 2
@@ -135,18 +135,18 @@ func oneOf(i int) string { return fmt.Sprintf("%c-%d", 'a'+i%2, i) }
 
 // changeOneOf appends to one of some streams, or truncates or deletes it.
 func (s side) changeOneOf(random *rand.Rand, streams int) {
-	ctx, name := s.t.Context(), oneOf(random.IntN(streams))
+	ctx, name := s.T.Context(), oneOf(random.IntN(streams))
 	last, err := s.LastEvent(ctx, name)
 	switch n := random.IntN(200); {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 	case err != nil, n >= 12:
-		s.add(name)
+		s.Add(name)
 	case n == 0:
-		s.must(s.HardDelete(ctx, name, eventstore.Any))
+		s.Must(s.HardDelete(ctx, name, eventstore.Any))
 	case n < 7:
-		s.must(s.Delete(ctx, name, eventstore.Any))
+		s.Must(s.Delete(ctx, name, eventstore.Any))
 	default:
-		require.NoError(s.t, s.TruncateBefore(ctx, name, last.Event.Number))
+		require.NoError(s.T, s.TruncateBefore(ctx, name, last.Event.Number))
 	}
 	synctest.Wait()
 }
@@ -154,7 +154,7 @@ func (s side) changeOneOf(random *rand.Rand, streams int) {
 func (s side) shownEvents(streams int) map[string]bool {
 	shown := make(map[string]bool)
 	for i := range streams {
-		page, _ := s.ReadPage(s.t.Context(), oneOf(i), eventstore.Start, 1000) // a deleted stream has none
+		page, _ := s.ReadPage(s.T.Context(), oneOf(i), eventstore.Start, 1000) // a deleted stream has none
 		for _, e := range page.Events {
 			shown[fmt.Sprintf("%d@%s", e.Event.Number, e.Event.Stream)] = true
 		}
@@ -172,7 +172,7 @@ func TestTheStopReadsOnlyAroundTheCheckpoints(t *testing.T) {
 			for j := range batch {
 				batch[j] = eventstore.JSONEvent("added", j)
 			}
-			from.must(from.Append(t.Context(), oneOf(i%4), eventstore.Any, batch))
+			from.Must(from.Append(t.Context(), oneOf(i%4), eventstore.Any, batch))
 		}
 		all, grpc := from.checkpoints(eventstore.AllStreams, eventstore.Start), from.overGRPC()
 		places := map[string]int{"early": 700, "middle": events / 2, "late": events - 100}
@@ -184,7 +184,7 @@ func TestTheStopReadsOnlyAroundTheCheckpoints(t *testing.T) {
 			for name, i := range places {
 				from.storeCheckpoint(eventstore.AllStreams, name, all[i])
 			}
-			from.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 				read.Add(int64(bytes.Count(f.Body, []byte("added"))))
 				return eventstoretest.Pass
 			})
@@ -203,29 +203,29 @@ func TestTheStopReadsOnlyAroundTheCheckpoints(t *testing.T) {
 
 // project writes the links of a category by hand, without some of them.
 func (s side) project(category string, without ...string) {
-	s.t.Helper()
+	s.T.Helper()
 	var links []eventstore.EventData
-	for e, err := range s.ReadAll(s.t.Context(), eventstore.Start, eventstore.StreamPrefix(category+"-")) {
-		require.NoError(s.t, err)
+	for e, err := range s.ReadAll(s.T.Context(), eventstore.Start, eventstore.StreamPrefix(category+"-")) {
+		require.NoError(s.T, err)
 		if data := fmt.Sprintf("%d@%s", e.Event.Number, e.Event.Stream); !slices.Contains(without, data) {
 			links = append(links, eventstore.EventData{
 				Type: "$>", Data: []byte(data), Metadata: fmt.Appendf(nil, `{"$c":%d,"$p":%d}`, e.Position.Commit, e.Position.Prepare),
 			})
 		}
 	}
-	s.must(s.Append(s.t.Context(), "$ce-"+category, eventstore.NoStream, links))
+	s.Must(s.Append(s.T.Context(), "$ce-"+category, eventstore.NoStream, links))
 }
 
 func TestLinksThatTheSourceHasSkippedRepeatNothing(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := newSide(t, "23.10"), plainSide(t, "4.1")
-		from.add("a-1", "a-2", "a-1", "a-3", "a-1")
+		from.Add("a-1", "a-2", "a-1", "a-3", "a-1")
 		from.project("a", "0@a-2")
 		from.createGroup("$ce-a", "g", eventstore.Start)
 		from.storeCheckpoint("$ce-a", "g", eventstore.After(2))
 		require.NotContains(t, strings.Join(move(t, to, from).Notes, "\n"), "again")
 		require.Equal(t, []string{"2@a-1"}, to.consume("$ce-a", "g"))
-		place, err := transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, "$ce-a", eventstore.After(2))
+		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, "$ce-a", eventstore.After(2))
 		require.NoError(t, err)
 		require.Equal(t, transfer.Translation{Checkpoint: eventstore.After(3)}, place)
 	})
@@ -234,7 +234,7 @@ func TestLinksThatTheSourceHasSkippedRepeatNothing(t *testing.T) {
 func TestALinkThatTheTargetHasSkippedIsNotAwaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := plainSide(t, "23.10"), newSide(t, "4.1")
-		from.add("a-1", "a-2", "a-3")
+		from.Add("a-1", "a-2", "a-3")
 		run(t, job(to, from))
 		synctest.Wait()
 		to.project("a", "0@a-2")
@@ -248,9 +248,9 @@ func TestALinkThatTheTargetHasSkippedIsNotAwaited(t *testing.T) {
 func TestASecondLinkToAnEventIsNotLost(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := newSide(t, "23.10"), newSide(t, "4.1")
-		from.add("b-1")
+		from.Add("b-1")
 		for range 2 {
-			from.must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@b-1")}))
+			from.Must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@b-1")}))
 		}
 		synctest.Wait()
 		from.createGroup("$ce-a", "g", eventstore.Start)
@@ -270,11 +270,11 @@ func TestTheRestOfACutAppendIsNotHandled(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := plainSide(t, "23.10").overGRPC(), plainSide(t, "23.10")
 		from.overGRPC().createGroup(eventstore.AllStreams, "g", eventstore.Start)
-		from.add("b-1", "a-X", "a-X")
-		at := from.position()
-		from.add("a-1", "a-1", "a-1")
+		from.Add("b-1", "a-X", "a-X")
+		at := from.Position()
+		from.Add("a-1", "a-1", "a-1")
 		from.storeCheckpoint(eventstore.AllStreams, "g", at)
-		from.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 			if f.Command != messages.ReadAllEventsForwardCompleted && f.Command != messages.ReadAllEventsBackwardCompleted {
 				return eventstoretest.Pass
 			}
@@ -283,7 +283,7 @@ func TestTheRestOfACutAppendIsNotHandled(t *testing.T) {
 		move(t, to, from)
 		want := []string{"0@a-1", "1@a-1", "2@a-1"}
 		require.Equal(t, want, to.rawLog(eventstore.AllStreams, to.group(eventstore.AllStreams, "g").From))
-		place, err := transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, eventstore.AllStreams, at)
+		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
 		require.NoError(t, err)
 		require.Equal(t, want, to.rawLog(eventstore.AllStreams, place.Checkpoint))
 	})
@@ -291,9 +291,9 @@ func TestTheRestOfACutAppendIsNotHandled(t *testing.T) {
 
 // changes returns the events and the deletes of $all after a checkpoint.
 func (s side) changes(from eventstore.Checkpoint) (all []string) {
-	s.t.Helper()
-	for r, err := range s.ReadAll(s.t.Context(), from, eventstore.RawLinks()) {
-		require.NoError(s.t, err)
+	s.T.Helper()
+	for r, err := range s.ReadAll(s.T.Context(), from, eventstore.RawLinks()) {
+		require.NoError(s.T, err)
 		if e := r.Event; e.Type == "added" {
 			all = append(all, fmt.Sprintf("%d@%s", e.Number, e.Stream))
 		} else if e.Type == "$streamDeleted" || e.Type == "$metadata" && bytes.Contains(e.Data, []byte("9223372036854775807")) {
@@ -317,23 +317,23 @@ func TestTranslateAroundDeletes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTwo(t, func(t *testing.T, to, from side) {
-				from.add("a-1")
-				at := []eventstore.Checkpoint{from.position()}
-				from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
-				if from.add("b-1"); c.twice {
+				from.Add("a-1")
+				at := []eventstore.Checkpoint{from.Position()}
+				from.Must(from.Delete(t.Context(), "a-1", eventstore.Any))
+				if from.Add("b-1"); c.twice {
 					run(t, job(to, from))
 				}
-				at = append(at, from.position())
-				from.add("a-1", "a-2", "b-1")
-				at = append(at, from.position())
-				from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
-				at = append(at, from.position())
-				from.must(from.HardDelete(t.Context(), "a-2", eventstore.Any))
-				at = append(at, from.position())
-				from.add("b-1")
+				at = append(at, from.Position())
+				from.Add("a-1", "a-2", "b-1")
+				at = append(at, from.Position())
+				from.Must(from.Delete(t.Context(), "a-1", eventstore.Any))
+				at = append(at, from.Position())
+				from.Must(from.HardDelete(t.Context(), "a-2", eventstore.Any))
+				at = append(at, from.Position())
+				from.Add("b-1")
 				run(t, job(to, from))
 				for i, want := range c.want {
-					place, err := transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, eventstore.AllStreams, at[i])
+					place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at[i])
 					require.NoError(t, err)
 					require.Zero(t, place.Repeated, i)
 					require.Equal(t, want, strings.Join(to.changes(place.Checkpoint), " "), i)
@@ -346,14 +346,16 @@ func TestTranslateAroundDeletes(t *testing.T) {
 // Earlier releases wrote the deletes after all events.
 func TestTranslateCountsADeleteThatComesAgain(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "b-1")
-		from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
-		at := from.position()
-		from.add("b-1")
+		from.Add("a-1", "b-1")
+		from.Must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
+		at := from.Position()
+		from.Add("b-1")
 		for _, name := range []string{"b-1", "a-1"} {
-			copyOnly(t, to, from, name)
+			j := job(to, from)
+			j.Select.Streams = []string{name}
+			run(t, j)
 		}
-		place, err := transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, eventstore.AllStreams, at)
+		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
 		require.NoError(t, err)
 		require.Equal(t, []string{"1@b-1", "delete a-1"}, to.changes(place.Checkpoint))
 		require.Equal(t, int64(1), place.Repeated)
@@ -364,7 +366,7 @@ func TestAGroupOnATruncatedCategory(t *testing.T) {
 	for before, want := range map[int64][]string{2: {"0@a-4"}, 4: {"0@a-1", "0@a-2", "0@a-3", "0@a-4"}} {
 		withTwo(t, func(t *testing.T, to, from side) {
 			from = from.overGRPC()
-			from.add("a-1", "a-2", "a-3", "a-4")
+			from.Add("a-1", "a-2", "a-3", "a-4")
 			synctest.Wait()
 			from.createGroup("$ce-a", "g", eventstore.Start)
 			from.storeCheckpoint("$ce-a", "g", eventstore.After(2))
@@ -381,25 +383,25 @@ func TestScavengedEventsOfAnEarlierCopyAreNotRepeated(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := plainSide(t, "26.1").overGRPC(), plainSide(t, "23.10").overGRPC()
 		from.createGroup(eventstore.AllStreams, "g", eventstore.Start)
-		from.add("cut-1", "cut-1", "hard-1", "soft-1")
-		from.must(from.Delete(t.Context(), "soft-1", eventstore.Any))
-		from.add("a-1", "cut-1")
+		from.Add("cut-1", "cut-1", "hard-1", "soft-1")
+		from.Must(from.Delete(t.Context(), "soft-1", eventstore.Any))
+		from.Add("a-1", "cut-1")
 		move(t, to, from)
-		from.add("a-1")
-		at := from.position()
+		from.Add("a-1")
+		at := from.Position()
 		from.storeCheckpoint(eventstore.AllStreams, "g", at)
-		from.add("a-1", "soft-1")
+		from.Add("a-1", "soft-1")
 		require.NoError(t, from.TruncateBefore(t.Context(), "cut-1", 2))
-		from.must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
+		from.Must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
 		move(t, to, from)
-		from.scavengeNow()
+		from.ScavengeNow()
 		time.Sleep(time.Minute) // it runs in the background
 		require.NotContains(t, from.changes(eventstore.Start), "0@soft-1")
 
 		require.NotContains(t, strings.Join(move(t, to, from).Notes, "\n"), "again")
 		want := []string{"2@a-1", "1@soft-1", "delete hard-1"}
 		require.Equal(t, want, to.changes(to.group(eventstore.AllStreams, "g").From))
-		place, err := transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, eventstore.AllStreams, at)
+		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
 		require.NoError(t, err)
 		require.Equal(t, want, to.changes(place.Checkpoint))
 		require.Zero(t, place.Repeated)
@@ -409,9 +411,9 @@ func TestScavengedEventsOfAnEarlierCopyAreNotRepeated(t *testing.T) {
 func TestAGroupThatHasHandledAHardDeleteIsCopied(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := plainSide(t, "3.9"), plainSide(t, "4.1")
-		from.add("a-1")
+		from.Add("a-1")
 		from.createGroup("a-1", "g", eventstore.Start)
-		from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
+		from.Must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
 		from.storeCheckpoint("a-1", "g", eventstore.After(math.MaxInt64))
 		move(t, to, from)
 		require.Equal(t, eventstore.At(1), to.group("a-1", "g").From)

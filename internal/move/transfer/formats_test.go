@@ -13,8 +13,8 @@ import (
 func TestStoredDataOfEarlierVersions(t *testing.T) {
 	const id, filler = "11111111-1111-4111-9111-636f70696564", "$filler"
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1")
-		from.setMetadata("a-1", `{"$tb":1}`)
+		from.Add("a-1", "a-1")
+		from.PutMetadata("a-1", `{"$tb":1}`)
 		run(t, job(to, from))
 		written, err := to.LastEvent(t.Context(), "$$a-1")
 		require.NoError(t, err)
@@ -24,11 +24,11 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 		require.NotEmpty(t, fillers.Events)
 		require.Equal(t, filler, fillers.Events[0].Event.Type)
 
-		to.must(to.AppendOne(t.Context(), "$$a-1", eventstore.Any, eventstore.EventData{
+		to.Must(to.AppendOne(t.Context(), "$$a-1", eventstore.Any, eventstore.EventData{
 			ID: uuid.MustParse(id), Type: "$metadata", JSON: true, Data: []byte(`{"$tb":1,"$maxCount":5}`),
 		}))
-		from.setMetadata("a-1", `{"$tb":1,"$maxCount":7}`)
+		from.PutMetadata("a-1", `{"$tb":1,"$maxCount":7}`)
 		run(t, job(to, from))
-		require.Equal(t, from.shown("a-1"), to.shown("a-1"), "a run replaces only metadata with the mark")
+		require.Equal(t, from.Shown("a-1"), to.Shown("a-1"), "a run replaces only metadata with the mark")
 	})
 }

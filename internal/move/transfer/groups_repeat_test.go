@@ -20,8 +20,8 @@ import (
 
 // storeGroup creates a group again, with settings that persistent.Create may refuse.
 func (s side) storeGroup(stream, name string, where eventstore.Filter, change func(*groupconfig.Settings)) {
-	s.t.Helper()
-	require.NoError(s.t, groupconfig.Send(s.t.Context(), s.Client, groupconfig.Removal(stream, name), nil))
+	s.T.Helper()
+	require.NoError(s.T, groupconfig.Send(s.T.Context(), s.Client, groupconfig.Removal(stream, name), nil))
 	synctest.Wait()
 	settings := groupconfig.Settings{
 		Stream: stream, Name: name, MessageTimeout: 30_000, LiveBuffer: 500, Buffer: 500, ReadBatch: 20,
@@ -31,13 +31,13 @@ func (s side) storeGroup(stream, name string, where eventstore.Filter, change fu
 		change(&settings)
 	}
 	request := groupconfig.Change(messages.CreatePersistentSubscription, &settings, eventstore.Start, where)
-	require.NoError(s.t, groupconfig.Send(s.t.Context(), s.Client, request, persistent.ErrGroupExists))
+	require.NoError(s.T, groupconfig.Send(s.T.Context(), s.Client, request, persistent.ErrGroupExists))
 }
 
 // requireRefusedGroup checks that the dry run and the run refuse a job for a group, and write nothing.
 func requireRefusedGroup(t *testing.T, to side, j func() transfer.Job, says string) {
 	t.Helper()
-	before := to.position()
+	before := to.Position()
 	for _, dry := range []bool{true, false} {
 		job := j()
 		job.DryRun = dry
@@ -46,24 +46,24 @@ func requireRefusedGroup(t *testing.T, to side, j func() transfer.Job, says stri
 		require.ErrorContains(t, errors.Join(r.Errors...), "copy group")
 		require.ErrorContains(t, errors.Join(r.Errors...), says)
 	}
-	require.Equal(t, before, to.position())
+	require.Equal(t, before, to.Position())
 }
 
 func TestARepeatedCopyUpdatesItsOwnGroups(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := newSide(t, "26.1").overGRPC(), newSide(t, "23.10").overGRPC()
 		never := func(s *groupconfig.Settings) { s.CheckpointMin, s.CheckpointMax = 1000, 1000 }
-		from.add("a-1", "b-1")
+		from.Add("a-1", "b-1")
 		from.storeGroup(eventstore.AllStreams, "changed", eventstore.StreamPrefix("a-"), never)
 		from.storeGroup("a-1", "pinned", eventstore.Filter{}, func(s *groupconfig.Settings) { s.Strategy = "PinnedByCorrelation" })
 		from.park(eventstore.AllStreams, "changed", "0@a-1")
 		move(t, to, from)
-		to.storeCheckpoint(eventstore.AllStreams, "changed", to.position()) // as a group with a filter does without consumers
+		to.storeCheckpoint(eventstore.AllStreams, "changed", to.Position()) // as a group with a filter does without consumers
 
 		from.storeGroup(eventstore.AllStreams, "changed", eventstore.StreamPrefix("b-"), never)
 		from.park(eventstore.AllStreams, "changed", "0@b-1")
 		from.storeCheckpoint("a-1", "pinned", eventstore.After(0))
-		from.add("a-1")
+		from.Add("a-1")
 		move(t, to, from)
 		require.Equal(t, []string{"0@b-1"}, to.parked(eventstore.AllStreams, "changed"))
 		require.Equal(t, []string{"0@b-1"}, to.consume(eventstore.AllStreams, "changed"))
@@ -74,7 +74,7 @@ func TestARepeatedCopyUpdatesItsOwnGroups(t *testing.T) {
 
 func TestACheckpointWithoutProgressIsNoUse(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1", "a-1")
+		from.Add("a-1", "a-1", "a-1")
 		from.createGroup("a-1", "g", eventstore.At(1))
 		run(t, job(to, from))
 		to.storeCheckpoint("a-1", "g", eventstore.After(0))
@@ -86,7 +86,7 @@ func TestACheckpointWithoutProgressIsNoUse(t *testing.T) {
 
 func TestAGroupThatTheSourceHasDeletedDoesNotStaySilently(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
+		from.Add("a-1")
 		for _, name := range []string{"unused", "used"} {
 			from.createGroup("a-1", name, eventstore.Start)
 		}
@@ -95,7 +95,7 @@ func TestAGroupThatTheSourceHasDeletedDoesNotStaySilently(t *testing.T) {
 		to.consume("a-1", "used")
 
 		other := newSide(t, "4.1")
-		other.add("b-1")
+		other.Add("b-1")
 		require.Contains(t, strings.Join(run(t, job(to, other)).Notes, "\n"), `left unchanged ("a-1::own", "a-1::unused", "a-1::used")`)
 
 		for _, name := range []string{"unused", "used"} {
@@ -118,14 +118,14 @@ func TestAGroupThatConsumersHaveUsedIsNotChanged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTwo(t, func(t *testing.T, to, from side) {
-				from.add("a-1")
+				from.Add("a-1")
 				from.createGroup("a-1", "g", eventstore.Start)
 				from.park("a-1", "g", "0@a-1")
 				run(t, job(to, from))
 				use(to)
-				before := to.position()
+				before := to.Position()
 				require.Contains(t, strings.Join(run(t, job(to, from)).Notes, "\n"), `rerun the command ("a-1::g")`)
-				require.Equal(t, before, to.position())
+				require.Equal(t, before, to.Position())
 
 				again := func() transfer.Job { return job(to, from) }
 				from.park("a-1", "g", "0@a-1")
@@ -142,7 +142,7 @@ func TestAFilteredGroupIsReplacedOnlyIfItIsAnUnusedCopy(t *testing.T) {
 		from = from.overGRPC()
 		again := func() transfer.Job { return job(to, from) }
 		never := func(s *groupconfig.Settings) { s.CheckpointMin, s.CheckpointMax = 1000, 1000 }
-		from.add("a-1")
+		from.Add("a-1")
 		from.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("a-"), never)
 		to.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("own-"), never)
 		requireRefusedGroup(t, to, again, "not known to come from an earlier copy")
@@ -159,12 +159,12 @@ func TestAFilteredGroupIsReplacedOnlyIfItIsAnUnusedCopy(t *testing.T) {
 func TestTheRecordOfACopiedGroup(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from = from.overGRPC()
-		from.add("a-1")
+		from.Add("a-1")
 		from.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("a-"), nil)
 		to.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("b-"), nil)
 		to.park(eventstore.AllStreams, "g", "0@b-1", "1@b-1")
 		to.replayed(eventstore.AllStreams, "g", 1)
-		to.must(to.AppendOne(t.Context(), "$persistentsubscription-$all::g-copied", eventstore.Any, eventstore.EventData{
+		to.Must(to.AppendOne(t.Context(), "$persistentsubscription-$all::g-copied", eventstore.Any, eventstore.EventData{
 			Type: "$copiedGroup", JSON: true, Data: []byte(`{"starts":["start"],"firstParked":1,"lastParked":1}`),
 		}))
 		run(t, job(to, from))
@@ -176,7 +176,7 @@ func TestTheRecordOfACopiedGroup(t *testing.T) {
 func TestSettingsThatCreateRefusesAreCopied(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := newSide(t, "26.1").overGRPC(), newSide(t, "4.1")
-		from.add("a-1")
+		from.Add("a-1")
 		from.storeGroup("a-1", "g", eventstore.Filter{}, func(s *groupconfig.Settings) { s.CheckpointMin, s.CheckpointMax, s.MaxRetries = 0, 0, -1 })
 		move(t, to, from)
 		require.Equal(t, from.group("a-1", "g").Settings, to.group("a-1", "g").Settings)
@@ -210,21 +210,21 @@ func TestTheDryRunFindsEachGroupThatCannotBeCopied(t *testing.T) {
 		"has a different rule": {"26.1", func(from side) {
 			checkpoint("$ce-a", "0")(from)
 			definition := eventstore.JSONEvent("$ProjectionUpdated", map[string]any{"query": "last\n-", "enabled": true})
-			from.must(from.AppendOne(from.t.Context(), "$projections-$by_category", eventstore.Any, definition))
+			from.Must(from.AppendOne(from.T.Context(), "$projections-$by_category", eventstore.Any, definition))
 		}},
 	} {
 		t.Run(says, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				to, from := plainSide(t, c.version), newSide(t, "4.1")
-				if to.add("other"); c.version != "4.1" {
+				if to.Add("other"); c.version != "4.1" {
 					to = to.overGRPC()
 				}
-				from.add("a-1")
+				from.Add("a-1")
 				synctest.Wait()
 				c.prepare(from)
 				requireRefusedGroup(t, to, func() transfer.Job {
 					j := job(to, from)
-					j.ToHTTP = to.server.Admin(t)
+					j.ToHTTP = to.Server.Admin(t)
 					return j
 				}, says)
 			})
@@ -234,16 +234,16 @@ func TestTheDryRunFindsEachGroupThatCannotBeCopied(t *testing.T) {
 
 func TestGroupsNeedAnAdministratorOfTheTarget(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
+		from.Add("a-1")
 		from.createGroup("a-1", "g", eventstore.Start)
-		require.NoError(t, to.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "ada", FullName: "Ada", Password: "secret"}))
+		require.NoError(t, to.Server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "ada", FullName: "Ada", Password: "secret"}))
 		asAda := func() transfer.Job {
 			j := job(to, from)
 			j.To = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: eventstore.As("ada", "secret")})
 			return j
 		}
 		requireRefusedGroup(t, to, asAda, "read the target's groups")
-		to.must(to.AppendOne(t.Context(), "$settings", eventstore.Any, eventstore.JSONEvent("set", map[string]any{"$systemStreamAcl": map[string]any{"$r": "ada", "$mr": "ada"}})))
+		to.Must(to.AppendOne(t.Context(), "$settings", eventstore.Any, eventstore.JSONEvent("set", map[string]any{"$systemStreamAcl": map[string]any{"$r": "ada", "$mr": "ada"}})))
 		requireRefusedGroup(t, to, func() transfer.Job {
 			j := asAda()
 			j.AcceptAccess = true
@@ -260,7 +260,7 @@ func TestGroupsNeedAnAdministratorOfTheTarget(t *testing.T) {
 func TestFollowingEndsIfAProjectionNeverWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := plainSide(t, "4.1"), newSide(t, "4.1")
-		from.add("a-1")
+		from.Add("a-1")
 		synctest.Wait()
 		from.createGroup("$ce-a", "g", eventstore.End)
 		j, began := job(to, from), time.Now()

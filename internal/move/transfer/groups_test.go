@@ -23,31 +23,31 @@ import (
 )
 
 func (s side) createGroup(stream, name string, from eventstore.Checkpoint) {
-	s.t.Helper()
+	s.T.Helper()
 	settings := persistent.DefaultSettings()
 	settings.From, settings.CheckpointMin, settings.CheckpointMax, settings.MaxRetries = from, 1, 1, 7
 	settings.RawLinks = stream == eventstore.AllStreams
-	require.NoError(s.t, persistent.Create(s.t.Context(), s.Client, stream, name, settings))
+	require.NoError(s.T, persistent.Create(s.T.Context(), s.Client, stream, name, settings))
 }
 
 // consume acknowledges the messages of a group until none comes, and returns them as NUMBER@STREAM.
 func (s side) consume(stream, name string) (got []string) {
-	s.t.Helper()
-	sub, err := persistent.Join(s.t.Context(), s.Client, persistent.Config{Stream: stream, Group: name})
-	require.NoError(s.t, err)
-	defer func() { require.NoError(s.t, sub.Close()) }()
-	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Second)
+	s.T.Helper()
+	sub, err := persistent.Join(s.T.Context(), s.Client, persistent.Config{Stream: stream, Group: name})
+	require.NoError(s.T, err)
+	defer func() { require.NoError(s.T, sub.Close()) }()
+	ctx, cancel := context.WithTimeout(s.T.Context(), 3*time.Second)
 	defer cancel()
 	for {
 		m, err := sub.Recv(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
 			return got
 		}
-		require.NoError(s.t, err)
+		require.NoError(s.T, err)
 		if m.Event != nil && m.Event.Type == "added" {
 			got = append(got, fmt.Sprintf("%d@%s", m.Event.Number, m.Event.Stream))
 		}
-		require.NoError(s.t, m.Ack(ctx))
+		require.NoError(s.T, m.Ack(ctx))
 	}
 }
 
@@ -98,10 +98,10 @@ func TestALargeGroupContinuesOnFurtherLines(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from = from.overGRPC()
 		for i := range 190 {
-			from.add(fmt.Sprint("$", strings.Repeat("n", 30_000), i)) // projections leave these out
+			from.Add(fmt.Sprint("$", strings.Repeat("n", 30_000), i)) // projections leave these out
 		}
 		from.createGroup(eventstore.AllStreams, "g", eventstore.End)
-		from.add("a-1")
+		from.Add("a-1")
 		file := exported(t, from)
 		more := slices.IndexFunc(file, func(r transfer.Record) bool { return r.More != nil })
 		require.Positive(t, more)
@@ -123,25 +123,25 @@ func TestGroupsContinueWhereTheyWere(t *testing.T) {
 		withTwo(t, func(t *testing.T, to, from side) {
 			from = from.overGRPC()
 			streams := []string{"a-1", "$ce-a", "$et-added", eventstore.AllStreams}
-			from.add("a-9", "a-9", "a-1", "a-1", "a-2")
-			from.must(from.HardDelete(t.Context(), "a-9", eventstore.Any)) // so $ce-a has other numbers in the copy
+			from.Add("a-9", "a-9", "a-1", "a-1", "a-2")
+			from.Must(from.HardDelete(t.Context(), "a-9", eventstore.Any)) // so $ce-a has other numbers in the copy
 			synctest.Wait()
 			for _, stream := range streams {
 				from.createGroup(stream, "running", eventstore.Start)
 				from.createGroup(stream, "late", eventstore.End)
 			}
 			move(t, to, from) // the second run moves the beginning of the groups
-			from.add("a-2")
+			from.Add("a-2")
 			for _, stream := range streams {
 				require.NotEmpty(t, from.consume(stream, "running"))
 			}
-			from.add("a-1")
+			from.Add("a-1")
 			require.Equal(t, 8, move(t, to, from).Groups)
 			for _, stream := range streams {
 				require.Equal(t, []string{"2@a-1"}, to.consume(stream, "running"), stream)
 				require.Equal(t, from.consume(stream, "late"), to.consume(stream, "late"), stream)
 			}
-			g, err := to.server.Admin(t).Group(t.Context(), "a-1", "running")
+			g, err := to.Server.Admin(t).Group(t.Context(), "a-1", "running")
 			require.NoError(t, err)
 			require.Equal(t, 7, g.Settings.MaxRetries)
 		})
@@ -150,7 +150,7 @@ func TestGroupsContinueWhereTheyWere(t *testing.T) {
 
 func TestAGroupKeepsItsParkedMessages(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
+		from.Add("a-1")
 		from.createGroup("a-1", "g", eventstore.Start)
 		sub, err := persistent.Join(t.Context(), from.Client, persistent.Config{Stream: "a-1", Group: "g"})
 		require.NoError(t, err)
@@ -162,8 +162,8 @@ func TestAGroupKeepsItsParkedMessages(t *testing.T) {
 		j := job(to, from)
 		j.Select.Category = "a"
 		run(t, j)
-		require.Equal(t, from.shown(admin.ParkedStream("a-1", "g")), to.shown(admin.ParkedStream("a-1", "g")))
-		require.NoError(t, to.server.Admin(t).ReplayParked(t.Context(), "a-1", "g"))
+		require.Equal(t, from.Shown(admin.ParkedStream("a-1", "g")), to.Shown(admin.ParkedStream("a-1", "g")))
+		require.NoError(t, to.Server.Admin(t).ReplayParked(t.Context(), "a-1", "g"))
 		require.Contains(t, to.consume("a-1", "g"), "0@a-1")
 	})
 }
@@ -171,7 +171,7 @@ func TestAGroupKeepsItsParkedMessages(t *testing.T) {
 func TestEachFilteredGroupIsNamed(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from = from.overGRPC()
-		from.add("a-1")
+		from.Add("a-1")
 		from.createGroup("a-1", "plain", eventstore.Start)
 		names, filtered := []string{"a", "b", "c", "d"}, persistent.DefaultSettings()
 		filtered.Where = eventstore.EventTypePrefix("added")
@@ -194,7 +194,7 @@ func TestEachFilteredGroupIsNamed(t *testing.T) {
 
 func TestAGroupOnAllNeedsGRPC(t *testing.T) {
 	withTwo(t, func(t *testing.T, grpc, tcp side) {
-		grpc.add("a-1")
+		grpc.Add("a-1")
 		grpc.createGroup(eventstore.AllStreams, "g", eventstore.Start)
 		r, err := transfer.Run(t.Context(), job(tcp, grpc))
 		require.ErrorIs(t, err, streamcopy.ErrRefused)
@@ -205,15 +205,15 @@ func TestAGroupOnAllNeedsGRPC(t *testing.T) {
 // Each checkpoint of the source is translated. The reader then gets the events that it would have got from the source.
 func TestATranslatedCheckpointLosesNoEvent(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-9", "a-1", "b-1", "a-2", "a-1", "b-1")
+		from.Add("a-9", "a-1", "b-1", "a-2", "a-1", "b-1")
 		for _, target := range []string{"1@b-1", "0@b-1", "0@a-1"} {
-			from.must(from.AppendOne(t.Context(), "a-3", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte(target)}))
+			from.Must(from.AppendOne(t.Context(), "a-3", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte(target)}))
 		}
-		from.add("a-2")
-		from.must(from.HardDelete(t.Context(), "a-9", eventstore.Any))
-		end := from.position()
+		from.Add("a-2")
+		from.Must(from.HardDelete(t.Context(), "a-9", eventstore.Any))
+		end := from.Position()
 		translate := func(to side, stream string, at eventstore.Checkpoint) (transfer.Translation, error) {
-			return transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, stream, at)
+			return transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, stream, at)
 		}
 		_, err := translate(to, eventstore.AllStreams, end)
 		require.ErrorContains(t, err, "finish the copy")
@@ -226,7 +226,7 @@ func TestATranslatedCheckpointLosesNoEvent(t *testing.T) {
 			require.Zero(t, place.Repeated)
 			require.Equal(t, from.log("$ce-a", e.Checkpoint()), to.log("$ce-a", place.Checkpoint), e.Checkpoint())
 		}
-		ids := from.written()
+		ids := from.Written()
 		for e, err := range from.ReadAll(t.Context(), eventstore.Start, eventstore.EventTypePrefix("added")) {
 			require.NoError(t, err)
 			place, err := translate(to, eventstore.AllStreams, e.Checkpoint())
@@ -246,15 +246,15 @@ func TestATranslatedCheckpointLosesNoEvent(t *testing.T) {
 
 func TestATranslatedCheckpointOfAnotherOrderRepeatsEvents(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "b-1")
-		handled := from.position()
-		from.add("a-1")
+		from.Add("a-1", "b-1")
+		handled := from.Position()
+		from.Add("a-1")
 		for _, name := range []string{"a-1", "b-1"} {
 			j := job(to, from)
 			j.Select.Streams = []string{name}
 			run(t, j)
 		}
-		place, err := transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, eventstore.AllStreams, handled)
+		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, handled)
 		require.NoError(t, err)
 		require.Equal(t, int64(1), place.Repeated)
 		next, err := to.ReadPage(t.Context(), eventstore.AllStreams, place.Checkpoint, 99, eventstore.EventTypePrefix("added"))

@@ -13,9 +13,9 @@ import (
 
 // rawMetadata returns the data of the last metadata event of a stream.
 func (s side) rawMetadata(stream string) string {
-	s.t.Helper()
-	e, err := s.LastEvent(s.t.Context(), "$$"+stream)
-	require.NoError(s.t, err)
+	s.T.Helper()
+	e, err := s.LastEvent(s.T.Context(), "$$"+stream)
+	require.NoError(s.T, err)
 	return string(e.Event.Data)
 }
 
@@ -53,8 +53,8 @@ func TestMetadataKeepTheirBytesUnlessTheyWouldHarm(t *testing.T) {
 	}
 	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
 		for name, c := range cases {
-			from.add(name, name, name)
-			from.setMetadata(name, c.source)
+			from.Add(name, name, name)
+			from.PutMetadata(name, c.source)
 		}
 		r := move()
 		for name, c := range cases {
@@ -66,16 +66,16 @@ func TestMetadataKeepTheirBytesUnlessTheyWouldHarm(t *testing.T) {
 			require.Equal(t, from.log(name, eventstore.Start), to.log(name, eventstore.Start), name)
 			require.Equal(t, strings.Contains(c.copy, "ignored"), strings.Contains(notes(r), `"`+name+`"`), name)
 		}
-		before := to.position()
+		before := to.Position()
 		move()
-		require.Equal(t, before, to.position(), "a repeated run stores nothing")
+		require.Equal(t, before, to.Position(), "a repeated run stores nothing")
 	})
 }
 
 func TestMetadataThatAreNotMarkedAsJSONHideNothing(t *testing.T) {
 	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
-		from.add("a-1", "a-1")
-		from.must(from.AppendOne(t.Context(), "$$a-1", eventstore.Any, eventstore.EventData{Type: "$metadata", Data: []byte(`{"$tb":1}`)}))
+		from.Add("a-1", "a-1")
+		from.Must(from.AppendOne(t.Context(), "$$a-1", eventstore.Any, eventstore.EventData{Type: "$metadata", Data: []byte(`{"$tb":1}`)}))
 		require.Contains(t, notes(move()), "ignores the metadata")
 		require.Equal(t, []string{"0@a-1", "1@a-1"}, to.log("a-1", eventstore.Start))
 	})
@@ -83,11 +83,11 @@ func TestMetadataThatAreNotMarkedAsJSONHideNothing(t *testing.T) {
 
 func TestIgnoredMetadataDoNotShowFillers(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1")
-		from.setMetadata("a-1", `{"$tb":1}`)
+		from.Add("a-1", "a-1")
+		from.PutMetadata("a-1", `{"$tb":1}`)
 		_, err := from.Scavenge(t.Context())
 		require.NoError(t, err)
-		from.setMetadata("a-1", `[]`)
+		from.PutMetadata("a-1", `[]`)
 		directly(t, to, from)
 		page, err := to.ReadPage(t.Context(), "a-1", eventstore.Start, 10)
 		require.NoError(t, err)
@@ -100,8 +100,8 @@ func TestTheNumberOfASoftDeleteDependsOnTheSource(t *testing.T) {
 	for version, want := range map[string]error{"3.9.4": eventstore.ErrStreamNotFound, "4.1": nil} {
 		synctest.Test(t, func(t *testing.T) {
 			to, from := newSide(t, "23.10"), newSide(t, version)
-			from.add("a-1")
-			from.setMetadata("a-1", `{"owner":1,"$tb":2147483647}`)
+			from.Add("a-1")
+			from.PutMetadata("a-1", `{"owner":1,"$tb":2147483647}`)
 			directly(t, to, from)
 			for _, s := range []side{from, to} {
 				_, err := s.ReadPage(t.Context(), "a-1", eventstore.Start, 1)
@@ -114,13 +114,13 @@ func TestTheNumberOfASoftDeleteDependsOnTheSource(t *testing.T) {
 func TestAStreamWithMaxCountKeepsItsMetadataWhileItGrows(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		const metadata = `{ "$maxCount": 2 }`
-		from.setMetadata("a-1", metadata)
+		from.PutMetadata("a-1", metadata)
 		for range 4 {
-			from.add("a-1")
+			from.Add("a-1")
 			directly(t, to, from)
 		}
 		require.Equal(t, metadata, to.rawMetadata("a-1"))
-		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
+		require.Equal(t, from.Shown("a-1"), to.Shown("a-1"))
 	})
 }
 
@@ -128,7 +128,7 @@ func TestASoftDeleteOfAStreamWithoutEventsIsCopied(t *testing.T) {
 	for _, version := range []string{"3.9.4", "26.1"} {
 		synctest.Test(t, func(t *testing.T) {
 			to, from := newSide(t, version), newSide(t, "4.1")
-			from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
+			from.Must(from.Delete(t.Context(), "a-1", eventstore.Any))
 			directly(t, to, from)
 			m, err := to.Metadata(t.Context(), "a-1")
 			require.NoError(t, err)
@@ -143,17 +143,17 @@ func TestAStreamThatWasDeletedBeforeItsFirstEventCanBeRestored(t *testing.T) {
 		for _, metadata := range []string{`{}`, `{"$maxAge":3600}`, `{"$tb":0}`} {
 			synctest.Test(t, func(t *testing.T) {
 				to, from := newSide(t, version), newSide(t, "4.1")
-				from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
+				from.Must(from.Delete(t.Context(), "a-1", eventstore.Any))
 				run(t, job(to, from))
-				from.add("a-1")
+				from.Add("a-1")
 				synctest.Wait()
-				from.setMetadata("a-1", metadata)
+				from.PutMetadata("a-1", metadata)
 				run(t, job(to, from))
-				require.Equal(t, from.shown("a-1"), to.shown("a-1"), "%s, %s", version, metadata)
+				require.Equal(t, from.Shown("a-1"), to.Shown("a-1"), "%s, %s", version, metadata)
 
-				before := to.position()
+				before := to.Position()
 				run(t, job(to, from))
-				require.Equal(t, before, to.position(), "a repeated run stores nothing: %s, %s", version, metadata)
+				require.Equal(t, before, to.Position(), "a repeated run stores nothing: %s, %s", version, metadata)
 			})
 		}
 	}

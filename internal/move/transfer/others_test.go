@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/internal/testkit/copytest"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -28,11 +28,11 @@ func TestEachStreamIsCopiedRebuiltOrNamed(t *testing.T) {
 		names := []string{"a-1", "$keys-1", "$of-a-future-server", "$stats-127.0.0.1:2113", "$scavenges-1", "$policies"}
 		for i := range 5 {
 			names = append(names, fmt.Sprint("$connectors/", i))
-			from.addUser(fmt.Sprint("üser", i))
-			from.put(fmt.Sprint("$projections-report", i), "$ProjectionUpdated", `{}`)
+			from.AddUser(fmt.Sprint("üser", i))
+			from.Put(fmt.Sprint("$projections-report", i), "$ProjectionUpdated", `{}`)
 		}
-		from.add(names...)
-		from.setMetadata(eventstore.AllStreams, `{"$acl":{"$r":"app"}}`)
+		from.Add(names...)
+		from.PutMetadata(eventstore.AllStreams, `{"$acl":{"$r":"app"}}`)
 		from.define("$by_category", "last\r\n_", true)
 		said := notes(move())
 		for _, name := range names {
@@ -56,38 +56,37 @@ func TestEachStreamIsCopiedRebuiltOrNamed(t *testing.T) {
 func TestAnImportWithoutSuchLinesRemindsOfUsersAndDefaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := newSide(t, "4.1"), sideWith(t, server.Config{})
-		from.add("a-1")
+		from.Add("a-1")
 		require.Contains(t, notes(run(t, importJob(t, to, from))), "does not list users or default ACLs")
 	})
 }
 
 func sideWith(t *testing.T, config server.Config) side {
 	t.Helper()
-	s := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.WithServer(config))
-	return side{s.Client(t), t, s}
+	return side{copytest.Start(t, config)}
 }
 
 func TestSystemProjectionsThatOnlyOneSideRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		with, without := newSide(t, "23.10"), sideWith(t, server.Config{})
-		with.add("a-1")
+		with.Add("a-1")
 		synctest.Wait()
 		j := job(without, with)
 		j.DryRun = true
 		require.Regexp(t, `does not report whether these system projections are running.*"\$by_category", "\$by_event_type"`, notes(run(t, j)))
 		j = job(without, with)
-		j.ToHTTP = without.server.Admin(t)
+		j.ToHTTP = without.Server.Admin(t)
 		require.Regexp(t, `run only in the source.*"\$by_category", "\$by_event_type"`, notes(run(t, j)))
 
-		without.add("salary-1")
-		without.setMetadata("salary-1", `{"$acl":{"$r":"hr"}}`)
+		without.Add("salary-1")
+		without.PutMetadata("salary-1", `{"$acl":{"$r":"hr"}}`)
 		requireRefused(t, with, func() transfer.Job { return job(with, without) }, `through the streams of $by_category`)
 	})
 }
 
 func TestAnExcludedNameThatMatchesNothingIsNamed(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "b-1", "c-1")
+		from.Add("a-1", "b-1", "c-1")
 		for _, j := range []transfer.Job{job(to, from), importJob(t, to, from)} {
 			j.Select.Exclude = []string{"b-*", "c", "c-1", "d-*", eventstore.AllStreams}
 			require.Contains(t, notes(run(t, j)), `excluded names ("c", "d-*")`)
@@ -97,11 +96,11 @@ func TestAnExcludedNameThatMatchesNothingIsNamed(t *testing.T) {
 
 func TestDeletesKeepTheirPlace(t *testing.T) {
 	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
-		from.add("soft-1", "hard-1", "a-1")
-		from.must(from.Delete(t.Context(), "soft-1", eventstore.Any))
-		from.add("a-1")
-		from.must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
-		from.add("a-1")
+		from.Add("soft-1", "hard-1", "a-1")
+		from.Must(from.Delete(t.Context(), "soft-1", eventstore.Any))
+		from.Add("a-1")
+		from.Must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
+		from.Add("a-1")
 		move()
 		var order []string
 		for r, err := range to.ReadAll(t.Context(), eventstore.Start, eventstore.RawLinks(), eventstore.StreamPrefix("a-", "hard-", "$$soft-")) {

@@ -19,25 +19,25 @@ import (
 
 // park parks links as a server does.
 func (s side) park(stream, name string, links ...string) {
-	s.t.Helper()
+	s.T.Helper()
 	for _, link := range links {
 		e := eventstore.EventData{Type: "$>", Data: []byte(link), Metadata: []byte(`{"reason":"no stock"}`)}
-		s.must(s.AppendOne(s.t.Context(), admin.ParkedStream(stream, name), eventstore.Any, e))
+		s.Must(s.AppendOne(s.T.Context(), admin.ParkedStream(stream, name), eventstore.Any, e))
 	}
 }
 
 // replayed hides parked messages as a replay does.
 func (s side) replayed(stream, name string, before int) {
-	s.t.Helper()
-	s.setMetadata(admin.ParkedStream(stream, name), fmt.Sprintf(`{"$tb":%d,"$acl":{"$r":"support"}}`, before))
+	s.T.Helper()
+	s.PutMetadata(admin.ParkedStream(stream, name), fmt.Sprintf(`{"$tb":%d,"$acl":{"$r":"support"}}`, before))
 }
 
 // parked returns the data of the parked messages.
 func (s side) parked(stream, name string) (links []string) {
-	s.t.Helper()
-	for e, err := range s.ReadStream(s.t.Context(), admin.ParkedStream(stream, name), eventstore.Start, eventstore.RawLinks()) {
+	s.T.Helper()
+	for e, err := range s.ReadStream(s.T.Context(), admin.ParkedStream(stream, name), eventstore.Start, eventstore.RawLinks()) {
 		if !errors.Is(err, eventstore.ErrStreamNotFound) {
-			require.NoError(s.t, err)
+			require.NoError(s.T, err)
 			links = append(links, string(e.Event.Data))
 		}
 	}
@@ -53,7 +53,7 @@ func TestParkedMessagesFollowReplaysAndNewGroups(t *testing.T) {
 			}
 			const name = "b::ü"
 			parked := admin.ParkedStream(stream, name)
-			from.add("Läden::a-1", "Läden::a-1", "Läden::a-1")
+			from.Add("Läden::a-1", "Läden::a-1", "Läden::a-1")
 			from.createGroup(stream, name, eventstore.Start)
 			from.park(stream, name, "0@Läden::a-1", "1@Läden::a-1", "2@Läden::a-1")
 			for _, before := range []int{1, 2, 3, 6} {
@@ -62,7 +62,7 @@ func TestParkedMessagesFollowReplaysAndNewGroups(t *testing.T) {
 				}
 				from.replayed(stream, name, before)
 				require.Equal(t, 1, move(t, to, from).Streams)
-				require.Equal(t, from.shown(parked), to.shown(parked), before)
+				require.Equal(t, from.Shown(parked), to.Shown(parked), before)
 			}
 			require.NoError(t, persistent.Delete(t.Context(), from.Client, stream, name))
 			synctest.Wait()
@@ -79,7 +79,7 @@ func TestParkedMessagesFollowReplaysAndNewGroups(t *testing.T) {
 func TestParkedMessagesAreCopiedWhileFollowing(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from = from.overGRPC()
-		from.add("a-1")
+		from.Add("a-1")
 		from.createGroup(eventstore.AllStreams, "g", eventstore.Start)
 		from.createGroup("a-1", "gone", eventstore.Start)
 		from.park("a-1", "gone", "0@a-1")
@@ -100,8 +100,8 @@ func TestParkedMessagesAreCopiedWhileFollowing(t *testing.T) {
 func TestParkedLinksOfProjectionsPointToTheSameEvents(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := newSide(t, "23.10").overGRPC(), newSide(t, "4.1").overGRPC()
-		from.add("a-0", "a-hard", "a-1", "a-cut", "a-cut", "a-2")
-		from.must(from.HardDelete(t.Context(), "a-hard", eventstore.Any))
+		from.Add("a-0", "a-hard", "a-1", "a-cut", "a-cut", "a-2")
+		from.Must(from.HardDelete(t.Context(), "a-hard", eventstore.Any))
 		require.NoError(t, from.TruncateBefore(t.Context(), "a-cut", 1))
 		synctest.Wait()
 		require.NoError(t, from.TruncateBefore(t.Context(), "$ce-a", 1))
@@ -126,9 +126,9 @@ func TestParkedLinksOfProjectionsPointToTheSameEvents(t *testing.T) {
 func TestAParkedLinkToMetadataIsNotAwaited(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from = from.overGRPC()
-		from.add("a-1", "a-1")
-		from.setMetadata("a-1", `{"a":1}`)
-		from.setMetadata("a-1", `{"a":2}`)
+		from.Add("a-1", "a-1")
+		from.PutMetadata("a-1", `{"a":1}`)
+		from.PutMetadata("a-1", `{"a":2}`)
 		synctest.Wait()
 		from.createGroup(eventstore.AllStreams, "raw", eventstore.Start)
 		from.park(eventstore.AllStreams, "raw", "1@$et-$metadata")
@@ -139,7 +139,7 @@ func TestAParkedLinkToMetadataIsNotAwaited(t *testing.T) {
 
 func TestAnOlderExportNamesParkedLinksOfProjections(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
+		from.Add("a-1")
 		synctest.Wait()
 		from.createGroup("$ce-a", "raw", eventstore.Start)
 		from.park("$ce-a", "raw", "0@$ce-a")
@@ -155,7 +155,7 @@ func TestAnOlderExportNamesParkedLinksOfProjections(t *testing.T) {
 func TestWhatIsLeftOfGroupsIsNamed(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from = from.overGRPC()
-		from.add("a-1", "$persistentsubscription-odd")
+		from.Add("a-1", "$persistentsubscription-odd")
 		for _, name := range []string{"g", "deleted"} {
 			from.createGroup("a-1", name, eventstore.Start)
 			from.park("a-1", name, "0@a-1")

@@ -23,7 +23,7 @@ import (
 // during is not nil, it is called once, when a run knows the end of $all and begins to read up to there.
 func (s side) playCuts(during func()) {
 	var once sync.Once
-	s.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+	s.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 		if f.Command == messages.ReadAllEventsForward && during != nil {
 			once.Do(during)
 		}
@@ -36,9 +36,9 @@ func (s side) playCuts(during func()) {
 
 // direct returns a client that bypasses Intercept.
 func (s side) direct() *eventstore.Client {
-	c, err := eventstore.Connect(s.t.Context(), s.server.DirectURL(), eventstore.WithDialer(s.server.Dial))
-	require.NoError(s.t, err)
-	s.t.Cleanup(func() { require.NoError(s.t, c.Close()) })
+	c, err := eventstore.Connect(s.T.Context(), s.Server.DirectURL(), eventstore.WithDialer(s.Server.Dial))
+	require.NoError(s.T, err)
+	s.T.Cleanup(func() { require.NoError(s.T, c.Close()) })
 	return c
 }
 
@@ -61,14 +61,14 @@ func TestTheRestOfACutAppendIsNotCopied(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
-				from.must(from.Append(t.Context(), "a-X", eventstore.NoStream, c.first))
-				from.add("b-1")
-				from.must(from.Append(t.Context(), "a-1", eventstore.NoStream, c.second))
+				from.Must(from.Append(t.Context(), "a-X", eventstore.NoStream, c.first))
+				from.Add("b-1")
+				from.Must(from.Append(t.Context(), "a-1", eventstore.NoStream, c.second))
 				from.playCuts(nil)
 				for range 2 {
 					move()
-					require.Equal(t, from.shown("a-1"), to.shown("a-1"))
-					from.add("a-1")
+					require.Equal(t, from.Shown("a-1"), to.Shown("a-1"))
+					from.Add("a-1")
 				}
 			})
 		})
@@ -78,16 +78,16 @@ func TestTheRestOfACutAppendIsNotCopied(t *testing.T) {
 // Old servers could give a number twice, and then show the earlier event.
 func TestOfTwoEventsWithOneNumberTheShownOneIsCopied(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1", "a-X", "a-1")
+		from.Add("a-1", "a-1", "a-X", "a-1")
 		from.playCuts(nil)
 		directly(t, to, from)
-		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
+		require.Equal(t, from.Shown("a-1"), to.Shown("a-1"))
 	})
 }
 
 func TestACutAppendIsRepeatedDuringARun(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-X", "a-X", "b-1")
+		from.Add("a-X", "a-X", "b-1")
 		writer := from.direct()
 		from.playCuts(func() {
 			_, err := writer.Append(t.Context(), "a-1", eventstore.NoStream, someEvents(3))
@@ -95,7 +95,7 @@ func TestACutAppendIsRepeatedDuringARun(t *testing.T) {
 		})
 		require.EqualValues(t, 1, directly(t, to, from).Events)
 		directly(t, to, from)
-		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
+		require.Equal(t, from.Shown("a-1"), to.Shown("a-1"))
 	})
 }
 
@@ -119,24 +119,24 @@ func TestAChangeDuringTheSurveyIsLeftToTheNextRun(t *testing.T) {
 		},
 	} {
 		withTwo(t, func(t *testing.T, to, from side) {
-			from.add("a-1", "a-1")
-			from.setMetadata("a-1", `{"$maxCount":2}`)
+			from.Add("a-1", "a-1")
+			from.PutMetadata("a-1", `{"$maxCount":2}`)
 			writer := from.direct()
 			tx, err := writer.StartTransaction(t.Context(), "a-1", eventstore.Any)
 			require.NoError(t, err)
 			require.NoError(t, tx.Write(t.Context(), someEvents(1)))
 			time.Sleep(time.Second)
-			from.add("b-1")
-			before := from.shown("a-1")
+			from.Add("b-1")
+			before := from.Shown("a-1")
 			from.playCuts(func() {
 				_, err := change(t, writer, tx)
 				assert.NoError(t, err)
 			})
 			directly(t, to, from)
-			require.Equal(t, before, to.shown("a-1"), name)
-			require.NotEqual(t, before, from.shown("a-1"), name)
+			require.Equal(t, before, to.Shown("a-1"), name)
+			require.NotEqual(t, before, from.Shown("a-1"), name)
 			directly(t, to, from)
-			require.Equal(t, from.shown("a-1"), to.shown("a-1"), name)
+			require.Equal(t, from.Shown("a-1"), to.Shown("a-1"), name)
 		})
 	}
 }
@@ -144,9 +144,9 @@ func TestAChangeDuringTheSurveyIsLeftToTheNextRun(t *testing.T) {
 // The source shows events that its metadata would hide on the target, as 3.9 does with a number of more than 32 bits.
 func TestRetentionThatOnlyTheSourceIgnoresIsNotObeyed(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1")
-		from.setMetadata("a-1", `{"$acl":{"$r":"hr"},"xtb":9}`)
-		from.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		from.Add("a-1", "a-1")
+		from.PutMetadata("a-1", `{"$acl":{"$r":"hr"},"xtb":9}`)
+		from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 			var page pb.ReadAllEventsCompleted
 			if f.Command != messages.ReadAllEventsForwardCompleted || proto.Unmarshal(f.Body, &page) != nil {
 				return eventstoretest.Pass
@@ -163,8 +163,8 @@ func TestRetentionThatOnlyTheSourceIgnoresIsNotObeyed(t *testing.T) {
 
 func TestAStreamThatTheSourceCannotReadIsNamed(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "b-1")
-		from.setMetadata("a-1", `{"$maxAge":922337203685}`) // it reaches before the year 1
+		from.Add("a-1", "b-1")
+		from.PutMetadata("a-1", `{"$maxAge":922337203685}`) // it reaches before the year 1
 		r, err := transfer.Run(t.Context(), job(to, from))
 		require.ErrorIs(t, err, streamcopy.ErrRefused)
 		require.ErrorContains(t, errors.Join(r.Errors...), `"a-1": the source cannot read the stream`)

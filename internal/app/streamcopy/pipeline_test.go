@@ -1,4 +1,4 @@
-package transfer_test
+package streamcopy_test
 
 import (
 	"context"
@@ -21,7 +21,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/internal/testkit/copytest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
@@ -31,21 +31,6 @@ import (
 )
 
 const roundTrip = 20 * time.Millisecond
-
-// plainSide starts a server in memory, without projections.
-func plainSide(t *testing.T, version string) side {
-	t.Helper()
-	s := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: plainDialect(t, version)}))
-	return side{s.Client(t), t, s}
-}
-
-func plainDialect(t *testing.T, version string) server.Dialect {
-	t.Helper()
-	dialect, err := server.ParseDialect(version)
-	require.NoError(t, err)
-	dialect.TLS = false
-	return dialect
-}
 
 func dialed(t *testing.T, target string, dial func(context.Context, string, string) (net.Conn, error)) *eventstore.Client {
 	t.Helper()
@@ -57,28 +42,28 @@ func dialed(t *testing.T, target string, dial func(context.Context, string, stri
 
 func (s side) url(protocol string) string {
 	if protocol == "gRPC" {
-		return s.server.GRPCURL()
+		return s.Server.GRPCURL()
 	}
-	return s.server.URL()
+	return s.Server.URL()
 }
 
 // far returns the same server with a client that has latency.
 func (s side) far(protocol string) side {
-	s.Client = dialed(s.t, s.url(protocol), faultnet.Distance{Inner: s.server, RoundTrip: roundTrip}.Dial)
+	s.Client = dialed(s.T, s.url(protocol), faultnet.Distance{Inner: s.Server, RoundTrip: roundTrip}.Dial)
 	return s
 }
 
 // sequence returns the events and deletes in $all, without the events of deleted streams.
 func (s side) sequence() (names []string) {
-	s.t.Helper()
+	s.T.Helper()
 	var all []*eventstore.Event
 	deleted := make(map[string]bool)
 	isDelete := func(e *eventstore.Event) bool {
 		data := string(e.Data)
 		return e.Type == "$streamDeleted" || strings.Contains(data, ":9223372036854775807") || strings.Contains(data, ":2147483647")
 	}
-	for r, err := range s.ReadAll(s.t.Context(), eventstore.Start, eventstore.RawLinks()) {
-		require.NoError(s.t, err)
+	for r, err := range s.ReadAll(s.T.Context(), eventstore.Start, eventstore.RawLinks()) {
+		require.NoError(s.T, err)
 		if all = append(all, r.Event); isDelete(r.Event) {
 			deleted[strings.TrimPrefix(r.Event.Stream, "$$")] = true
 		}
@@ -96,7 +81,7 @@ func (s side) sequence() (names []string) {
 // atAppend calls f for each append of added events that a client sends over TCP, with its number from 1 on.
 func (s side) atAppend(f func(n int64, m *messages.Append) eventstoretest.Fault) (remove func()) {
 	var n atomic.Int64
-	return s.server.Intercept(func(frame *eventstoretest.Frame) eventstoretest.Fault {
+	return s.Server.Intercept(func(frame *eventstoretest.Frame) eventstoretest.Fault {
 		var m messages.Append
 		if frame.Command != messages.WriteEvents || m.Decode(frame.Body, new(messages.Names)) != nil || len(m.Events) == 0 ||
 			m.Events[0].Type != "added" {
@@ -133,9 +118,9 @@ func TestAnOrderedCopyNeedsFewRoundTrips(t *testing.T) {
 func (s side) mix(random *rand.Rand) {
 	for range 200 {
 		name := fmt.Sprint("a-", random.IntN(9))
-		s.add([]string{name, name, name}[:1+random.IntN(3)]...)
+		s.Add([]string{name, name, name}[:1+random.IntN(3)]...)
 	}
-	interleave(s.t, s.Client, 40, 3, 3)
+	interleave(s.T, s.Client, 40, 3, 3)
 }
 
 // Each connection breaks at some byte, and runs are killed while their appends are still on the way.
@@ -157,13 +142,13 @@ func TestTheOrderSurvivesKillsAndLostConnections(t *testing.T) {
 					if fault.Kind == faultnet.Delay {
 						fault.Wait = time.Duration(1+random.IntN(1500)) * time.Millisecond
 					}
-					network := faultnet.New(to.server, faultnet.Faults(fault))
+					network := faultnet.New(to.Server, faultnet.Faults(fault))
 					ctx, kill := context.WithCancel(t.Context())
-					j := job(side{Client: dialed(t, to.url(protocol), faultnet.Distance{Inner: network, RoundTrip: roundTrip}.Dial)}, from)
+					j := job(sideOf(t, dialed(t, to.url(protocol), faultnet.Distance{Inner: network, RoundTrip: roundTrip}.Dial), nil), from)
 					if after := time.Duration(random.IntN(1500)) * time.Millisecond; runs < 3 {
 						j.OnPlan = func(streamcopy.Report) { time.AfterFunc(after, kill) }
 					}
-					r, err := transfer.Run(ctx, j)
+					r, err := runJob(ctx, j)
 					killed := ctx.Err() != nil
 					kill()
 					if fired += network.Fired(); !killed {
@@ -206,19 +191,19 @@ func TestTheOrderSurvivesElections(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			overEachProtocol(t, func(t *testing.T, protocol string) {
 				random := rand.New(rand.NewPCG(seed, 3))
-				config := server.Config{Dialect: plainDialect(t, []string{"23.10", "21.10"}[seed/2%2])}
+				config := server.Config{Dialect: copytest.Dialect(t, []string{"23.10", "21.10"}[seed/2%2])}
 				c := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), eventstoretest.WithServer(config))
 				target := c.URL()
 				if protocol == "gRPC" {
 					target = c.GRPCURL()
 				}
 				slow := faultnet.Distance{Inner: c, RoundTrip: roundTrip, BytesPerSecond: 1 << 20}
-				to, from := side{Client: dialed(t, target, slow.Dial), t: t}, plainSide(t, "4.1")
+				to, from := sideOf(t, dialed(t, target, slow.Dial), nil), plainSide(t, "4.1")
 				interleave(t, from.Client, 100, 20, 7)
 				j, done := job(to, from), make(chan error, 1)
 				j.Progress = new(streamcopy.Progress)
 				go func() {
-					r, err := transfer.Run(t.Context(), j)
+					r, err := runJob(t.Context(), j)
 					done <- errors.Join(append(r.Errors, err)...)
 				}()
 				for at := 400 + random.Int64N(800); len(done) == 0; time.Sleep(time.Millisecond) {
@@ -269,9 +254,9 @@ func TestTheOrderSurvivesAProxyThatEndsCalls(t *testing.T) {
 		u, err := url.Parse(s.HTTPURL())
 		require.NoError(t, err)
 		proxy := grpcproxy.Start(t, network.Dial, u.Host, grpcproxy.Strict)
-		to, from := side{Client: dialed(t, "kurrentdb://admin:changeit@"+u.Host+"?tls=false", proxy.Dial), t: t}, plainSide(t, "4.1")
+		to, from := sideOf(t, dialed(t, "kurrentdb://admin:changeit@"+u.Host+"?tls=false", proxy.Dial), nil), plainSide(t, "4.1")
 		for i := range 60 {
-			from.must(from.AppendOne(t.Context(), fmt.Sprint("a-", i), eventstore.Any, eventstore.EventData{Type: "added", Data: make([]byte, 50_000)}))
+			from.Must(from.AppendOne(t.Context(), fmt.Sprint("a-", i), eventstore.Any, eventstore.EventData{Type: "added", Data: make([]byte, 50_000)}))
 		}
 		var calls atomic.Int64
 		j := job(to, from)
@@ -292,7 +277,7 @@ func TestTheOrderSurvivesAProxyThatEndsCalls(t *testing.T) {
 // numbered appends one event to each of the streams a-0 to a-39.
 func (s side) numbered() {
 	for i := range 40 {
-		s.add(fmt.Sprint("a-", i))
+		s.Add(fmt.Sprint("a-", i))
 	}
 }
 
@@ -311,7 +296,7 @@ func TestAnAppendThatIsOvertakenStopsTheCopy(t *testing.T) {
 			requireOutOfOrder(t, job(to, from), streamcopy.ErrIncomplete, `the target stored "0@a-21" before "0@a-20"`)
 			requireOutOfOrder(t, job(to, from), streamcopy.ErrRefused, `the target has "0@a-21" before "0@a-20"`)
 
-			from.add("a-1")
+			from.Add("a-1")
 			j := job(to, from)
 			j.AcceptOrder = true
 			require.Contains(t, run(t, j).Notes[0], `a different order than the source ("a-21")`)
@@ -327,13 +312,13 @@ func TestARefusedAppendNamesTheEventsThatHaveOvertakenIt(t *testing.T) {
 			from.numbered()
 			j := job(to.far(protocol), from)
 			j.InUse = inUse
-			j.OnPlan = func(streamcopy.Report) { to.must(to.HardDelete(t.Context(), "a-20", eventstore.Any)) }
+			j.OnPlan = func(streamcopy.Report) { to.Must(to.HardDelete(t.Context(), "a-20", eventstore.Any)) }
 			if !inUse {
 				requireOutOfOrder(t, j, streamcopy.ErrIncomplete,
 					`the target rejected "0@a-20" but stored 19 events that come after it, from "0@a-21" to "0@a-39"`)
 				return
 			}
-			r, err := transfer.Run(t.Context(), j)
+			r, err := runJob(t.Context(), j)
 			require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 			require.Len(t, r.Errors, 1)
 			require.ErrorIs(t, r.Errors[0], eventstore.ErrStreamDeleted)
@@ -346,14 +331,14 @@ func TestARefusedAppendNamesTheEventsThatHaveOvertakenIt(t *testing.T) {
 func TestAServerThatChangesTheOrderGetsOneAppendAtATime(t *testing.T) {
 	for _, looksOld := range []bool{false, true} {
 		overEachProtocol(t, func(t *testing.T, protocol string) {
-			dialect := plainDialect(t, "23.10")
+			dialect := copytest.Dialect(t, "23.10")
 			dialect.Filtered = !looksOld
 			s := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: dialect}))
-			to, from := side{s.Client(t), t, s}, plainSide(t, "4.1")
+			to, from := sideOf(t, s.Client(t), s), plainSide(t, "4.1")
 			require.NoError(t, s.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
 			interleave(t, from.Client, 20, 3, 0)
 			j := job(to, from)
-			j.To, j.Groups = transfer.ToServer(streamcopy.Server{Client: to.far(protocol).Client, Calls: eventstore.As("app", "secret")}), false
+			j.To = streamcopy.Server{Client: to.far(protocol).Client, Calls: eventstore.As("app", "secret")}
 			notes := strings.Join(run(t, j).Notes, "\n")
 			require.Equal(t, protocol == "TCP", strings.Contains(notes, "can reorder pipelined appends"), notes)
 			require.Equal(t, from.sequence(), to.sequence())
@@ -369,20 +354,20 @@ func TestDeletesKeepTheirPlaceAndTheirMetadata(t *testing.T) {
 				var names []string
 				for i := range 30 {
 					name := fmt.Sprint("gone-", i)
-					from.add("a-1", name, name)
+					from.Add("a-1", name, name)
 					switch names = append(names, name); i % 3 {
 					case 0:
-						from.setMetadata(name, `{ "$tb":9223372036854775807, "owner": "Jörg" }`)
+						from.PutMetadata(name, `{ "$tb":9223372036854775807, "owner": "Jörg" }`)
 					case 1:
-						from.must(from.Delete(t.Context(), name, eventstore.Any))
+						from.Must(from.Delete(t.Context(), name, eventstore.Any))
 					default:
-						from.must(from.HardDelete(t.Context(), name, eventstore.Any))
+						from.Must(from.HardDelete(t.Context(), name, eventstore.Any))
 					}
 				}
 				run(t, job(to, from))
 				require.Equal(t, from.sequence(), to.sequence())
 				for _, name := range names {
-					require.Equal(t, from.shown(name), to.shown(name), name)
+					require.Equal(t, from.Shown(name), to.Shown(name), name)
 				}
 				if !strings.HasPrefix(version, "3.") {
 					last, err := to.LastEvent(t.Context(), "$$gone-3")
@@ -403,11 +388,11 @@ func TestLongRunsAndLargeEventsGoAlone(t *testing.T) {
 		for i := range long {
 			long[i].Type = "added"
 		}
-		from.add("a-1", "a-2", "a-2")
-		from.must(from.Append(t.Context(), "a-1", eventstore.Any, long))
-		from.add("a-2", "a-3")
-		from.must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "added", Data: make([]byte, 900_000)}))
-		from.add("a-2", "a-3")
+		from.Add("a-1", "a-2", "a-2")
+		from.Must(from.Append(t.Context(), "a-1", eventstore.Any, long))
+		from.Add("a-2", "a-3")
+		from.Must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "added", Data: make([]byte, 900_000)}))
+		from.Add("a-2", "a-3")
 		var appends atomic.Int64
 		to.atAppend(func(n int64, _ *messages.Append) eventstoretest.Fault {
 			appends.Store(n)
@@ -424,9 +409,9 @@ func TestLongRunsAndLargeEventsGoAlone(t *testing.T) {
 func TestAClusterThatCanCutAppendsGetsSingleEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := plainSide(t, "21.10"), plainSide(t, "4.1")
-		to.Client = to.server.Client(t, eventstore.WithBatches(false))
-		from.must(from.Append(t.Context(), "a-1", eventstore.Any, slices.Repeat([]eventstore.EventData{{Type: "added"}}, 300)))
-		from.add("a-2")
+		to.Client = to.Server.Client(t, eventstore.WithBatches(false))
+		from.Must(from.Append(t.Context(), "a-1", eventstore.Any, slices.Repeat([]eventstore.EventData{{Type: "added"}}, 300)))
+		from.Add("a-2")
 		var appends atomic.Int64
 		to.atAppend(func(n int64, _ *messages.Append) eventstoretest.Fault {
 			appends.Store(n)

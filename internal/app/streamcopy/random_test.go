@@ -1,4 +1,4 @@
-package transfer_test
+package streamcopy_test
 
 import (
 	"context"
@@ -13,7 +13,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -22,18 +21,18 @@ var someStreams = []string{"a-1", "a-2", "a-3", "b-1", "$keys-1"}
 
 // change makes a random change that programs make. None of them shows a hidden event again.
 func (s side) change(random *rand.Rand) {
-	ctx, name := s.t.Context(), someStreams[random.IntN(len(someStreams))]
+	ctx, name := s.T.Context(), someStreams[random.IntN(len(someStreams))]
 	m, err := s.Metadata(ctx, name)
 	if err != nil {
-		require.ErrorIs(s.t, err, eventstore.ErrStreamDeleted)
+		require.ErrorIs(s.T, err, eventstore.ErrStreamDeleted)
 		return
 	}
 	page, _ := s.ReadPage(ctx, name, eventstore.End, 1, eventstore.Backward())
 	switch n := random.IntN(40); {
 	case n == 0:
-		s.must(s.HardDelete(ctx, name, eventstore.Any))
+		s.Must(s.HardDelete(ctx, name, eventstore.Any))
 	case n < 5:
-		s.must(s.Delete(ctx, name, eventstore.Any))
+		s.Must(s.Delete(ctx, name, eventstore.Any))
 	case n < 12:
 		if m.SoftDeleted() {
 			m.TruncateBefore = 0
@@ -48,12 +47,12 @@ func (s side) change(random *rand.Rand) {
 		default:
 			m.ACL = &eventstore.ACL{Read: []string{fmt.Sprint("role", random.IntN(9))}}
 		}
-		s.must(s.SetMetadata(ctx, name, eventstore.Any, m))
+		s.Must(s.SetMetadata(ctx, name, eventstore.Any, m))
 	case n == 12:
-		s.must(s.AppendOne(ctx, name, eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@a-1")}))
+		s.Must(s.AppendOne(ctx, name, eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@a-1")}))
 	default:
 		binary := eventstore.EventData{Type: "bytes", Data: []byte{0xff, byte(n)}, Metadata: []byte{0}}
-		s.must(s.Append(ctx, name, eventstore.Any, []eventstore.EventData{binary, eventstore.JSONEvent("added", n)}[:1+n%2]))
+		s.Must(s.Append(ctx, name, eventstore.Any, []eventstore.EventData{binary, eventstore.JSONEvent("added", n)}[:1+n%2]))
 	}
 }
 
@@ -66,13 +65,13 @@ func TestARunContinuesAfterAKillAtAnyWrite(t *testing.T) {
 				to, from := newSide(t, []string{"23.10", "3.9.4"}[seed/2%2]), newSide(t, []string{"3.9.3", "23.10"}[seed/2%2])
 				var left atomic.Int64
 				var kill atomic.Pointer[context.CancelFunc]
-				to.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+				to.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 					if (f.Command == messages.WriteEventsCompleted || f.Command == messages.DeleteStreamCompleted) && left.Add(-1) == 0 {
 						(*kill.Load())()
 					}
 					return eventstoretest.Pass
 				})
-				from.add("a-1")
+				from.Add("a-1")
 				for range 5 {
 					for range 10 {
 						from.change(random)
@@ -84,7 +83,7 @@ func TestARunContinuesAfterAKillAtAnyWrite(t *testing.T) {
 						left.Store(1 + random.Int64N(3))
 						j := job(to, from)
 						j.Unordered = seed%2 == 1
-						r, err := transfer.Run(ctx, j)
+						r, err := runJob(ctx, j)
 						killed := ctx.Err() != nil
 						cancel()
 						synctest.Wait()
@@ -94,14 +93,14 @@ func TestARunContinuesAfterAKillAtAnyWrite(t *testing.T) {
 						}
 					}
 					for _, name := range someStreams {
-						require.Equal(t, from.shown(name), to.shown(name), name)
+						require.Equal(t, from.Shown(name), to.Shown(name), name)
 					}
 				}
-				before := to.position()
+				before := to.Position()
 				again := job(to, from)
 				again.Unordered = seed%2 == 1
 				require.Zero(t, run(t, again).Events)
-				require.Equal(t, before, to.position(), "a repeated run stores nothing")
+				require.Equal(t, before, to.Position(), "a repeated run stores nothing")
 			})
 		})
 	}
@@ -111,12 +110,12 @@ func TestFollowCopiesEachChange(t *testing.T) {
 	for seed := range uint64(testenv.ByLane(1, 60)) {
 		withTwo(t, func(t *testing.T, to, from side) {
 			random := rand.New(rand.NewPCG(seed, 1))
-			from.add("a-1")
+			from.Add("a-1")
 			stop, done := make(chan struct{}), make(chan error, 1)
 			j := job(to, from)
 			j.Stop = stop
 			go func() {
-				r, err := transfer.Run(t.Context(), j)
+				r, err := runJob(t.Context(), j)
 				if err != nil {
 					err = fmt.Errorf("%w: %v", err, r.Errors)
 				}
@@ -124,16 +123,16 @@ func TestFollowCopiesEachChange(t *testing.T) {
 			}()
 			for i := range 60 {
 				if from.change(random); i%20 == 10 { // the run must outlast a lost connection
-					from.server.Cut()
-					to.server.Cut()
+					from.Server.Cut()
+					to.Server.Cut()
 				}
 				time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
 			}
-			from.add("last-1")
+			from.Add("last-1")
 			close(stop)
 			require.NoError(t, <-done, "seed %d", seed)
 			for _, name := range append([]string{"last-1"}, someStreams...) {
-				require.Equal(t, from.shown(name), to.shown(name), "%s, seed %d", name, seed)
+				require.Equal(t, from.Shown(name), to.Shown(name), "%s, seed %d", name, seed)
 			}
 		})
 	}

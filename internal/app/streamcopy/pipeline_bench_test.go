@@ -1,4 +1,4 @@
-package transfer_test
+package streamcopy_test
 
 import (
 	"context"
@@ -13,7 +13,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -78,7 +77,7 @@ func BenchmarkOrderedCopy(b *testing.B) {
 					source := streamcopy.Server{Client: connect(b, from, protocol, latency)}
 					for b.Loop() {
 						target := streamcopy.Server{Client: connect(b, start(b), protocol, latency)}
-						_, err := transfer.Run(b.Context(), transfer.Job{From: transfer.FromServer(source), To: transfer.ToServer(target)})
+						_, err := runJob(b.Context(), copyJob{From: source, To: target})
 						require.NoError(b, err)
 					}
 					b.ReportMetric(float64(b.N*shape.streams*shape.eventsOfEach)/b.Elapsed().Seconds(), "events/s")

@@ -1,4 +1,4 @@
-package transfer_test
+package streamcopy_test
 
 import (
 	"bytes"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
@@ -22,12 +21,12 @@ import (
 func TestAnEventIsTooLargeAlthoughAnotherIsLargerThroughItsMetadata(t *testing.T) {
 	for _, other := range testenv.ByLane([]string{"b-1"}, []string{"a-1", "b-1"}) {
 		withTwo(t, func(t *testing.T, to, from side) {
-			from.must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 1_100_000)}))
-			from.must(from.AppendOne(t.Context(), other, eventstore.Any, eventstore.EventData{Type: "t", Metadata: bytes.Repeat([]byte{' '}, 1_500_000)}))
-			requireRefused(t, to, func() transfer.Job { return job(to, from) }, `"a-1": `+eventstore.ErrTooLarge.Error())
+			from.Must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 1_100_000)}))
+			from.Must(from.AppendOne(t.Context(), other, eventstore.Any, eventstore.EventData{Type: "t", Metadata: bytes.Repeat([]byte{' '}, 1_500_000)}))
+			requireRefused(t, to, func() copyJob { return job(to, from) }, `"a-1": `+eventstore.ErrTooLarge.Error())
 			j := job(to, from)
 			j.Select.Exclude = []string{"a-1"}
-			from.add("c-1")
+			from.Add("c-1")
 			run(t, j)
 		})
 	}
@@ -35,26 +34,26 @@ func TestAnEventIsTooLargeAlthoughAnotherIsLargerThroughItsMetadata(t *testing.T
 
 func TestWhatAnOrdinaryUserMayNotWriteIsRefusedFirst(t *testing.T) {
 	for name, prepare := range map[string]func(t *testing.T, to, from side){
-		"events":   func(_ *testing.T, _, from side) { from.add("$keys-1") },
-		"lock out": func(_ *testing.T, _, from side) { from.add("a-2"); from.setMetadata("a-2", `{"$acl":{"$w":"hr"}}`) },
+		"events":   func(_ *testing.T, _, from side) { from.Add("$keys-1") },
+		"lock out": func(_ *testing.T, _, from side) { from.Add("a-2"); from.PutMetadata("a-2", `{"$acl":{"$w":"hr"}}`) },
 		"metadata": func(_ *testing.T, to, from side) {
-			to.put("$settings", "$settings", `{"$userStreamAcl":{"$mw":"hr"}}`)
-			from.setMetadata("a-2", `{"$maxCount":2}`)
+			to.Put("$settings", "$settings", `{"$userStreamAcl":{"$mw":"hr"}}`)
+			from.PutMetadata("a-2", `{"$maxCount":2}`)
 		},
 		"delete": func(t *testing.T, to, from side) {
-			to.put("$settings", "$settings", `{"$userStreamAcl":{"$d":"hr"}}`)
-			from.must(from.HardDelete(t.Context(), "a-2", eventstore.Any))
+			to.Put("$settings", "$settings", `{"$userStreamAcl":{"$d":"hr"}}`)
+			from.Must(from.HardDelete(t.Context(), "a-2", eventstore.Any))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTwo(t, func(t *testing.T, to, from side) {
-				user := to.addUser("app")
-				newJob := func() transfer.Job {
+				user := to.AddUser("app")
+				newJob := func() copyJob {
 					j := job(to, from)
-					j.To = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: user})
+					j.To = streamcopy.Server{Client: to.Client, Calls: user}
 					return j
 				}
-				from.add("a-1")
+				from.Add("a-1")
 				prepare(t, to, from)
 				requireRefused(t, to, newJob, "connect to the target as an admin")
 				rest := newJob()
@@ -67,11 +66,11 @@ func TestWhatAnOrdinaryUserMayNotWriteIsRefusedFirst(t *testing.T) {
 
 func TestAReadOnlyTargetIsRefusedFirst(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
-		c, err := eventstore.Connect(t.Context(), to.server.URL(), eventstore.WithDialer(to.server.Dial), eventstore.WithReadOnly())
+		from.Add("a-1")
+		c, err := eventstore.Connect(t.Context(), to.Server.URL(), eventstore.WithDialer(to.Server.Dial), eventstore.WithReadOnly())
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close()) }()
-		requireRefused(t, to, func() transfer.Job { return job(side{c, t, to.server}, from) }, "remove readOnly")
+		requireRefused(t, to, func() copyJob { return job(sideOf(t, c, to.Server), from) }, "remove readOnly")
 	})
 }
 
@@ -85,12 +84,12 @@ func TestALowLimitForAppendsIsFoundFirst(t *testing.T) {
 			t.Cleanup(func() { require.NoError(t, s.Close()) })
 			host := strings.TrimPrefix(s.HTTPURL(), "http://")
 			proxy := grpcproxy.Start(t, network.Dial, host, grpcproxy.Limits{Body: 64 << 10})
-			to, from := side{Client: dialed(t, "kurrentdb://admin:changeit@"+host+"?tls=false", proxy.Dial), t: t}, plainSide(t, "4.1")
+			to, from := sideOf(t, dialed(t, "kurrentdb://admin:changeit@"+host+"?tls=false", proxy.Dial), nil), plainSide(t, "4.1")
 			for i := range 400 {
-				from.must(from.AppendOne(t.Context(), fmt.Sprint("a-", i/300*i), eventstore.Any, eventstore.EventData{Type: "added", Data: make([]byte, 1000)}))
+				from.Must(from.AppendOne(t.Context(), fmt.Sprint("a-", i/300*i), eventstore.Any, eventstore.EventData{Type: "added", Data: make([]byte, 1000)}))
 			}
-			from.must(from.AppendOne(t.Context(), "large-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 100_000)}))
-			requireRefused(t, to, func() transfer.Job { return job(to, from) }, `"large-1": `+eventstore.ErrTooLarge.Error())
+			from.Must(from.AppendOne(t.Context(), "large-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 100_000)}))
+			requireRefused(t, to, func() copyJob { return job(to, from) }, `"large-1": `+eventstore.ErrTooLarge.Error())
 			j := job(to, from)
 			j.Select.Exclude, j.Unordered = []string{"large-1"}, unordered
 			require.EqualValues(t, 400, run(t, j).Events)

@@ -1,4 +1,4 @@
-package transfer_test
+package streamcopy_test
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/internal/testkit/restore"
 )
 
@@ -18,14 +17,14 @@ func TestFollowingEndsAfterARestoreOfTheSource(t *testing.T) {
 			p.Original.Write(t, "a-1", restore.Texts("old", 2)...)
 			p.Backup.Write(t, "a-1", restore.Texts("new", restored)...)
 			to := newSide(t, "4.1")
-			j := job(to, side{p.Client, t, p.Original.Server})
-			j.Stop, j.Groups = make(chan struct{}), false
+			j := job(to, sideOf(t, p.Client, p.Original.Server))
+			j.Stop = make(chan struct{})
 			j.OnRound = func(bool) { p.Restore() }
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			_, err := transfer.Run(ctx, j)
+			_, err := runJob(ctx, j)
 			require.ErrorIs(t, err, eventstore.ErrHistoryChanged)
-			require.Equal(t, side{p.Original.Direct, t, p.Original.Server}.shown("a-1"), to.shown("a-1"))
+			require.Equal(t, sideOf(t, p.Original.Direct, p.Original.Server).Shown("a-1"), to.Shown("a-1"))
 		})
 	}
 }

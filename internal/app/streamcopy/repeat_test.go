@@ -1,4 +1,4 @@
-package transfer_test
+package streamcopy_test
 
 import (
 	"errors"
@@ -11,7 +11,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -21,7 +20,7 @@ func TestARepeatedCopyOfACategoryHidesAnErasedKey(t *testing.T) {
 			j := job(to, from)
 			j.Select.Category, j.InUse = "person", true
 			r := run(t, j)
-			require.Equal(t, from.shown("person-7"), to.shown("person-7"))
+			require.Equal(t, from.Shown("person-7"), to.Shown("person-7"))
 			return r.Notes
 		}
 		keys := typed.StreamKeys(from.Client, "person")
@@ -35,35 +34,35 @@ func TestARepeatedCopyOfACategoryHidesAnErasedKey(t *testing.T) {
 
 func TestARepeatedRunReplacesTheMetadataThatItHasWritten(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1")
+		from.Add("a-1", "a-1")
 		for _, metadata := range []string{`{"$acl":{"$r":"bank"}}`, `{"$maxCount":1}`, `{}`} {
 			run(t, job(to, from))
-			from.setMetadata("a-1", metadata)
+			from.PutMetadata("a-1", metadata)
 		}
 		run(t, job(to, from))
-		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
+		require.Equal(t, from.Shown("a-1"), to.Shown("a-1"))
 	})
 }
 
 func TestAStreamThatTheUserMayNotReadDoesNotStopACategory(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		require.NoError(t, from.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
-		from.setMetadata(eventstore.AllStreams, `{"$acl":{"$r":"app"}}`)
-		from.setMetadata("a-1", `{"$acl":{"$r":"bank"},"$maxAge":60}`)
-		from.add("a-1", "a-2")
+		require.NoError(t, from.Server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
+		from.PutMetadata(eventstore.AllStreams, `{"$acl":{"$r":"app"}}`)
+		from.PutMetadata("a-1", `{"$acl":{"$r":"bank"},"$maxAge":60}`)
+		from.Add("a-1", "a-2")
 		j := job(to, from)
-		j.From = transfer.FromServer(streamcopy.Server{Client: from.Client, Calls: eventstore.As("app", "secret")})
+		j.From = streamcopy.Server{Client: from.Client, Calls: eventstore.As("app", "secret")}
 		j.Select.Category, j.InUse = "a", true
-		r, err := transfer.Run(t.Context(), j)
+		r, err := runJob(t.Context(), j)
 		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 		require.ErrorIs(t, errors.Join(r.Errors...), eventstore.ErrAccessDenied)
-		require.Equal(t, from.shown("a-2"), to.shown("a-2"))
+		require.Equal(t, from.Shown("a-2"), to.Shown("a-2"))
 	})
 }
 
 func TestALongFirstRoundHasNotCaughtUp(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
+		from.Add("a-1")
 		j, stop := job(to, from), make(chan struct{})
 		var rounds []bool
 		j.Stop = stop
@@ -81,10 +80,10 @@ func TestALongFirstRoundHasNotCaughtUp(t *testing.T) {
 func TestAServerIsRecognizedOverAnotherProtocol(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := newSide(t, "23.10"), newSide(t, "23.10")
-		from.add("a-1")
+		from.Add("a-1")
 		time.Sleep(time.Second)
 		run(t, job(to, from))
-		require.False(t, streamcopy.Same(t.Context(), to.end(), from.end()))
-		require.True(t, streamcopy.Same(t.Context(), from.overGRPC().end(), from.end()))
+		require.False(t, streamcopy.Same(t.Context(), to.End(), from.End()))
+		require.True(t, streamcopy.Same(t.Context(), from.overGRPC().End(), from.End()))
 	})
 }

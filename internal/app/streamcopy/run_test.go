@@ -1,4 +1,4 @@
-package transfer_test
+package streamcopy_test
 
 import (
 	"errors"
@@ -16,125 +16,115 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
-	"github.com/goeventstore/eventstore/internal/move/transfer"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
 func TestTheOrderOfAllIsKept(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "b-1", "a-1", "a-1", "c-1", "b-1", "a-1")
+		from.Add("a-1", "b-1", "a-1", "a-1", "c-1", "b-1", "a-1")
 		run(t, job(to, from))
-		require.Len(t, to.written(), 7)
-		require.Equal(t, from.written(), to.written())
+		require.Len(t, to.Written(), 7)
+		require.Equal(t, from.Written(), to.Written())
 	})
-}
-
-// written returns the events of programs in the order of $all.
-func (s side) written() (ids []string) {
-	for r, err := range s.ReadAll(s.t.Context(), eventstore.Start, eventstore.EventTypePrefix("added"), eventstore.RawLinks()) {
-		require.NoError(s.t, err)
-		ids = append(ids, r.Event.ID.String())
-	}
-	return ids
 }
 
 func TestDeletedAndExpiredEventsDoNotReachTheTarget(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("old-1", "cut-1", "soft-1", "hard-1")
-		from.setMetadata("old-1", `{"$maxAge":5}`)
+		from.Add("old-1", "cut-1", "soft-1", "hard-1")
+		from.PutMetadata("old-1", `{"$maxAge":5}`)
 		time.Sleep(6 * time.Second)
-		from.add("old-1", "cut-1")
+		from.Add("old-1", "cut-1")
 		require.NoError(t, from.TruncateBefore(t.Context(), "cut-1", 1))
-		from.must(from.Delete(t.Context(), "soft-1", eventstore.Any))
-		from.must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
-		want := from.written()[4:]
+		from.Must(from.Delete(t.Context(), "soft-1", eventstore.Any))
+		from.Must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
+		want := from.Written()[4:]
 		_, err := from.Scavenge(t.Context())
 		require.NoError(t, err)
 
-		before, dry := to.position(), job(to, from)
+		before, dry := to.Position(), job(to, from)
 		dry.DryRun = true
 		planned := run(t, dry)
-		require.Equal(t, before, to.position(), "a dry run stores nothing")
+		require.Equal(t, before, to.Position(), "a dry run stores nothing")
 		require.Equal(t, []int64{4, 2, 2, 3}, []int64{int64(planned.Streams), int64(planned.Deleted), planned.Events, planned.Fillers})
 		require.Contains(t, planned.Notes[0], "$maxAge")
 
 		run(t, job(to, from))
-		require.Equal(t, want, to.written())
+		require.Equal(t, want, to.Written())
 		for _, name := range []string{"old-1", "cut-1", "soft-1", "hard-1"} {
-			require.Equal(t, from.shown(name), to.shown(name), name)
+			require.Equal(t, from.Shown(name), to.Shown(name), name)
 		}
 	})
 }
 
 func TestAHardDeleteAfterACopiedSoftDeleteIsCopied(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1")
-		from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
+		from.Add("a-1")
+		from.Must(from.Delete(t.Context(), "a-1", eventstore.Any))
 		run(t, job(to, from))
-		from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
+		from.Must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
 		run(t, job(to, from))
-		require.Equal(t, []string{"hard-deleted"}, to.shown("a-1"))
+		require.Equal(t, []string{"hard-deleted"}, to.Shown("a-1"))
 	})
 }
 
 func TestARunThatCannotBeCompleteWritesNothing(t *testing.T) {
 	for reason, prepare := range map[string]func(t *testing.T, to, from side){
-		"an event differs": func(_ *testing.T, to, _ side) { to.add("a-1") },
+		"an event differs": func(_ *testing.T, to, _ side) { to.Add("a-1") },
 		"an event differs between": func(t *testing.T, to, from side) { // a delete must not remove the events of others
-			to.add("a-1")
-			from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
+			to.Add("a-1")
+			from.Must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
 		},
 		"the target has additional events": func(t *testing.T, to, from side) {
 			run(t, job(to, from))
-			to.add("a-1")
+			to.Add("a-1")
 		},
 		"would make it readable again": func(t *testing.T, to, from side) {
 			run(t, job(to, from))
-			to.must(to.Delete(t.Context(), "a-1", eventstore.Any))
+			to.Must(to.Delete(t.Context(), "a-1", eventstore.Any))
 		},
 		"event 0 is deleted": func(t *testing.T, to, from side) {
 			run(t, job(to, from))
 			require.NoError(t, to.TruncateBefore(t.Context(), "a-1", 1))
 		},
-		"the stream's metadata on the target": func(_ *testing.T, to, _ side) { to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`) },
+		"the stream's metadata on the target": func(_ *testing.T, to, _ side) { to.PutMetadata("a-1", `{"$acl":{"$r":"bank"}}`) },
 		"the copy would overwrite": func(t *testing.T, to, from side) {
-			from.setMetadata("a-1", `{"$acl":{"$r":"$all"}}`)
+			from.PutMetadata("a-1", `{"$acl":{"$r":"$all"}}`)
 			run(t, job(to, from))
-			to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`)
+			to.PutMetadata("a-1", `{"$acl":{"$r":"bank"}}`)
 		},
-		"hard-deleted on the target": func(t *testing.T, to, _ side) { to.must(to.HardDelete(t.Context(), "a-1", eventstore.Any)) },
+		"hard-deleted on the target": func(t *testing.T, to, _ side) { to.Must(to.HardDelete(t.Context(), "a-1", eventstore.Any)) },
 		"are readable again": func(t *testing.T, to, from side) {
-			from.setMetadata("a-1", `{"$tb":1}`)
+			from.PutMetadata("a-1", `{"$tb":1}`)
 			run(t, job(to, from))
-			from.setMetadata("a-1", `{}`)
+			from.PutMetadata("a-1", `{}`)
 		},
 		"cannot be compared": func(t *testing.T, to, from side) {
-			to.add("a-1")
-			from.setMetadata("a-1", `{"$tb":1}`)
+			to.Add("a-1")
+			from.PutMetadata("a-1", `{"$tb":1}`)
 			_, err := from.Scavenge(t.Context())
 			require.NoError(t, err)
 		},
 		"1100001 bytes": func(t *testing.T, _, from side) {
-			from.must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 1_100_000)}))
-			from.must(from.AppendOne(t.Context(), "fits-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 300_000)}))
+			from.Must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 1_100_000)}))
+			from.Must(from.AppendOne(t.Context(), "fits-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 300_000)}))
 		},
 	} {
 		withTwo(t, func(t *testing.T, to, from side) {
-			from.add("a-1", "a-1")
+			from.Add("a-1", "a-1")
 			prepare(t, to, from)
-			from.add("b-1")
-			before := to.position()
-			r, err := transfer.Run(t.Context(), job(to, from))
+			from.Add("b-1")
+			before := to.Position()
+			r, err := runJob(t.Context(), job(to, from))
 			require.ErrorIs(t, err, streamcopy.ErrRefused, reason)
 			require.Len(t, r.Errors, 1)
 			require.ErrorContains(t, r.Errors[0], reason)
-			require.Equal(t, before, to.position(), reason)
+			require.Equal(t, before, to.Position(), reason)
 
 			rest := job(to, from)
 			rest.Select.Exclude = []string{"a-*"}
 			run(t, rest)
-			require.Equal(t, from.shown("b-1"), to.shown("b-1"))
+			require.Equal(t, from.Shown("b-1"), to.Shown("b-1"))
 		})
 	}
 }
@@ -143,14 +133,14 @@ func TestARunThatCannotBeCompleteWritesNothing(t *testing.T) {
 func TestVerificationFindsAChangedEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := newSide(t, "4.1"), newSide(t, "4.1")
-		from.add("a-1")
+		from.Add("a-1")
 		e, err := from.LastEvent(t.Context(), "a-1")
 		require.NoError(t, err)
 		j := job(to, from)
 		j.OnPlan = func(streamcopy.Report) {
-			to.must(to.AppendOne(t.Context(), "a-1", eventstore.NoStream, eventstore.EventData{ID: e.Event.ID, Type: "added", JSON: true, Data: []byte("2")}))
+			to.Must(to.AppendOne(t.Context(), "a-1", eventstore.NoStream, eventstore.EventData{ID: e.Event.ID, Type: "added", JSON: true, Data: []byte("2")}))
 		}
-		r, err := transfer.Run(t.Context(), j)
+		r, err := runJob(t.Context(), j)
 		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 		require.ErrorContains(t, errors.Join(r.Errors...), "differs")
 	})
@@ -159,33 +149,33 @@ func TestVerificationFindsAChangedEvent(t *testing.T) {
 // An append of a killed run arrives after the next run has read the target.
 func TestEventsThatArriveDuringARunAreStoredOnce(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1", "a-1", "a-1", "a-1")
+		from.Add("a-1", "a-1", "a-1", "a-1", "a-1")
 		first, err := from.ReadEvent(t.Context(), "a-1", eventstore.Start)
 		require.NoError(t, err)
 		j := job(to, from)
 		j.OnPlan = func(streamcopy.Report) {
 			e := first.Event
-			to.must(to.AppendOne(t.Context(), "a-1", eventstore.NoStream, eventstore.EventData{ID: e.ID, Type: e.Type, JSON: true, Data: e.Data}))
+			to.Must(to.AppendOne(t.Context(), "a-1", eventstore.NoStream, eventstore.EventData{ID: e.ID, Type: e.Type, JSON: true, Data: e.Data}))
 		}
 		run(t, j)
-		require.Equal(t, from.written(), to.written())
+		require.Equal(t, from.Written(), to.Written())
 	})
 }
 
 func TestAScavengeDuringARunIsAnError(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		from.add("a-1", "a-1", "a-1")
+		from.Add("a-1", "a-1", "a-1")
 		j := job(to, from)
 		j.OnPlan = func(streamcopy.Report) {
-			from.setMetadata("a-1", `{"$tb":2}`)
+			from.PutMetadata("a-1", `{"$tb":2}`)
 			_, err := from.Scavenge(t.Context())
 			require.NoError(t, err)
 		}
-		r, err := transfer.Run(t.Context(), j)
+		r, err := runJob(t.Context(), j)
 		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 		require.ErrorContains(t, errors.Join(r.Errors...), "event 0 was removed")
 		run(t, job(to, from))
-		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
+		require.Equal(t, from.Shown("a-1"), to.Shown("a-1"))
 	})
 }
 
@@ -197,10 +187,10 @@ func TestAnEventThatAllLacksIsAnError(t *testing.T) {
 			require.NoError(t, err)
 			event := func() eventstore.EventData { return eventstore.JSONEvent("added", 1) }
 			require.NoError(t, tx.Write(t.Context(), []eventstore.EventData{event(), event(), event()}))
-			from.must(tx.Commit(t.Context()))
+			from.Must(tx.Commit(t.Context()))
 			time.Sleep(time.Second)
-			from.add("b-1")
-			from.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			from.Add("b-1")
+			from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 				var page pb.ReadAllEventsCompleted
 				if f.Command != messages.ReadAllEventsForwardCompleted || proto.Unmarshal(f.Body, &page) != nil {
 					return eventstoretest.Pass
@@ -209,7 +199,7 @@ func TestAnEventThatAllLacksIsAnError(t *testing.T) {
 				body, _ := proto.Marshal(&page)
 				return eventstoretest.Replace(f.Command, body)
 			})
-			r, err := transfer.Run(t.Context(), job(to, from))
+			r, err := runJob(t.Context(), job(to, from))
 			require.ErrorIs(t, err, streamcopy.ErrRefused)
 			require.ErrorContains(t, errors.Join(r.Errors...), fmt.Sprint("event ", number, " is missing"))
 		})
@@ -219,16 +209,16 @@ func TestAnEventThatAllLacksIsAnError(t *testing.T) {
 func TestARunEndsWhenTheTargetDoesNotReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := newSide(t, "4.1"), newSide(t, "4.1")
-		from.add("a-1")
+		from.Add("a-1")
 		var lost atomic.Int64
-		to.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		to.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 			if f.Command == messages.WriteEvents {
 				lost.Add(1)
 				return eventstoretest.Drop
 			}
 			return eventstoretest.Pass
 		})
-		_, err := transfer.Run(t.Context(), job(to, from))
+		_, err := runJob(t.Context(), job(to, from))
 		require.Error(t, err)
 		require.Positive(t, lost.Load())
 	})
@@ -236,35 +226,35 @@ func TestARunEndsWhenTheTargetDoesNotReply(t *testing.T) {
 
 func TestAStreamThatHasMovedIsNotDeleted(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		require.NoError(t, to.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
-		from.add("a-1", "a-2", "a-3", "a-4", "a-4")
-		from.setMetadata("a-4", `{"$tb":1}`)
+		require.NoError(t, to.Server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
+		from.Add("a-1", "a-2", "a-3", "a-4", "a-4")
+		from.PutMetadata("a-4", `{"$tb":1}`)
 		var want [][]string
 		for range 2 {
 			for _, user := range []eventstore.CallOption{eventstore.As("app", "secret"), nil} { // app may not read $all
 				j := job(to, from)
-				j.To, j.Select.Category, j.InUse = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: user}), "a", true
+				j.To, j.Select.Category, j.InUse = streamcopy.Server{Client: to.Client, Calls: user}, "a", true
 				require.Equal(t, 4, run(t, j).Streams)
 			}
 			if want == nil {
-				require.Equal(t, from.shown("a-4"), to.shown("a-4"))
-				to.add("a-3")
-				want = [][]string{to.shown("a-1"), to.shown("a-2"), to.shown("a-3")}
-				from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
-				from.must(from.HardDelete(t.Context(), "a-2", eventstore.Any))
+				require.Equal(t, from.Shown("a-4"), to.Shown("a-4"))
+				to.Add("a-3")
+				want = [][]string{to.Shown("a-1"), to.Shown("a-2"), to.Shown("a-3")}
+				from.Must(from.Delete(t.Context(), "a-1", eventstore.Any))
+				from.Must(from.HardDelete(t.Context(), "a-2", eventstore.Any))
 			}
 		}
-		require.Equal(t, want, [][]string{to.shown("a-1"), to.shown("a-2"), to.shown("a-3")})
+		require.Equal(t, want, [][]string{to.Shown("a-1"), to.Shown("a-2"), to.Shown("a-3")})
 	})
 }
 
 func TestTheStreamsOfTheServerAreLeftOutWithANote(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		_, err := transfer.Run(t.Context(), job(to, from))
+		_, err := runJob(t.Context(), job(to, from))
 		require.ErrorIs(t, err, streamcopy.ErrNothing)
-		require.NoError(t, from.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
+		require.NoError(t, from.Server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
 		require.NoError(t, from.SetSystemSettings(t.Context(), eventstore.SystemSettings{UserStreams: &eventstore.ACL{Read: []string{"app"}}}))
-		from.add("a-1")
+		from.Add("a-1")
 		synctest.Wait()
 		j := job(to, from)
 		j.AcceptAccess = true
