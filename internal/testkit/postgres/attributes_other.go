@@ -8,5 +8,5 @@ import (
 )
 
 func attributes(string) (*syscall.SysProcAttr, error) {
-	return nil, errors.New("the tests start PostgreSQL only on Unix: unset GOEVENTSTORE_TEST_POSTGRES to skip them")
+	return nil, errors.New("the tests start PostgreSQL only on Unix")
 }

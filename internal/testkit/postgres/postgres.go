@@ -1,4 +1,4 @@
-// Package postgres starts PostgreSQL for tests and benchmarks. It needs initdb, in PATH or where Debian installs it.
+// Package postgres starts PostgreSQL for tests and benchmarks. It needs postgres, in PATH or where Debian installs it.
 // It has no driver, so every module can use it.
 package postgres
 
@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,13 +32,20 @@ type Server struct {
 	in         io.Closer // ends the server when it is closed, also when this process ends
 }
 
-// Need skips the test unless the variable testenv.Postgres is set. Then the test fails if PostgreSQL is not installed.
+// Need skips the test if PostgreSQL is not installed. The variable testenv.Postgres overrides that: with 0 the test is always
+// skipped, and with 1 it fails without PostgreSQL.
 func Need(tb testing.TB) {
 	tb.Helper()
-	if testenv.Postgres.Get() == "" {
-		tb.Skipf("NOT TESTED: install PostgreSQL and set %s=1, as .ci/run does", testenv.Postgres)
+	wanted := testenv.Postgres.Get()
+	if wanted == "0" {
+		tb.Skipf("NOT TESTED: %s is 0", testenv.Postgres)
 	}
-	if _, err := programs(); err != nil {
+	_, err := programs()
+	switch {
+	case err == nil:
+	case wanted == "":
+		tb.Skipf("NOT TESTED: %v", err)
+	default:
 		tb.Fatal(err)
 	}
 }
@@ -142,15 +150,19 @@ func (s *Server) Stop() error {
 	return errors.Join(s.in.Close(), s.cmd.Wait(), os.RemoveAll(s.folder))
 }
 
-// programs returns the folder of the initdb in PATH, or else that of the newest version that Debian has installed.
+// programs returns the folder of the postgres in PATH, or else that of the newest version that Debian has installed. It does not
+// look for initdb, because some packages of the client have that without the server.
 func programs() (string, error) {
-	if path, err := exec.LookPath("initdb"); err == nil {
+	if runtime.GOOS == "windows" {
+		return "", errors.New("the tests start PostgreSQL only on Unix")
+	}
+	if path, err := exec.LookPath("postgres"); err == nil {
 		path, err = filepath.EvalSymlinks(path) // the other programs may have no links
 		return filepath.Dir(path), err
 	}
-	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
+	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	if err != nil || len(found) == 0 {
-		return "", errors.New("PostgreSQL is not installed: install the Debian package postgresql, or put initdb into PATH")
+		return "", errors.New("PostgreSQL is not installed: install the Debian package postgresql, or put the program postgres into PATH")
 	}
 	version := func(path string) int {
 		n, _ := strconv.Atoi(strings.Split(path, "/")[4])

@@ -35,7 +35,7 @@ const (
 	ClusterControl Variable = "GOEVENTSTORE_TEST_CLUSTER_CTL"
 	// Full selects the full lane: long tests run too, and other tests use more events, seeds and faults.
 	Full Variable = "GOEVENTSTORE_TEST_FULL"
-	// Postgres makes the tests that start PostgreSQL run. Otherwise they are skipped.
+	// Postgres is 1 if the tests that start PostgreSQL must fail without it, and 0 to skip them. Otherwise they run if it is installed.
 	Postgres Variable = "GOEVENTSTORE_TEST_POSTGRES"
 	// Proxies makes the test that starts nginx and HAProxy run. Otherwise it is skipped.
 	Proxies Variable = "GOEVENTSTORE_TEST_PROXIES"

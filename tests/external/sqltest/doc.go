@@ -1,3 +1,3 @@
 // Package sqltest tests the stores for SQL with real databases: SQLite, which is linked into the test, and PostgreSQL,
-// which the tests start. Without PostgreSQL its tests are skipped, or fail in CI.
+// which the tests start. Without PostgreSQL its tests are skipped, or fail in CI. The tests of pgxstore alone are in that package.
 package sqltest
