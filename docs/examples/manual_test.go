@@ -84,16 +84,24 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	}
 }
 
-// The manual for users is the README and all of docs, except for the pages for maintainers.
+// The limit covers all pages, so that moving a text to the maintainers' pages gains nothing.
 func TestTheManualStaysShort(t *testing.T) {
-	size := len(page(t, "../README.md"))
+	size := 0
 	for _, name := range pages(t) {
-		if !strings.HasPrefix(name, "../") && !strings.HasPrefix(name, "maintainers/") {
-			size += len(page(t, name))
-		}
+		size += len(strings.ReplaceAll(page(t, name), "\r\n", "\n"))
 	}
 	t.Logf("%d bytes", size)
-	require.LessOrEqual(t, size, 375_000, "bytes in the manual; move rare cases to doc comments or docs/maintainers")
+	require.LessOrEqual(t, size, 660<<10, "bytes in all pages; delete what repeats the code, a test or another page")
+}
+
+// Whatever a user needs belongs on a page for users. Only the index and CONTRIBUTING.md lead to the others.
+func TestPagesForUsersDoNotLinkToThoseForMaintainers(t *testing.T) {
+	link := regexp.MustCompile(`\]\([^)]*maintainers/[^)]*\)`)
+	for _, name := range pages(t) {
+		if name != "README.md" && name != "../CONTRIBUTING.md" && !strings.HasPrefix(name, "maintainers/") {
+			require.Empty(t, link.FindAllString(page(t, name), -1), name)
+		}
+	}
 }
 
 // The program of the README is on its first screen, and prints what its comment says.
