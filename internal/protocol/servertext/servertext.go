@@ -57,7 +57,7 @@ func IsFailureOfNode(text string) bool {
 }
 
 // CannotCheckLogin reports whether a node could not check credentials, as when the user's record has another login name.
-// Over TCP that is NotAuthenticated. See TestUserEvents in docs/maintainers/real-servers.md.
+// Over TCP that is NotAuthenticated. See TestUserEvents in tests/conformance.
 func CannotCheckLogin(text string) bool { return text == "Internal server error" }
 
 // KnowsNoLeader matches "No leader info available in response". See Statuses.
