@@ -101,6 +101,7 @@ func TestInvalidProjectionsAreNotSent(t *testing.T) {
 	require.Empty(t, sent())
 }
 
+// A change fails before it is sent if the server would ignore a part of it, or apply it to another projection.
 func TestWhatAnOlderServerWouldIgnoreOrMisread(t *testing.T) {
 	ctx := t.Context()
 	a, sent := acceptingServer(t, "26.0.3")

@@ -242,8 +242,9 @@ func play(t *testing.T, seed uint64, begin func(t *testing.T) *run) (counts map[
 	return counts, wrong
 }
 
-// Three processes store events in two scopes, while connections break, validations are late, callers give up, and
-// processes restart. The environment variable SEEDS is the number of runs, and SEED selects one.
+// Each event is accepted after exactly the events that are stored before it. Three processes store events in two scopes, while
+// connections break, validations are late, callers give up, and processes restart. The environment variable SEEDS is the number
+// of runs, and SEED selects one.
 func TestRandomRequests(t *testing.T) {
 	playAll(t, 10, func(t *testing.T) *run { t.Helper(); r, _ := oneServer(t); return r })
 }

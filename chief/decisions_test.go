@@ -203,8 +203,8 @@ func TestDecisionsOnADeletedStream(t *testing.T) {
 	})
 }
 
-// The backup has 10. The process has added 1000 since then, and another one adds 5 to the restored stream. So both streams
-// have the same length.
+// After a restore, a decision uses the stored events, or the call fails. The backup has 10. The process has added 1000 since
+// then, and another one adds 5 to the restored stream. So both streams have the same length.
 func TestDecisionsAfterARestore(t *testing.T) {
 	for _, moment := range []string{"before the call", "while it decides", "while it appends"} {
 		t.Run(moment, func(t *testing.T) {

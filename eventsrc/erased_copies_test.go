@@ -331,6 +331,7 @@ var wardWrites = map[string]func(context.Context, *ward, any) error{
 	},
 }
 
+// With a tracked context, data that was read before an erasure is never stored under a new key.
 func TestTrackKeysCoversEachReadAndWrite(t *testing.T) {
 	for name, read := range wardReads {
 		withWards(t, name, func(t *testing.T, w *ward) {

@@ -187,6 +187,7 @@ func (h *hotKey) otherWriter([]eventstore.EventData) (int, error) {
 	return 0, err
 }
 
+// Each caller of a round that fails gets its true result.
 func TestARoundThatFails(t *testing.T) {
 	unknown := &eventstore.OpError{Op: "append", Unknown: true, Err: eventstore.ErrTimeout}
 	storing := func(n int, err error) func(*hotKey, []eventstore.EventData) (int, error) {

@@ -53,8 +53,8 @@ func TestTheIndexOfAnEmptyStream(t *testing.T) {
 	})
 }
 
-// The process is killed before or after each call of a rebuild, while events are written. The next process completes the
-// rebuild. The server checks what searches see at each moment.
+// Searches see one complete generation, also after a crash. The process is killed before or after each call of a rebuild, while
+// events are written. The next process completes the rebuild. The server checks what searches see at each moment.
 func TestCrashesAtEveryPointOfARebuild(t *testing.T) {
 	for _, call := range []string{
 		"generations", "load search/1", "write 1", "save", "create", "write 2", "switch", "remove", "delete",

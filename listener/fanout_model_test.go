@@ -420,9 +420,9 @@ func unlessStopped(err error) error {
 	return err
 }
 
-// Random plans attach and close consumers with every overflow policy, write events, cut connections, and stop and
-// start the fan-out. Each consumer must receive what its model predicts. The environment variable SEEDS is the number
-// of seeds, with 5 runs each. SEED runs only one.
+// A fan-out reports every event that it drops. Random plans attach and close consumers with every overflow policy, write
+// events, cut connections, and stop and start the fan-out. Each consumer must receive what its model predicts. The environment
+// variable SEEDS is the number of seeds, with 5 runs each. SEED runs only one.
 func TestAFanoutFollowsItsModel(t *testing.T) {
 	set := func(name, value string) {
 		f := flag.Lookup(name)

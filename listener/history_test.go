@@ -108,6 +108,7 @@ func TestARestoreIsNoticedAfterARestart(t *testing.T) {
 	}
 }
 
+// After a restore, a listener ends with an error instead of silently skipping events.
 func TestARestoreIsNoticedWhileTheListenerRuns(t *testing.T) {
 	for source, cfg := range sources {
 		for _, kind := range []string{"plain", "parallel", "batch", "tx", "fan-out"} {

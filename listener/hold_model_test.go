@@ -158,6 +158,7 @@ func playPoison(t *testing.T, seed uint64, policy listener.Policy) (got, want ma
 	return got, want, mostHeld
 }
 
+// Held keys end as in a run without faults, through kills, freezes, restores and resets.
 func TestHeldKeysEndAsInACleanRun(t *testing.T) {
 	t.Parallel()
 	for seed := range faultnet.Seeds(t, testenv.ByLane(3, 63)) {

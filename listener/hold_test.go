@@ -152,6 +152,7 @@ func TestAHeldKeyWaitsAndIsRetriedInOrder(t *testing.T) {
 	})
 }
 
+// A fix can be deployed beside an instance that holds keys.
 func TestAStandbyGetsATurnAtHeldEvents(t *testing.T) {
 	eachKindHolding(t, func(t *testing.T, c *eventstore.Client, instance func(*orders) *listener.Listener) {
 		writeTypes(t, c, "order-1", "bad", "paid")

@@ -54,6 +54,7 @@ func TestALeaseIsReclaimedAfterACrash(t *testing.T) {
 	}
 }
 
+// A listener reclaims only its first lease.
 func TestTwoRunningInstancesWithOneOwnerChangePlacesOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		var log locked.Text

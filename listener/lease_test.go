@@ -134,6 +134,7 @@ func newInstance(t *testing.T, c *eventstore.Client, owner string) *instance {
 	return i
 }
 
+// Of several listeners that share a lease, exactly one runs.
 func TestOneOfManyInstancesWorks(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 0, 10)

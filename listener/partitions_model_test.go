@@ -24,9 +24,10 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// A rolling deployment gives a listener partitions. Under load its instances join, leave, hang and die, their transactions conflict
-// and lose replies, some events need a later release, and an operator pauses, replays, resets and restores. Each row lists the
-// events of its key, so it shows a loss, a repetition and a wrong order.
+// Partitions stay exact, in order and evenly shared. A rolling deployment gives a listener partitions. Under load its instances
+// join, leave, hang and die, their transactions conflict and lose replies, some events need a later release, and an operator
+// pauses, replays, resets and restores. Each row lists the events of its key, so it shows a loss, a repetition and a wrong
+// order.
 //
 // SEEDS is the number of seeds, and SEED runs only one. A seed fixes the plan, but not how goroutines interleave.
 func TestPartitionsUnderFire(t *testing.T) {

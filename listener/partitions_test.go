@@ -175,6 +175,7 @@ func (m *team) clear(context.Context, *txData) error {
 	return nil
 }
 
+// Only the partitions of an instance that comes or goes move.
 func TestPartitionsAreHandedOverInARollingDeployment(t *testing.T) {
 	eachTeam(t, func(t *testing.T, m *team) {
 		m.cfg.Partitions = 8
@@ -479,6 +480,7 @@ func TestMemoryStaysBoundedBehindAStuckPartition(t *testing.T) {
 	})
 }
 
+// An idle instance renews no lease of a partition.
 func TestAnIdleInstanceWritesNoMoreWithPartitions(t *testing.T) {
 	writes := func(n int) (count int) {
 		withTeam(t, "plain", func(t *testing.T, m *team) {

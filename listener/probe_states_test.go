@@ -282,7 +282,8 @@ var probedStates = map[string]func(*testing.T, *replicas){
 	},
 }
 
-// The fast lane has each state with one source, and for the other sources the states in which they differ most.
+// Every instance gives the same answers about the read model. The fast lane has each state with one source, and for the other
+// sources the states in which they differ most.
 func TestEachInstanceKnowsTheReadModel(t *testing.T) {
 	for protocol, version := range map[string]string{"TCP": "", "gRPC": "26.1"} {
 		for name, source := range probedSources() {

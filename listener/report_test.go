@@ -37,6 +37,7 @@ func startReporter(t *testing.T, c *eventstore.Client, cfg listener.Config, h li
 
 func handleNothing(context.Context, eventstore.ResolvedEvent) error { return nil }
 
+// A report never causes another report, even among listeners that follow $all.
 func TestIdleListenersReportNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Projections: true})).Client(t)

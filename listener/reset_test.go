@@ -48,6 +48,7 @@ func (p projected) emit(number int, version string) {
 	require.NoError(p.t, err)
 }
 
+// When a stream of links starts over, the listener stops, so that it applies no event twice.
 func TestAResetStopsAListener(t *testing.T) {
 	for projection, stream := range map[string]string{"$by_category": "$ce-account", "$by_event_type": "$et-written"} {
 		for _, kind := range []string{"plain", "parallel", "batch", "tx", "fan-out", "filter"} {

@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
+// A listener never saves over a checkpoint that has moved back, but continues from there.
 func TestASaveNeverCoversAnOlderCheckpoint(t *testing.T) {
 	for _, parallel := range []int{1, 4} {
 		bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {

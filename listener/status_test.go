@@ -24,7 +24,8 @@ func requireFigures(t *testing.T, l *listener.Listener, lag int, behind time.Dur
 	require.Equal(t, behind, s.Behind, "behind")
 }
 
-// The handler fails for an event that is 3 s old, more events are written, and then the handler works again.
+// Lag and Behind are 0 when a listener has caught up. The handler fails for an event that is 3 s old, more events are written,
+// and then the handler works again.
 func TestTheFiguresOfEachKind(t *testing.T) {
 	for name, kind := range kinds {
 		for _, stream := range []string{"s", eventstore.AllStreams} {

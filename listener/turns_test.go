@@ -18,6 +18,7 @@ func failingWith(err error) listener.Handler {
 	return func(context.Context, eventstore.ResolvedEvent) error { return err }
 }
 
+// A fix can be deployed beside an instance that is stuck.
 func TestAStuckInstanceLetsAStandbyTry(t *testing.T) {
 	for kind := range kinds {
 		for name, failure := range map[string]error{"poison": errors.New("poison"), "outage": listener.ErrStoreUnavailable} {

@@ -160,6 +160,7 @@ func TestAPanicOfPickAmongOtherEventsLosesNone(t *testing.T) {
 	}
 }
 
+// An event is given up only if it fails alone.
 func TestATransactionThatIsTooLargeBlamesNoEvent(t *testing.T) {
 	for name, tooLarge := range map[string]error{"as a failure": errors.New("out of locks"), "as an outage": listener.ErrStoreUnavailable} {
 		t.Run(name, func(t *testing.T) {

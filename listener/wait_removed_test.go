@@ -46,6 +46,7 @@ var removals = map[string]func(ctx context.Context, c *eventstore.Client, stream
 	},
 }
 
+// WaitFor never mistakes a removed event for one that was handled.
 func TestWaitForTellsTheTruthAfterARemoval(t *testing.T) {
 	for _, tc := range []struct{ followed, shortened string }{
 		{"account-1", "account-1"}, {"$ce-account", "account-1"}, {"$ce-account", "$ce-account"}, {"$et-a", "$et-a"},
@@ -195,6 +196,7 @@ func TestAListenerRemembersItsLastEvents(t *testing.T) {
 	})
 }
 
+// WaitFor never mistakes a lost failure record for success.
 func TestWaitForASkippedEventWhoseRecordIsGone(t *testing.T) {
 	for how, remove := range removals {
 		t.Run(how, func(t *testing.T) {

@@ -225,6 +225,7 @@ func TestCredentialLimits(t *testing.T) {
 	require.Empty(t, f.Body)
 }
 
+// IDs change their byte order only in guid.go.
 func TestGUIDOrder(t *testing.T) {
 	// The wire has 00112233 4455 6677 8899aabbccddeeff, and servers display 33221100-5544-7766-8899-aabbccddeeff.
 	wire := unhex(t, "00112233445566778899aabbccddeeff")

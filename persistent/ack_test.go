@@ -160,6 +160,7 @@ func TestNacks(t *testing.T) {
 	})
 }
 
+// A message is acked or nacked only once.
 func TestAnswersAreGivenOnce(t *testing.T) {
 	runScript(t, func(p *scripted.Peer) {
 		id := confirmJoin(t, p)

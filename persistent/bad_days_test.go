@@ -296,6 +296,7 @@ func (day badDay) compare(t *testing.T, s setup) {
 	require.LessOrEqual(t, got.sum(), fixed.sum()*5/2+day.workers*day.handlers)
 }
 
+// On a bad day, a worker parks and repeats about as few good messages as with a fixed window of 10.
 func TestABadDayIsNotMuchWorseThanWithAFixedWindow(t *testing.T) {
 	const ms, s = time.Millisecond, time.Second
 	troubles := map[string]badDay{

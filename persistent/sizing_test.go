@@ -159,6 +159,7 @@ func (o *outcome) busy(l load) float64 {
 	return float64(sum) / float64(to.Sub(from)) / float64(l.handlers*max(l.workers, 1))
 }
 
+// A worker changes its window only while no handler has a message within its timeout, so the change repeats no message.
 func TestTheDefaultsKeepHandlersBusyAndRepeatNothing(t *testing.T) {
 	const ms, s = time.Millisecond, time.Second
 	for _, takes := range testenv.ByLane([]time.Duration{ms, 20 * s}, []time.Duration{ms, 10 * ms, 100 * ms, s, 2 * s, 4 * s, 10 * s, 20 * s}) {

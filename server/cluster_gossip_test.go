@@ -8,8 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The newer states are those of leader-killed-later in the recordings of 20.10 to 23.10. The Python client refuses a
-// gossip with two leaders, even if one is dead.
+// From 20.10 on, gossip shows a dead leader as Unknown once there is a new one. The newer states are those of
+// leader-killed-later in the recordings of 20.10 to 23.10. The Python client refuses a gossip with two leaders, even if one is
+// dead.
 func TestGossipHasOneLeaderAfterTheLeaderWasKilled(t *testing.T) {
 	for name, dead := range map[string]string{"4.1": "Master", "20.10": "Unknown", "26.1": "Unknown"} {
 		t.Run(name, func(t *testing.T) {

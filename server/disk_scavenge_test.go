@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// The first scavenge cannot write the new file and says so. The second finds no more events to remove, and still removes
-// their bytes.
+// After a scavenge, neither the file nor a new backup has the removed bytes. The first scavenge cannot write the new file and
+// says so. The second finds no more events to remove, and still removes their bytes.
 func TestAScavengeRemovesTheBytesFromTheFile(t *testing.T) {
 	folder, secret := t.TempDir(), []byte("erase me")
 	path := filepath.Join(folder, store.DiskFile)

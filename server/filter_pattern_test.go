@@ -107,6 +107,7 @@ func TestAGroupWithSlowMatchesLosesNothingBetweenItsTurns(t *testing.T) {
 	})
 }
 
+// Slow matches yield to other requests.
 func TestSlowMatchesEndAPageEarly(t *testing.T) {
 	p := speaking(t, Dialect{Filtered: true}).peer(t)
 	p.ofTypes(slowType, slowType, slowType)

@@ -41,6 +41,7 @@ func TestStoppedProjectionsCatchUpWhenTheyAreEnabled(t *testing.T) {
 	})
 }
 
+// A stopped projection misses no event and writes no link twice.
 func TestAStoppedProjectionMissesNoEventAfterARestart(t *testing.T) {
 	for name, stopped := range map[string]bool{"never enabled": true, "disabled": false} {
 		t.Run(name, func(t *testing.T) {

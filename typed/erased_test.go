@@ -76,6 +76,7 @@ func TestWhichKeysAreChecked(t *testing.T) {
 	}
 }
 
+// New data is encrypted with the key that was checked, so that a later erasure covers it.
 func TestAnErasureRightAfterTheCheckCoversTheNewEvent(t *testing.T) {
 	keys := &watchedKeys{Keys: typed.MemoryKeys()}
 	events := customerEvents.Personal(keys)

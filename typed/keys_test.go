@@ -23,6 +23,7 @@ func sealedWith(t *testing.T, keys typed.Keys) eventstore.ResolvedEvent {
 	return eventstore.ResolvedEvent{Event: &eventstore.Event{Type: d.Type, JSON: true, Data: d.Data}}
 }
 
+// With StreamKeys, only a key that was erased makes data look erased.
 func TestAMissingKeyIsNotAnErasedKey(t *testing.T) {
 	for name, wrap := range map[string]func(typed.Keys) typed.Keys{
 		"direct":       func(k typed.Keys) typed.Keys { return k },
@@ -108,7 +109,7 @@ func TestEraseOnAFollowerErases(t *testing.T) {
 	})
 }
 
-// A leader that is cut off still answers reads, and cannot know whether there is a key.
+// Erase either erases or fails. A leader that is cut off still answers reads, and cannot know whether there is a key.
 func TestEraseOnALeaderThatIsCutOffFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory())

@@ -98,7 +98,8 @@ func (d *database) restore(t *testing.T, folder string, meanwhile func(*eventsto
 	d.listener.Store(next.listener.Load())
 }
 
-// The new events have positions that the shards had passed before the restore.
+// After a restore, each shard continues at a checkpoint of the backup. The new events have positions that the shards had passed
+// before the restore.
 func TestNoEventIsLeftOutAfterARestore(t *testing.T) {
 	for name, test := range map[string]struct {
 		age   time.Duration // of the backup

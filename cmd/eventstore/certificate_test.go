@@ -28,6 +28,7 @@ func writeCertificate(t *testing.T, cert, key string) *tls.Config {
 	return trusting
 }
 
+// Long-running programs serve a renewed certificate, and the previous one while the files are being replaced.
 func TestCommandsServeARenewedCertificate(t *testing.T) {
 	t.Parallel()
 	srv, err := server.Start(server.Config{})

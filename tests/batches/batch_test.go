@@ -238,7 +238,7 @@ func TestEventsWithNewIDsShareARequest(t *testing.T) {
 	}
 }
 
-// The password changes twice while appends are pending and a stream is read.
+// A password change fails no call. The password changes twice while appends are pending and a stream is read.
 func TestPendingCallsOutliveAPassword(t *testing.T) {
 	for _, batches := range []bool{false, true} {
 		record(t, server.Dialect41(), func(t *testing.T, r *recorder) {

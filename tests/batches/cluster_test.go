@@ -19,7 +19,8 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// Ten appends take one round trip if they are pipelined, two in batches, and ten if each waits for the one before.
+// By default, a cluster that can store part of an append gets no batches. Ten appends take one round trip if they are
+// pipelined, two in batches, and ten if each waits for the one before.
 func TestWhichClustersGetBatches(t *testing.T) {
 	const pipelined, inBatches, oneAtATime = 1, 2, 10
 	follower := func(s *eventstoretest.ClusterServer) string { return s.NodeURL(s.Followers()[0]) }

@@ -37,7 +37,8 @@ func (r *recorder) cutBatch(keep int, others string) {
 	})
 }
 
-// The batch has the appends "b", "c d" and "e". A result is the number of the first event, or "no" or "maybe" for an error.
+// Each append of a batch that is partially stored gets its true result. The batch has the appends "b", "c d" and "e". A result
+// is the number of the first event, or "no" or "maybe" for an error.
 func TestABatchThatIsStoredInPart(t *testing.T) {
 	for name, test := range map[string]struct {
 		exact, unreadable bool

@@ -33,9 +33,9 @@ func listened(ctx context.Context, c *es.Client, cfg listener.Config) events {
 	}
 }
 
-// The limits are for a new client, with hooks, that reads 100,000 events of 256 bytes. Over gRPC, a call gets 16 MiB in a round trip,
-// and each further call needs one more to confirm the node.
-// Over TCP, the window has room for 2,048 events.
+// A catch-up takes few round trips. The limits are for a new client, with hooks, that reads 100,000 events of 256 bytes. Over
+// gRPC, a call gets 16 MiB in a round trip, and each further call needs one more to confirm the node. Over TCP, the window has
+// room for 2,048 events.
 func TestRoundTripsOfACatchUp(t *testing.T) {
 	const n, overTCP = 100_000, 55
 	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {

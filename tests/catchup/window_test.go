@@ -100,6 +100,7 @@ func TestWhenTheServerClosesAConnectionWithPendingPages(t *testing.T) {
 	}
 }
 
+// The pages of all readers together stay below the server's send threshold, above which it would close the connection.
 func TestReadersKeepTheConnectionWhenEventsGrowTo4KB(t *testing.T) {
 	const small, larger = 3000, 4000
 	inWorld(t, server.Dialect2310(), func(t *testing.T, w *world) {

@@ -190,6 +190,7 @@ func requireGivenUp(t *testing.T, err error) {
 	require.ErrorContains(t, err, fmt.Sprintf("takes too long on %.100q", endless))
 }
 
+// A match that exceeds the time limit ends its reader, and neither skips nor delivers the event.
 func TestACatastrophicPatternEndsItsReader(t *testing.T) {
 	onKinds(t, "tcp grpc", func(t *testing.T, kind string) {
 		c := patternClient(t, kind, "a")

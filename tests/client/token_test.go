@@ -162,6 +162,7 @@ func callsWithOptions(ctx context.Context, c *eventstore.Client) []callWithOptio
 	}
 }
 
+// A call sends only its own token, and no error or log message contains it.
 func TestEachCallSendsOnlyItsOwnToken(t *testing.T) {
 	s := newTokenServer(t)
 	c := s.connect(t, hostOf(s.URL))
@@ -273,6 +274,7 @@ func TestAnInvalidTokenOfACall(t *testing.T) {
 	require.NoError(t, c.Authenticate(t.Context(), eventstore.AsToken(strings.Repeat("good", 4<<10))), "the longest token")
 }
 
+// Without TLS, a token is not sent to another machine.
 func TestTheTokenOfACallNeedsTLS(t *testing.T) {
 	s := newTokenServer(t)
 	toServer := eventstore.WithDialer(func(ctx context.Context, network, _ string) (net.Conn, error) {

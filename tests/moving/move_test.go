@@ -25,6 +25,7 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
+// After a move exits with code 0, users and groups see the same data on both servers.
 func TestMove(t *testing.T) {
 	for seed := range faultnet.Seeds(t, testenv.ByLane(fastSeeds, fullSeeds)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

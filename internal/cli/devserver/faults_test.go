@@ -22,6 +22,7 @@ func (f fixture) indexed(c *eventstore.Client) []string {
 	return f.types(c, eventstore.AllStreams, eventstore.StreamPrefix("$idx-ce-order"))
 }
 
+// A reset deletes the data and ends every fault, but keeps the addresses.
 func TestResetDeletesEverythingAndEndsAllFaults(t *testing.T) {
 	for name, cfg := range setups {
 		run(t, name, cfg, func(t *testing.T, f fixture) {

@@ -293,6 +293,7 @@ func filterOf(context pb.Filter_FilterContext, kind pb.Filter_FilterType, data .
 	return &pb.Filter{Context: &context, Type: &kind, Data: data}
 }
 
+// The gateway replies as a TCP server does. In particular, a page is never short without an error.
 func TestRepliesAreThoseOfTCP(t *testing.T) {
 	t.Parallel()
 	for name, in := range map[string]func(*testing.T, func(*world)){

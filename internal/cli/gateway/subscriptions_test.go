@@ -63,6 +63,7 @@ func skipping(call *editedCall) editor {
 	}
 }
 
+// One subscription never closes a connection of the gateway, and the events that it misses are logged.
 func TestRemovedEventsCostNoConnection(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -176,6 +176,7 @@ func TestOtherSitesAreRefused(t *testing.T) {
 	require.Equal(t, http.StatusBadRequest, v.send("POST sign-in", "user", strings.Repeat("x", maxBody)).Code)
 }
 
+// Each request uses only the credentials of its session.
 func TestEachRequestHasTheRightsOfItsUser(t *testing.T) {
 	overBoth(t, func(t *testing.T, v *visitor) {
 		v.write("secret", eventstore.JSONEvent("t", 1))

@@ -28,6 +28,7 @@ func refuseAsEnvoy(p *grpcproxy.Proxy, code rpc.Code, message string, passed int
 	})
 }
 
+// A proxy's refusal says nothing about a stream or a user.
 func TestNoStatusOfEnvoyMakesADeletedStreamLookNew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -25,6 +25,7 @@ func asksForAnIndex(o *rpcpb.ReadRequest_Options) bool {
 	return slices.ContainsFunc(o.GetFilter().GetStreams().GetPrefixes(), func(p string) bool { return p != "a-" })
 }
 
+// An index is read only on nodes from 26.1 on, and the bridge checks that for each request.
 func TestAnIndexIsNotReadOnANodeThatSkipsEntries(t *testing.T) {
 	t.Parallel()
 	const reason = "before 26.1, whose indexes skip events"
@@ -119,7 +120,8 @@ func TestAReadOfAnIndexEndsOnAnOlderNode(t *testing.T) {
 	})
 }
 
-// An index can hide events after a scavenge, and the client cannot always notice that.
+// A filter uses an index only if it names one. An index can hide events after a scavenge, and the client cannot always notice
+// that.
 func TestACategoryUsesNoIndex(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -45,6 +45,7 @@ func (w *world) startReplacement(t *testing.T) string {
 	return addr
 }
 
+// Once the node is marked as unverified, no new call returns data or changes anything until a probe has verified it.
 func TestNoCallOutrunsTheProbe(t *testing.T) {
 	t.Parallel()
 	for name, do := range operations {

@@ -23,6 +23,7 @@ import (
 // ownCall is the size of an event that does not share its call with another one.
 const ownCall = 270_000
 
+// The read loop of the bridge never waits for one call.
 func TestReadsPassTheAppendsBehindASilentCall(t *testing.T) {
 	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {

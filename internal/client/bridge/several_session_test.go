@@ -77,6 +77,7 @@ func TestAppendSessionStoresAllOrNothing(t *testing.T) {
 	})
 }
 
+// No expected version is ignored: either the server checks it, or the call fails.
 func TestAppendStreamsSendsOnlyWhatTheServerCanDo(t *testing.T) {
 	t.Parallel()
 	requests := map[string]func() []es.StreamAppend{
@@ -133,7 +134,8 @@ func TestAppendStreamsSendsOnlyWhatTheServerCanDo(t *testing.T) {
 	}
 }
 
-// The client loses a reply, and its next connection has a node with other features.
+// An append to several streams is stored once. The client loses a reply, and its next connection has a node with other
+// features.
 func TestAppendStreamsAfterALostReplyDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	plain := func() []es.StreamAppend { return []es.StreamAppend{part("a", es.Any, 2), part("b", es.NoStream, 1)} }
