@@ -22,7 +22,7 @@ func isConnectionString(s string) bool {
 }
 
 // netKey is a key of a connection string of the .NET client. It is translated to a key of this client, or it has no
-// effect here. note is the reason for that, and is also in docs/maintainers/client-mappings.md.
+// effect here. note is the reason for that, and is also in docs/reference/client-mappings.md.
 type netKey struct {
 	name  string
 	key   string                         // of this client

@@ -39,7 +39,7 @@ func escapeOnce(s string) string {
 	return strings.ReplaceAll(url.QueryEscape(s), "+", "%20")
 }
 
-// officialKey is a key of the official clients. docs/maintainers/client-mappings.md lists them, which a test compares.
+// officialKey is a key of the official clients. docs/reference/client-mappings.md lists them, which a test compares.
 type officialKey struct {
 	name     string
 	key      string                         // of this client; "" if there is none

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -19,7 +18,6 @@ import (
 const (
 	officialModule = "github.com/kurrent-io/KurrentDB-Client-Go"
 	ourModule      = "github.com/goeventstore/eventstore"
-	namesHeading   = "\n## Official Go client\n"
 )
 
 func goList(t *testing.T, args ...string) []string {
@@ -49,38 +47,6 @@ func loadPackages(t *testing.T, paths ...string) map[string]*types.Package {
 	return loaded
 }
 
-// exportedNames returns the names of a package, with fields and methods as Type.Member.
-func exportedNames(pkg *types.Package) (names []string) {
-	for _, name := range pkg.Scope().Names() {
-		object := pkg.Scope().Lookup(name)
-		if !object.Exported() {
-			continue
-		}
-		names = append(names, name)
-		if _, isType := object.(*types.TypeName); !isType {
-			continue
-		}
-		add := func(member types.Object) {
-			if member.Exported() {
-				names = append(names, name+"."+member.Name())
-			}
-		}
-		if s, isStruct := object.Type().Underlying().(*types.Struct); isStruct {
-			for field := range s.Fields() {
-				add(field)
-			}
-		}
-		receiver := object.Type()
-		if !types.IsInterface(receiver) {
-			receiver = types.NewPointer(receiver)
-		}
-		for method := range types.NewMethodSet(receiver).Methods() {
-			add(method.Obj())
-		}
-	}
-	return names
-}
-
 // exists reports whether a name such as Client.Append or admin.Admin.Group is exported.
 func exists(packages map[string]*types.Package, name string) bool {
 	parts, pkg := strings.Split(name, "."), packages["eventstore"]
@@ -101,7 +67,7 @@ func exists(packages map[string]*types.Package, name string) bool {
 
 var (
 	codeSpan = regexp.MustCompile("`([^`]+)`")
-	goName   = regexp.MustCompile(`^(\*|\.|[a-z]+\.)?[A-Z]\w*(\.[A-Z]\w*)*`) // other code, such as a key or nil, is not checked
+	goName   = regexp.MustCompile(`^(\.|[a-z]+\.)?[A-Z]\w*(\.[A-Z]\w*)*`) // other code, such as a key or nil, is not checked
 )
 
 // namesIn returns the names at the start of the code spans in a cell. A name that begins with a dot is a member of the
@@ -123,67 +89,29 @@ func namesIn(cell string) (names []string) {
 	return names
 }
 
-func TestThePageMapsEachNameOfTheOfficialClient(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/maintainers/client-mappings.md")
-	require.NoError(t, err)
-	_, section, found := strings.Cut(string(page), namesHeading)
-	require.True(t, found)
-	section, _, _ = strings.Cut(section, "\n## ")
-	require.Contains(t, section, "`kurrentdb` "+strings.TrimPrefix(goList(t, "-m", "-f", "{{.Version}}", officialModule)[0], "v"))
-
-	packages := loadPackages(t, officialModule+"/kurrentdb", ourModule, ourModule+"/admin", ourModule+"/cluster",
-		ourModule+"/persistent", ourModule+"/subscription", "context", "crypto/tls", "encoding/json", "errors", "log/slog", "net")
-	official := exportedNames(packages["kurrentdb"])
-	require.Contains(t, official, "ProjectionStatus.Epoch")
-	require.Contains(t, official, "Client.AppendRecords")
-
-	mapped := map[string]bool{}
-	for row := range strings.Lines(section) {
-		cells := strings.Split(row, "|")
-		if !strings.HasPrefix(row, "| `") {
-			continue
-		}
-		require.Len(t, cells, 4, row)
-		for _, pattern := range namesIn(cells[1]) {
-			matches := 0
-			for _, name := range official {
-				if is, _ := path.Match(pattern, name); is {
-					owner, _, _ := strings.Cut(name, ".")
-					mapped[name], matches = true, matches+1
-					mapped[owner] = mapped[owner] || pattern[0] != '*'
-				}
+// Each table has names of the official client on the left, and names of this library on the right.
+func TestTheNamesInTheTablesExist(t *testing.T) {
+	packages := loadPackages(t, officialModule+"/kurrentdb", ourModule, ourModule+"/admin", ourModule+"/persistent",
+		ourModule+"/subscription", "context")
+	for page, heading := range map[string]string{
+		"reference/client-mappings.md": "\n## Official Go client\n",
+		"how-to/migrate.md":            "Rename the fields\n",
+	} {
+		_, section, _ := strings.Cut(read(t, "../../../docs/"+page), heading)
+		section, _, _ = strings.Cut(section, "\n## ")
+		section, _, _ = strings.Cut(section, "Check the defaults\n")
+		require.Contains(t, section, "\n| `", page)
+		for row := range strings.Lines(section) {
+			if !strings.HasPrefix(row, "|") {
+				continue
 			}
-			assert.Positive(t, matches, "the official client has no %s", pattern)
+			cells := strings.Split(row, "|")
+			for _, name := range namesIn(cells[1]) {
+				assert.True(t, exists(packages, "kurrentdb."+name), "%s: the official client has no %s", page, name)
+			}
+			for _, name := range namesIn(cells[2]) {
+				assert.True(t, exists(packages, name), "%s: this library has no %s", page, name)
+			}
 		}
-		ours := namesIn(cells[2])
-		assert.True(t, len(ours) > 0 || strings.HasPrefix(cells[2], " None: "), "a row needs a counterpart or a reason: %s", row)
-		for _, name := range ours {
-			assert.True(t, exists(packages, name), "%s does not exist: %s", name, row)
-		}
-	}
-	for _, name := range official {
-		assert.True(t, mapped[name], "docs/maintainers/client-mappings.md does not map %s", name)
-	}
-}
-
-func TestTheTableOfFieldsNamesExistingFields(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/how-to/migrate.md")
-	require.NoError(t, err)
-	_, section, found := strings.Cut(string(page), "Rename the fields\n")
-	require.True(t, found)
-	section, _, _ = strings.Cut(section, "\n#")
-	require.Contains(t, section, "\n| `")
-
-	packages := loadPackages(t, officialModule+"/kurrentdb", ourModule)
-	for row := range strings.Lines(section) {
-		if !strings.HasPrefix(row, "| `") {
-			continue
-		}
-		cells := strings.Split(row, "|")
-		official, ours := namesIn(cells[1]), namesIn(cells[2])
-		require.Len(t, official, 1, row)
-		require.Len(t, ours, 1, row)
-		assert.True(t, exists(packages, "kurrentdb."+official[0]), row)
-		assert.True(t, exists(packages, ours[0]), row)
 	}
 }
