@@ -3,7 +3,6 @@ package container
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -225,20 +224,16 @@ func TestEachSupportedSettingHasAnEffect(t *testing.T) {
 	}
 }
 
-func TestTheManualHasTheTable(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/maintainers/container.md")
+// The program prints the names that it ignores or refuses, but only the manual lists those that it supports.
+func TestTheManualHasTheSupportedSettings(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/how-to/container.md")
 	require.NoError(t, err)
-	effects := map[string]effect{"Supported": supported, "Ignored": ignored, "Refused": refused, "Refused with TLS": refusedIfSecure}
-	documented, want := make(map[string]effect), make(map[string]effect)
-	for _, cells := range regexp.MustCompile(`(?m)^\| (.*?) \| (Supported|Ignored|Refused|Refused with TLS) \|`).FindAllStringSubmatch(string(text), -1) {
-		for _, name := range regexp.MustCompile(`[A-Z][A-Z_*]+`).FindAllString(cells[1], -1) {
-			documented[name] = effects[cells[2]]
-		}
-	}
 	for _, r := range table {
+		if r.effect != supported {
+			continue
+		}
 		for name := range strings.FieldsSeq(r.names) {
-			want[name] = r.effect
+			require.Contains(t, string(page), "`"+name+"`")
 		}
 	}
-	require.Equal(t, want, documented)
 }
