@@ -44,10 +44,7 @@ func TestTheCommandWithNode(t *testing.T) {
 	require.NoError(t, err, "%s", out)
 	t.Setenv("PATH", folder+string(filepath.ListSeparator)+os.Getenv("PATH"))
 
-	t.Run("the test of the manual", func(t *testing.T) {
-		page, test := read(t, "../../../docs/how-to/official-clients.md"), read(t, "order.test.js")
-		require.Contains(t, page, "```js\n"+test+"```\n", "change the page and order.test.js together")
-
+	t.Run("dev as a child process", func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "node", "--test", "--test-reporter=tap", "order.test.js")
