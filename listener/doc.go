@@ -63,6 +63,7 @@
 //   - The error of one partition ends Run. One that retries an event without limit moves to the next instance about once a minute,
 //     and a new instance gets those with a problem first, because it may have the fix. An instance whose lag has grown for two
 //     minutes, or that has not reached the event store for that long, leaves its partitions to healthy instances for ten minutes.
+//     So a key that is too slow everywhere can leave one instance with all the work for a while.
 //   - Each instance calls OnInit when Run starts, one instance at a time, and again if it recreates the partitions after a reset.
 //     It is not called when a partition moves.
 //   - OnCaughtUp is called when the last of this instance's partitions catches up. [Listener.CatchUp] covers all instances.
@@ -90,4 +91,8 @@
 // server has a different event in that place, and [ErrBeyondEnd] if it has none yet. To recover, correct the read model
 // and use Store.Save to save a checkpoint from before the change. A custom store must use [CheckpointID] for the check
 // to work across restarts.
+//
+// Run also returns ErrHistoryChanged after the projection that writes the followed stream was reset. Across a restart, that too
+// needs a checkpoint with an ID. A stream of links that was only truncated or deleted does not stop the listener. An idempotent
+// handler needs no rebuild after such a reset, only the checkpoint eventstore.Start.
 package listener

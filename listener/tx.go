@@ -126,9 +126,8 @@ func AfterCommit(ctx context.Context, f func()) { aftercommit.Register(ctx, f) }
 //	})
 //
 // The active instance commits nothing from its old checkpoint afterwards. It starts over at once, or after about a second if it is
-// idle in another process, and forgets its held and skipped events. Queries see a partial read model until it has caught up;
-// see [Listener.CatchUp]. Within that second, its WaitFor still confirms the events from before. With partitions it is up to
-// three seconds.
+// idle in another process, and forgets its held and skipped events. With partitions that takes up to three seconds. Queries see a
+// partial read model until it has caught up; see [Listener.CatchUp], and "False confirmations" at [Listener.WaitFor].
 //
 // Reset stops all partitions first and then removes them, so the next run may have another [Config.Partitions]. If its process
 // crashes in between, they wait until Reset is called again.

@@ -36,14 +36,28 @@ import (
 // then also matches [ErrHeld].
 //
 // If the listener has skipped or parked the event, or an earlier event of the same stream since the write, the error is
-// [ErrGivenUp] until ReplayFailed has handled that event. A client that reads from a lagging follower can miss this, in
-// which case WaitFor returns nil.
+// [ErrGivenUp] until ReplayFailed has handled that event.
 //
 // Truncation, $maxCount, $maxAge, a delete or a scavenge can remove the event, its link or its failure record. A
 // listener remembers the last 4,096 events that it has handled or given up on, and WaitFor answers correctly for those.
 // For any other removed event it returns [ErrUnconfirmed] within 16 s, which also matches eventstore.ErrEventNotFound
-// or [eventstore.ErrStreamDeleted] if the event itself is missing. WaitFor does not notice if an earlier event of the
-// write was removed, or if an event was hidden when the listener passed it and has been restored since.
+// or [eventstore.ErrStreamDeleted] if the event itself is missing. A listener on $all or an index receives deleted events
+// until a scavenge, so WaitFor can still confirm one that is among the last 4,096, unless ReplayFailed has ever run. If
+// failure records were removed before ReplayFailed handled them, all events from before the removal are unconfirmed.
+// In a shared [RetryThenPark] stream, that includes records that another listener has replayed.
+//
+// # False confirmations
+//
+// In these cases WaitFor returns nil although the read model lacks an event:
+//
+//   - An earlier event of the same write was removed before the listener read it. Only the named event is confirmed.
+//   - The event or its link was hidden when the listener passed it but is readable again, for example after Undelete.
+//   - Store.Save has moved the checkpoint past the event.
+//   - The store has lost the commit in a failover, or another process has called [Reset], and the listener has not noticed
+//     that yet. It usually does within a few seconds, and then handles the event again.
+//   - The event was skipped or parked, and the client reads from a follower that does not have the failure record yet.
+//   - The failure stream lost records, ReplayFailed ran, and the stream's metadata was then replaced or deleted. That erases
+//     the key "failuresLostUntil", in which ReplayFailed notes the loss.
 //
 // # Waiting from another process
 //
