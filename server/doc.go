@@ -12,7 +12,7 @@
 //
 // A [Server] listens on a TCP port and an HTTP port. The HTTP port serves gRPC as well as the HTTP API for users,
 // projections, persistent subscriptions and streams. Clients see the same data and positions whichever protocol they
-// use. The official clients of other languages can connect too, as described in docs/how-to/official-clients.md.
+// use. The official clients of other languages can connect too, as described in docs/how-to/test-server.md.
 //
 // # Storage
 //
@@ -23,8 +23,8 @@
 //
 // A [Dialect] selects the version of a real server to emulate, from 3.9.3 to 26.1. The default is 4.1. Over gRPC,
 // [Dialect260] and [Dialect261] behave like KurrentDB, and all other dialects behave like EventStoreDB 23.10.
-// docs/maintainers/embedded-server.md says which dialects were compared with recordings of real servers, and
-// docs/maintainers/server-differences.md lists the deliberate differences.
+// docs/reference/embedded-server.md says which dialects were compared with recordings of real servers, and
+// docs/reference/server-differences.md lists the deliberate differences.
 //
 // # Clusters
 //

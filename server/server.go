@@ -49,9 +49,9 @@ type Config struct {
 	ProjectionsStopped bool
 	// MaxAppendSize limits the size of an append over gRPC, in bytes, like the real server's option. It does not apply
 	// to TCP. [Dialect260] and later count the data, metadata and types of the events, and allow a limit of up to 256 MiB.
-	// Older dialects count only the data, and allow up to 16 MiB minus 10,000 bytes. Zero means 1 MiB, except from
-	// Dialect260 on, where it leaves only the embedded server's own limits, which always apply: 64 MiB, or 32 MiB for a
-	// multi-stream append.
+	// Older dialects count only the data, except as described at [ParseDialect], and allow up to 16 MiB minus 10,000 bytes.
+	// Zero means 1 MiB, except from Dialect260 on, where it leaves only the embedded server's own limits, which always
+	// apply: 64 MiB, or 32 MiB for a multi-stream append.
 	MaxAppendSize int
 	// MaxAppendEventSize limits the size of an event over gRPC and HTTP, in bytes. It needs [Dialect260] or later. It
 	// must not exceed 16 MiB or MaxAppendSize, and defaults to the smaller of the two.

@@ -24,7 +24,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
-// exportVersion is the version of the format that export writes. docs/maintainers/moving-data.md describes it.
+// exportVersion is the version of the format that export writes. docs/reference/moving-data.md describes it.
 const exportVersion = 1
 
 // exportHeader is the first line of an export file.

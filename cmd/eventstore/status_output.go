@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/cli/health"
 )
 
-// statusJSON is the report for monitoring. docs/how-to/incidents.md and docs/maintainers/cli.md list its keys.
+// statusJSON is the report for monitoring. docs/reference/cli.md lists its keys.
 type statusJSON struct {
 	Time     time.Time        `json:"time"`
 	Problems int              `json:"problems"`

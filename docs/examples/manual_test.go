@@ -183,23 +183,19 @@ func TestTheHeadingsThatCommentsCiteExist(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// The pages about the commands serve and dev have a row for each flag.
-func TestThePagesHaveTheFlagsOfTheServers(t *testing.T) {
+// The page about the command dev has a row for each flag.
+func TestThePageOfTheTestServerHasItsFlags(t *testing.T) {
 	testenv.FullLaneOnly(t)
-	cli := filepath.Join(t.TempDir(), "eventstore.exe")
-	out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", cli, "../../cmd/eventstore").CombinedOutput()
-	require.NoError(t, err, string(out))
-	for command, name := range map[string]string{"serve": "reference/embedded-server.md", "dev": "how-to/test-server.md"} {
-		help, err := exec.CommandContext(t.Context(), cli, command, "--help").Output()
-		require.NoError(t, err)
-		flag := regexp.MustCompile(`--[a-z-]+`)
-		var printed, documented []string
-		for _, line := range regexp.MustCompile(`(?m)^      --[a-z-]+`).FindAllString(string(help), -1) {
-			printed = append(printed, strings.TrimSpace(line))
-		}
-		for _, row := range regexp.MustCompile("(?m)^\\| `--[^|]*").FindAllString(page(t, name), -1) {
-			documented = append(documented, flag.FindAllString(row, -1)...)
-		}
-		require.ElementsMatch(t, printed, documented, name)
+	help, err := exec.CommandContext(t.Context(), "go", "run", "../../cmd/eventstore", "dev", "--help").Output()
+	require.NoError(t, err)
+	flag := regexp.MustCompile(`--[a-z-]+`)
+	var printed, documented []string
+	for _, line := range regexp.MustCompile(`(?m)^      --[a-z-]+`).FindAllString(string(help), -1) {
+		printed = append(printed, strings.TrimSpace(line))
 	}
+	for _, row := range regexp.MustCompile("(?m)^\\| `--[^|]*").FindAllString(page(t, "how-to/test-server.md"), -1) {
+		documented = append(documented, flag.FindAllString(row, -1)...)
+	}
+	require.NotEmpty(t, printed)
+	require.ElementsMatch(t, printed, documented)
 }

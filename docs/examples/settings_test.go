@@ -2,7 +2,6 @@ package examples_test
 
 import (
 	"context"
-	"fmt"
 	"log"
 
 	"github.com/goeventstore/eventstore"
@@ -16,9 +15,4 @@ func Example_connectionStrings() {
 		log.Fatal(err)
 	}
 	_ = client.Close()
-}
-
-// The code of maintainers/style.md.
-func _(ev *eventstore.Event, err error) error {
-	return fmt.Errorf("decode %s %d@%s: %w", ev.Type, ev.Number, ev.Stream, err)
 }

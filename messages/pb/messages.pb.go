@@ -3293,7 +3293,7 @@ type CreatePersistentSubscription struct {
 	CheckpointMinCount *int32 `protobuf:"varint,14,opt,name=checkpoint_min_count,json=checkpointMinCount" json:"checkpoint_min_count,omitempty"`
 	// 0 means unlimited. Required.
 	SubscriberMaxCount *int32 `protobuf:"varint,15,opt,name=subscriber_max_count,json=subscriberMaxCount" json:"subscriber_max_count,omitempty"`
-	// RoundRobin, DispatchToSingle, Pinned or, from server 21.10 on, PinnedByCorrelation.
+	// RoundRobin, DispatchToSingle, Pinned or, from server 20.6 on, PinnedByCorrelation.
 	NamedConsumerStrategy *string `protobuf:"bytes,16,opt,name=named_consumer_strategy,json=namedConsumerStrategy" json:"named_consumer_strategy,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache

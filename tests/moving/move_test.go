@@ -296,7 +296,7 @@ func (r *run) advisedDryRun() error {
 var softDeleteAdvice = regexp.MustCompile(`copy ("[^"]+"): .*soft-delete the stream on the target`)
 
 // followAdvice makes a dry run. If the source or a file has lost the last event that the target has of a stream, the command
-// cannot compare the two. Then followAdvice deletes the stream on the target, as docs/maintainers/moving-data.md says.
+// cannot compare the two. Then followAdvice deletes the stream on the target, as the error advises.
 func (r *run) followAdvice() error {
 	err := r.advisedDryRun()
 	if err == nil || !r.plan.scavenges && r.plan.way != byFile {

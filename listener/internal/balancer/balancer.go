@@ -1,6 +1,6 @@
 // Package balancer decides which partitions of a listener run in this process, and starts and ends their runners.
 //
-//   - It only advises. If two instances run the same partition, its lease and the check of its state keep the rows right.
+//   - Its decisions are hints. If two instances run the same partition, its lease and the check of its state keep the rows right.
 //   - An instance acts only on what its own seat said before it read the others. So of two that decide at the same time, one sees
 //     the other.
 //   - One instance, the lookout, reads all seats. While nothing changes, the others read only its seat.
