@@ -38,9 +38,9 @@ func TestEachEventTakesEffectOnceInARollingDeployment(t *testing.T) {
 		_, err := tx.Exec(ctx, `SELECT pg_terminate_backend(pg_backend_pid())`)
 		return err
 	}
-	start := func() (l *listener.Listener, stop func()) {
+	start := func(store *pgxstore.Store) (l *listener.Listener, stop func()) {
 		cfg := listener.Config{Name: checkpoint, Stream: eventstore.AllStreams, Where: eventstore.Category("account"), LeaseTTL: 3 * time.Second}
-		l, err := listener.NewTx(client, cfg, openStore(t, openPool(t, d.source)), handle)
+		l, err := listener.NewTx(client, cfg, store, handle)
 		require.NoError(t, err)
 		runCtx, endRun := context.WithCancel(ctx)
 		var running sync.WaitGroup
@@ -54,9 +54,9 @@ func TestEachEventTakesEffectOnceInARollingDeployment(t *testing.T) {
 	}
 
 	var want []int64
-	_, stopOlder := start()
+	_, stopOlder := start(d.store)
 	for range rounds {
-		newer, stopNewer := start()
+		newer, stopNewer := start(openStore(t, openPool(t, d.source)))
 		for range eventsPerRound {
 			_, err := client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent("deposited", fmt.Sprint(len(want))))
 			require.NoError(t, err)
