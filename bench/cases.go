@@ -13,11 +13,7 @@ const (
 	traced   = "eventstore+otel"
 	peer     = "gesclient"
 	official = "official"
-	frames   = "l0" // counts the frames of replies
-	decoded  = "l1" // also encodes requests and decodes replies
 )
-
-var contenders = []string{library, peer, frames, decoded}
 
 // benchCase is a case with its load.
 type benchCase struct {
@@ -40,7 +36,7 @@ func (c *benchCase) contenders() []string {
 	if c.task.GRPC {
 		return []string{library, official}
 	}
-	return contenders
+	return []string{library, peer}
 }
 
 func appends(inFlight int) contend.Task { return contend.Task{InFlight: inFlight, Size: 256} }

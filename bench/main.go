@@ -1,4 +1,4 @@
-// Command bench compares this library with another client, and with the limits of any client:
+// Command bench compares this library with other clients:
 //
 //	go run -C bench .                               # all cases, as a table
 //	go run -C bench . -case append128 -rounds 3     # one case
@@ -49,16 +49,8 @@ const (
 )
 
 var roles = map[string]func() error{
-	roleContender: func() error { return contend.Main(connect) },
+	roleContender: func() error { return contend.Main(newLibrary) },
 	roleServer:    serve,
-}
-
-// connect returns the load of a contender that is part of this program.
-func connect(t *contend.Task) (contend.Load, error) {
-	if t.Contender == library || t.Contender == traced {
-		return newLibrary(t)
-	}
-	return newLimit(t)
 }
 
 type options struct {

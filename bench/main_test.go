@@ -39,7 +39,7 @@ func TestEveryContenderDoesEveryCase(t *testing.T) {
 	require.NoError(t, run([]string{"-strict", "-json", "-rounds", "1", "-time", "20ms", "-case", names}, &out, &progress))
 	var rows []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &rows))
-	require.Len(t, rows, len(chosen)*len(contenders))
+	require.Len(t, rows, 2*len(chosen))
 	for _, r := range rows {
 		if r["error"] != nil {
 			require.Equal(t, peer, r["contender"])
@@ -49,7 +49,6 @@ func TestEveryContenderDoesEveryCase(t *testing.T) {
 		require.Positive(t, r["ops_per_s"], "%v", r)
 		require.Positive(t, r["cpu_us_per_op"], "%v", r)
 		require.Contains(t, r, "allocs_per_op")
-		require.Positive(t, r["ratio_to_l1"], "%v", r)
 		require.Contains(t, r, "ratio_to_peer")
 	}
 }
@@ -98,7 +97,7 @@ func TestAContenderThatFails(t *testing.T) {
 	r := &results{
 		cases: cases[:1], server: cannedServer, loads: [2]string{"1 2 3", "4 5 6"},
 		bench: map[string]map[string]*entry{"append1": {
-			library: {rounds: took(100)}, peer: {err: errors.New("dropped")}, frames: {rounds: took(400)}, decoded: {rounds: took(200)},
+			library: {rounds: took(100)}, peer: {err: errors.New("dropped")},
 		}},
 	}
 	require.EqualError(t, r.failures(), "gesclient in append1: dropped")
@@ -112,9 +111,14 @@ func TestAContenderThatFails(t *testing.T) {
 	var rows []row
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &rows))
 	require.Nil(t, rows[0].RatioToPeer)
-	require.InDelta(t, 0.5, *rows[0].RatioToL1, 1e-9)
 	require.InDelta(t, 0.05, rows[0].AllocsPerOp, 1e-9)
 	require.Equal(t, "dropped", rows[1].Error)
+
+	r.bench["append1"][peer] = &entry{rounds: took(200)}
+	out.Reset()
+	require.NoError(t, r.json(&out))
+	require.NoError(t, json.Unmarshal([]byte(out.String()), &rows))
+	require.InDelta(t, 0.5, *rows[0].RatioToPeer, 1e-9)
 }
 
 // Each row of the case growth runs, at a small part of its size. The fast lane has the rows without a process for the

@@ -39,32 +39,30 @@ func (e *entry) spread(f figure) spread {
 	return newSpread(v)
 }
 
-// ratio divides a figure of one contender by that of another, for each round. It returns false if one of them has
-// failed.
-func (r *results) ratio(c, contender, other string, f figure) (spread, bool) {
-	a, b := r.bench[c][contender], r.bench[c][other]
-	if b == nil || a.err != nil || b.err != nil {
+// ratioToPeer divides the rate of a contender by that of the other client, for each round. It returns false if one of them
+// has failed.
+func (r *results) ratioToPeer(c *benchCase, contender string) (spread, bool) {
+	a, b := r.bench[c.name][contender], r.bench[c.name][c.contenders()[1]]
+	if a.err != nil || b.err != nil {
 		return spread{}, false
 	}
 	v := make([]float64, len(a.rounds))
 	for i := range v {
-		v[i] = f(&a.rounds[i]) / f(&b.rounds[i])
+		v[i] = rate(&a.rounds[i]) / rate(&b.rounds[i])
 	}
 	return newSpread(v), true
 }
 
-// row is the JSON of one contender in one case. A ratio is null if the other contender has failed.
+// row is the JSON of one contender in one case. The ratio is null if the peer has failed.
 type row struct {
 	Case        string      `json:"case"`
 	Contender   string      `json:"contender"`
 	OpsPerS     float64     `json:"ops_per_s"`
 	RatioToPeer *float64    `json:"ratio_to_peer"`
-	RatioToL1   *float64    `json:"ratio_to_l1"`
 	AllocsPerOp float64     `json:"allocs_per_op"`
 	CPUPerOp    float64     `json:"cpu_us_per_op"`
 	P50         float64     `json:"p50_us,omitempty"`
 	PeerRange   *[2]float64 `json:"ratio_to_peer_range,omitempty"`
-	L1Range     *[2]float64 `json:"ratio_to_l1_range,omitempty"`
 	Rounds      int         `json:"rounds"`
 	Server      string      `json:"server"`
 	Load        [2]string   `json:"load_before_and_after"`
@@ -82,8 +80,9 @@ func (r *results) json(out io.Writer) error {
 			} else {
 				w.OpsPerS, w.AllocsPerOp, w.CPUPerOp = e.spread(rate).median, e.spread(allocs).median, e.spread(cpu).median
 				w.P50 = e.spread(p50).median
-				w.RatioToPeer, w.PeerRange = r.jsonRatio(c.name, name, c.contenders()[1])
-				w.RatioToL1, w.L1Range = r.jsonRatio(c.name, name, decoded)
+				if s, ok := r.ratioToPeer(&c, name); ok {
+					w.RatioToPeer, w.PeerRange = &s.median, &[2]float64{s.low, s.high}
+				}
 			}
 			rows = append(rows, w)
 		}
@@ -100,32 +99,22 @@ func (r *results) serverOf(c *benchCase) string {
 	return r.server
 }
 
-func (r *results) jsonRatio(c, contender, other string) (median *float64, limits *[2]float64) {
-	s, ok := r.ratio(c, contender, other, rate)
-	if !ok {
-		return nil, nil
-	}
-	return &s.median, &[2]float64{s.low, s.high}
-}
-
 func (r *results) table(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprintf(w, "server: %s; load average: %s before, %s after\n\n", r.serverOf(&r.cases[0]), r.loads[0], r.loads[1])
-	_, _ = fmt.Fprintln(w, "case\tcontender\tops/s\tx peer\trange\tx l1\trange\tCPU us/op\tallocs/op\tp50 us\t")
+	_, _ = fmt.Fprintln(w, "case\tcontender\tops/s\tx peer\trange\tCPU us/op\tallocs/op\tp50 us\t")
 	for _, c := range r.cases {
 		for _, name := range c.contenders() {
 			e := r.bench[c.name][name]
 			if e.err != nil {
-				_, _ = fmt.Fprintf(w, "%s\t%s\tFAILS\t\t\t\t\t\t\t\t  %v\n", c.name, name, e.err)
+				_, _ = fmt.Fprintf(w, "%s\t%s\tFAILS\t\t\t\t\t\t  %v\n", c.name, name, e.err)
 				continue
 			}
 			_, _ = fmt.Fprintf(w, "%s\t%s\t%.0f\t", c.name, name, e.spread(rate).median)
-			for _, other := range []string{c.contenders()[1], decoded} {
-				if s, ok := r.ratio(c.name, name, other, rate); ok {
-					_, _ = fmt.Fprintf(w, "%.2f\t%.2f..%.2f\t", s.median, s.low, s.high)
-				} else {
-					_, _ = fmt.Fprint(w, "\t\t")
-				}
+			if s, ok := r.ratioToPeer(&c, name); ok {
+				_, _ = fmt.Fprintf(w, "%.2f\t%.2f..%.2f\t", s.median, s.low, s.high)
+			} else {
+				_, _ = fmt.Fprint(w, "\t\t")
 			}
 			_, _ = fmt.Fprintf(w, "%.3f\t%.3f\t", e.spread(cpu).median, e.spread(allocs).median)
 			if s := e.spread(p50); s.median > 0 {

@@ -183,7 +183,7 @@ func (b *backend) seed(ctx context.Context, t *contend.Task) error {
 		}
 		batch := make([]eventstore.EventData, min(events-n, atOnce))
 		for i := range batch {
-			batch[i] = eventstore.EventData{ID: contend.ID(n), Type: contend.EventType, JSON: true, Data: contend.Data(n, t.Size)}
+			batch[i] = eventstore.EventData{Type: contend.EventType, JSON: true, Data: contend.Data(n, t.Size)}
 			n++
 		}
 		if _, err := b.client.Append(ctx, b.stream, eventstore.Any, batch); err != nil {

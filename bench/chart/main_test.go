@@ -14,10 +14,10 @@ const tables = `   case     library  ops/s  ratio  CPU us/op
 
 server: canned
 
-    case   contender  ops/s  x peer  x l1  CPU us/op  p50 us
+    case   contender  ops/s  x peer  span  CPU us/op  p50 us
   append  eventstore   9000  123.40             2.00
   append   gesclient   1000    1.00            50.00
-  append          l1  FAILS
+  append       third  FAILS
 
      aim                  wanted
   append  allocations  at most 1

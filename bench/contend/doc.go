@@ -47,12 +47,6 @@ type Task struct {
 // EventType is the type of all events.
 const EventType = "happened"
 
-// ID returns the ID of the event with this number in a stream that is read.
-func ID(number int64) (id [16]byte) {
-	binary.BigEndian.PutUint32(id[:], uint32(number)+1)
-	return id
-}
-
 // Result is the result of a run. A contender prints it to its standard output as JSON. An operation is an append, or an
 // event that was received.
 type Result struct {
