@@ -4,11 +4,10 @@ import (
 	"bytes"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
 
 	"github.com/goeventstore/eventstore/internal/base/localcert"
-	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/base/pemfile"
 	targets "github.com/goeventstore/eventstore/internal/client/target"
 )
 
@@ -18,20 +17,8 @@ func loadCertificate(cert, key string, log *slog.Logger) (*tls.Config, error) {
 	if cert == "" {
 		return nil, nil
 	}
-	files, err := secure.NewRenewable(func(read secure.ReadFunc) (*tls.Certificate, error) {
-		certText, err := read(cert)
-		if err != nil {
-			return nil, fmt.Errorf("--tls-cert: %w", err)
-		}
-		keyText, err := read(key)
-		if err != nil {
-			return nil, fmt.Errorf("--tls-key: %w", err)
-		}
-		pair, err := tls.X509KeyPair(bytes.TrimPrefix(certText, []byte("\uFEFF")), bytes.TrimPrefix(keyText, []byte("\uFEFF")))
-		if err != nil {
-			return nil, fmt.Errorf("--tls-cert %s, --tls-key %s: %w", cert, key, err)
-		}
-		return &pair, nil
+	files, err := pemfile.NewRenewable(func(read pemfile.ReadFunc) (*tls.Certificate, error) {
+		return pemfile.KeyPair(read, pemfile.File{Setting: "--tls-cert", Path: cert}, pemfile.File{Setting: "--tls-key", Path: key})
 	})
 	if err != nil {
 		return nil, err

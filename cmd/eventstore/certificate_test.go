@@ -21,7 +21,7 @@ import (
 func writeCertificate(t *testing.T, cert, key string) *tls.Config {
 	t.Helper()
 	certText, keyText := certs.New(t, "server")
-	require.NoError(t, os.WriteFile(cert, certText, 0o600))
+	require.NoError(t, os.WriteFile(cert, certs.UTF16(certText), 0o600))               // as PowerShell saves it
 	require.NoError(t, os.WriteFile(key, append([]byte("\uFEFF"), keyText...), 0o600)) // as some editors save it
 	trusting := &tls.Config{RootCAs: x509.NewCertPool()}
 	require.True(t, trusting.RootCAs.AppendCertsFromPEM(certText))

@@ -179,7 +179,7 @@ func TestTheImageInAComposeFile(t *testing.T) {
 }
 
 func TestTheImageWithTLS(t *testing.T) {
-	cert, key := certificateOf(t, "self-signed")
+	cert, key := certificateOf(t, "UTF-16")
 	i := newImage(t, "KURRENTDB_MEM_DB=true")
 	t.Setenv("KURRENTDB_CERTIFICATE_FILE", cert)
 	t.Setenv("KURRENTDB_CERTIFICATE_PRIVATE_KEY_FILE", key)

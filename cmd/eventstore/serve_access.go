@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/pemfile"
 )
 
 // logAccess logs a connection string for official clients if there is one that allows each request. Otherwise it logs
@@ -66,8 +68,9 @@ var plainPath = regexp.MustCompile(`^[\w./:~-]+$`)
 
 // authorityFile returns the path of --tls-cert if each official client accepts it as tlsCAFile for these hosts, or "".
 // The certificate must be self-signed. It must not be a CA certificate, which the Node client refuses from a server.
+// The file must be plain PEM, because these clients do not read UTF-16, for example.
 func (s *serve) authorityFile(secure *tls.Config, hosts ...string) string {
-	if secure == nil || s.Generate {
+	if secure == nil || s.Generate || !pemfile.IsPlain(s.TLSCert) {
 		return ""
 	}
 	pair, err := secure.GetCertificate(nil)

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/certs"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
@@ -55,7 +56,11 @@ func certificateOf(t *testing.T, kind string) (cert, key string) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, issuer, private.Public(), signer)
 	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
+	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	if kind == "UTF-16" {
+		text = certs.UTF16(text)
+	}
+	require.NoError(t, os.WriteFile(cert, text, 0o600))
 	der, err = x509.MarshalPKCS8PrivateKey(private)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600))
@@ -139,6 +144,7 @@ func TestTheLogSaysWhatAConnectionStringLacks(t *testing.T) {
 		{"ca", serve{Dialect: "26.1"}, "a tlsCAFile"},
 		{"expired", serve{Dialect: "26.1"}, "a tlsCAFile"},
 		{"odd-path", serve{Dialect: "26.1"}, "a tlsCAFile"},
+		{"UTF-16", serve{Dialect: "26.1"}, "a tlsCAFile"},
 		{"issued", serve{Dialect: "4.1"}, `\?tls=false$`},
 		{"self-signed", serve{Dialect: "26.1", Cluster: 3, Advertise: "events.example"}, "reach these ports at events.example"},
 	} {

@@ -71,7 +71,7 @@ func TestServeWithTLS(t *testing.T) {
 	t.Run("wrong files", func(t *testing.T) {
 		code, _, stderr := runProgram(t, "serve", "--tls-cert", key, "--tls-key", cert, "--secure", "127.0.0.1:0")
 		require.Equal(t, exitFailed, code)
-		require.Contains(t, stderr, "--tls-cert "+key)
+		require.Contains(t, stderr, "--tls-cert: "+key+" contains a private key, but no certificate")
 	})
 }
 

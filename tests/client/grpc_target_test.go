@@ -116,7 +116,7 @@ func TestAUserCertificate(t *testing.T) {
 	for target, says := range map[string]string{
 		"tls://" + node + login: "key userCertFile requires a gRPC connection string",
 		"kurrentdb://" + node + "&userCertFile=" + file(trusted) + "&userKeyFile=" + file(keyPEM): "want a certificate and its key",
-		"kurrentdb://" + node + "&tlsCAFile=" + file([]byte("\xff\xfe-\x00")):                     "is encoded in UTF-16",
+		"kurrentdb://" + node + "&tlsCAFile=" + file([]byte("\xff\xfe-\x00")):                     "contains no certificate in PEM format",
 		"kurrentdb://" + node + "&tlsCAFile=" + file(make([]byte, 1<<20+1)):                       "is larger than 1048576 bytes",
 	} {
 		_, err := eventstore.Connect(t.Context(), target, dialer)

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/base/pemfile"
 )
 
 // managerFlags say how a command reaches the manager of a running chief serve.
@@ -41,7 +41,7 @@ func (f *managerFlags) credentials() (credentials.TransportCredentials, error) {
 	if !f.usesTLS() {
 		return insecure.NewCredentials(), nil
 	}
-	c, err := clientTLS(secure.ReadFile, pemFile{"--tls-ca", f.TLSCA}, pemFile{"--tls-cert", f.TLSCert}, pemFile{"--tls-key", f.TLSKey})
+	c, err := clientTLS(pemfile.ReadFile, pemFile("--tls-ca", f.TLSCA), pemFile("--tls-cert", f.TLSCert), pemFile("--tls-key", f.TLSKey))
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/base/pemfile"
 	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
 )
 
@@ -89,20 +89,25 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 }
 
 // collectorTLS returns the TLS for a signal such as TRACES, if the variables of OpenTelemetry name files for it. The
-// exporters would read these only once. It returns nil for files that cannot be used, which the exporters then report.
+// exporters would read these only once. For files that cannot be used, it logs the cause and returns nil, which leaves
+// them to the exporters.
 func collectorTLS(signal string, log *slog.Logger) credentials.TransportCredentials {
-	var ca, cert, key pemFile
+	var ca, cert, key pemfile.File
 	for _, prefix := range []string{"OTEL_EXPORTER_OTLP_", "OTEL_EXPORTER_OTLP_" + signal + "_"} { // the second replaces the first
-		file := func(name string) pemFile { return pemFile{prefix + name, os.Getenv(prefix + name)} }
-		if f := file("CERTIFICATE"); f.path != "" {
+		file := func(name string) pemfile.File { return pemFile(prefix+name, os.Getenv(prefix+name)) }
+		if f := file("CERTIFICATE"); f.Path != "" {
 			ca = f
 		}
-		if c, k := file("CLIENT_CERTIFICATE"), file("CLIENT_KEY"); c.path != "" && k.path != "" {
+		if c, k := file("CLIENT_CERTIFICATE"), file("CLIENT_KEY"); c.Path != "" && k.Path != "" {
 			cert, key = c, k
 		}
 	}
-	files, err := secure.NewRenewable(func(read secure.ReadFunc) (*tls.Config, error) { return clientTLS(read, ca, cert, key) })
-	if err != nil || ca.path+cert.path == "" {
+	files, err := pemfile.NewRenewable(func(read pemfile.ReadFunc) (*tls.Config, error) { return clientTLS(read, ca, cert, key) })
+	if err != nil {
+		log.Warn("cannot load the TLS files for the collector", slog.String("signal", signal), slog.Any("err", err))
+		return nil
+	}
+	if ca.Path+cert.Path == "" {
 		return nil
 	}
 	current := func() *tls.Config { return files.Current(log) }

@@ -3,7 +3,7 @@ package main
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/binary"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"unicode/utf16"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
@@ -22,7 +21,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
-	"github.com/goeventstore/eventstore/internal/base/secure"
 	"github.com/goeventstore/eventstore/internal/testkit/certs"
 )
 
@@ -177,26 +175,26 @@ func TestTheManagerOnItsOwnPort(t *testing.T) {
 
 func TestPEMFilesAsPeopleSaveThem(t *testing.T) {
 	id := newIdentity(t, "server")
-	text := id.certText + id.keyText
-	var wide []byte
-	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
-		wide = binary.LittleEndian.AppendUint16(wide, unit)
-	}
-	for name, text := range map[string]string{
-		"byte-order marks": "\ufeff" + id.certText + "\ufeff" + id.keyText,
-		"UTF-16":           string(wide),
-		"CRLF":             strings.ReplaceAll(text, "\n", "\r\n"),
-		"indented":         strings.ReplaceAll("\n"+text, "\n", "\n\n  "),
-		"no line ends":     strings.TrimSpace(id.keyText) + strings.TrimSpace(id.certText),
-		"other text":       "Bag Attributes\n  name: f\xfcr\n" + text,
-	} {
-		file := pemFile{"NAME", fileWith(t, text)}
-		pair, err := keyPair(secure.ReadFile, file, file)
-		require.NoError(t, err, name)
-		require.Equal(t, id.pair.Certificate, pair.Certificate, name)
-		_, err = file.authorities(secure.ReadFile)
-		require.NoError(t, err, name)
-	}
+	file := certs.Save(t, certs.UTF16([]byte(id.certText+id.keyText)))
+	t.Run("serve", func(t *testing.T) {
+		e := newEnvironment([]string{"CHIEF_TLS_CERT=" + file, "CHIEF_TLS_KEY=" + file, "CHIEF_TLS_CLIENT_CA=" + file, "CHIEF_TLS_MANAGER_CLIENT_CA=" + file})
+		s := readTLS(e, true)
+		require.NoError(t, e.err())
+		require.Equal(t, id.pair.Certificate, s.pair.Current(nil).Certificate)
+	})
+	t.Run("flags", func(t *testing.T) {
+		_, err := (&managerFlags{TLSCA: file, TLSCert: file, TLSKey: file}).credentials()
+		require.NoError(t, err)
+	})
+	t.Run("collector", func(t *testing.T) {
+		var out strings.Builder
+		log := slog.New(slog.NewTextHandler(&out, nil))
+		t.Setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", file)
+		require.NotNil(t, collectorTLS("TRACES", log))
+		t.Setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", id.key)
+		require.Nil(t, collectorTLS("TRACES", log))
+		require.Regexp(t, `^.*WARN.*OTLP_CERTIFICATE: .*file\.pem contains a private key.*\n$`, out.String())
+	})
 }
 
 func TestTLSSettingsThatAreNotValid(t *testing.T) {
@@ -204,10 +202,10 @@ func TestTLSSettingsThatAreNotValid(t *testing.T) {
 	for variable, want := range map[string]string{
 		"CHIEF_TLS_KEY=":                                                    "CHIEF_TLS_KEY is not set: it must be a PEM file with the private key",
 		"CHIEF_TLS_CERT=":                                                   "CHIEF_TLS_CERT is not set",
-		"CHIEF_TLS_KEY=" + id.cert:                                          "has no private key in PEM format",
+		"CHIEF_TLS_KEY=" + id.cert:                                          "contains a certificate, but no private key",
 		"CHIEF_TLS_KEY=" + id.keyText:                                       "CHIEF_TLS_KEY must be the path of a file",
 		"CHIEF_TLS_KEY=" + newIdentity(t, "other").key:                      "private key does not match",
-		"CHIEF_TLS_CERT=" + fileWith(t, string(id.pair.Leaf.Raw)):           "has no certificate in PEM format",
+		"CHIEF_TLS_CERT=" + fileWith(t, string(id.pair.Leaf.Raw)):           "is binary, not PEM",
 		"CHIEF_TLS_CLIENT_CA=" + id.cert + ".missing":                       "CHIEF_TLS_CLIENT_CA: open ",
 		"CHIEF_TLS_CLIENT_CA=" + fileWith(t, id.certText+id.certText[:100]): "is corrupt or incomplete",
 		"CHIEF_TLS_CA=" + id.cert:                                           "unknown variable CHIEF_TLS_CA",

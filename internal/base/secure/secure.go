@@ -1,5 +1,5 @@
 // Package secure provides TLS connections that can be half-closed and that work in the virtual time of
-// testing/synctest. It also reloads renewed certificate files, redacts passwords and validates bearer tokens.
+// testing/synctest. It also redacts passwords and validates bearer tokens.
 package secure
 
 import (

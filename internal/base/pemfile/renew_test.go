@@ -1,8 +1,7 @@
-package secure_test
+package pemfile_test
 
 import (
 	"bytes"
-	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"os"
@@ -15,13 +14,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/base/pemfile"
 	"github.com/goeventstore/eventstore/internal/testkit/certs"
 )
 
 // followed has the name in the certificate of two files.
 type followed struct {
-	*secure.Renewable[string]
+	*pemfile.Renewable[string]
 	loads int
 	log   bytes.Buffer
 }
@@ -30,18 +29,11 @@ func follow(t *testing.T, cert, key string) *followed {
 	t.Helper()
 	f := new(followed)
 	var err error
-	f.Renewable, err = secure.NewRenewable(func(read secure.ReadFunc) (string, error) {
+	f.Renewable, err = pemfile.NewRenewable(func(read pemfile.ReadFunc) (string, error) {
 		f.loads++
-		var texts [2][]byte
-		for i, path := range []string{cert, key} {
-			var err error
-			if texts[i], err = read(path); err != nil {
-				return "", err
-			}
-		}
-		pair, err := tls.X509KeyPair(texts[0], texts[1])
+		pair, err := pemfile.KeyPair(read, pemfile.File{Path: cert}, pemfile.File{Path: key})
 		if err != nil {
-			return "", fmt.Errorf("%s and %s: %w", cert, key, err)
+			return "", err
 		}
 		return pair.Leaf.Subject.CommonName, nil
 	})
@@ -117,6 +109,9 @@ func TestAHalfFinishedRenewalKeepsThePreviousCertificate(t *testing.T) {
 		"too large":   func(cert string, _ []byte) error { return os.Truncate(cert, 1<<20+1) },
 		"half a chain": func(cert string, text []byte) error {
 			return os.WriteFile(cert, append(text, other[:100]...), 0o600)
+		},
+		"half a chain in UTF-16": func(cert string, text []byte) error {
+			return os.WriteFile(cert, certs.UTF16(append(text, other[:100]...)), 0o600)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

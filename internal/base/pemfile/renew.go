@@ -1,4 +1,4 @@
-package secure
+package pemfile
 
 import (
 	"bytes"
@@ -24,7 +24,10 @@ func ReadFile(path string) ([]byte, error) {
 	defer f.Close() //nolint:errcheck // it was only read
 	b, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	if err == nil && len(b) > maxFileSize {
-		err = fmt.Errorf("%s is larger than %d bytes", path, maxFileSize)
+		err = fmt.Errorf("%s is larger than %d bytes: give a PEM file with only the certificates or the key that you need", path, maxFileSize)
+	}
+	if info, statErr := f.Stat(); err != nil && statErr == nil && info.IsDir() {
+		err = fmt.Errorf("%w: give the path of a file, not of a directory", err)
 	}
 	return b, err
 }
@@ -101,8 +104,8 @@ func (r *Renewable[T]) renew() (T, error) {
 	value, err := r.load(func(path string) ([]byte, error) {
 		f := r.seen[path]
 		// Package pem skips a block without an end, so a chain that is still being written would lose its last certificate.
-		if f.err == nil && bytes.Count(f.data, []byte("-----BEGIN")) > bytes.Count(f.data, []byte("-----END")) {
-			return nil, fmt.Errorf("%s is incomplete", path)
+		if f.err == nil && isUnfinished(f.data) {
+			return nil, fmt.Errorf("%s is incomplete: finish writing it", path)
 		}
 		return f.data, f.err
 	})
@@ -118,7 +121,7 @@ func (r *Renewable[T]) renew() (T, error) {
 
 func readAgain(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a regular file", path)
+		return nil, fmt.Errorf("%s is not a regular file: replace it with one", path)
 	}
 	return ReadFile(path)
 }
