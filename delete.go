@@ -127,7 +127,7 @@ func (c *Client) isGone(ctx context.Context, stream string, hard bool, o callOpt
 		return err != nil && !errors.Is(err, ErrStreamNotFound) && !errors.Is(err, ErrEventNotFound), nil
 	})
 	switch {
-	case unproven != nil && !errors.Is(unproven, ErrAccessDenied): // a user may have the right to delete, but not to write
+	case unproven != nil && !errors.Is(unproven, ErrAccessDenied): // a user may have permission to delete, but not to write
 		return false, unproven
 	case errors.Is(err, ErrStreamDeleted):
 		return true, nil

@@ -103,7 +103,7 @@ type connectError struct {
 func (e connectError) Error() string { return e.err.Error() }
 func (e connectError) Unwrap() error { return e.err }
 
-// shortened returns a text for an error message. The name of a stream can have megabytes.
+// shortened cuts a string for use in an error message. The name of a stream can have megabytes.
 func shortened(s string) string {
 	const most = 200
 	if len(s) <= most {

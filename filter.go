@@ -187,7 +187,7 @@ func (f *Filter) indexName() string {
 	return ""
 }
 
-// describe returns a text that differs between filters, and "" for nil.
+// describe returns a string that differs between filters, and "" for nil.
 func (f *Filter) describe() string {
 	if f == nil {
 		return ""

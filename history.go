@@ -166,7 +166,7 @@ func (h historyCheck) readStream(ctx context.Context, at Checkpoint, opts []Read
 	return page, err
 }
 
-// Most servers report a position in the middle of a record in the same way as a temporary failure, and with texts that
+// Most servers report a position in the middle of a record in the same way as a temporary failure, and with messages that
 // differ between versions. So a position is invalid if it is refused so many times while both ends of the log can be
 // read. The start counts because a server may keep its old records in an archive.
 const (

@@ -414,7 +414,7 @@ func (c *Client) SystemSettings(ctx context.Context, opts ...CallOption) (System
 func (c *Client) SetSystemSettings(ctx context.Context, s SystemSettings, opts ...CallOption) error {
 	data, err := json.Marshal(s)
 	if err == nil {
-		err = c.transport.WaitForAppends(ctx, "") // the new rights must not apply to them
+		err = c.transport.WaitForAppends(ctx, "") // the new permissions must not apply to them
 	}
 	if err != nil {
 		return &OpError{Op: "set settings", Stream: settingsStream, Err: err}

@@ -67,7 +67,7 @@ func (t Target) GoString() string { return fmt.Sprintf("eventstore.Target(%q)", 
 // LogValue implements [slog.LogValuer], so that a JSON handler does not log the password.
 func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
-// hideUnknownHost returns the error of connecting to the target of a text. It removes an address that was not found and
+// hideUnknownHost returns the error of connecting to the target of a connection string. It removes an address that was not found and
 // that may be a part of a password.
 func hideUnknownHost(text string, err error) error {
 	if failed := (*OpError)(nil); errors.As(err, &failed) {

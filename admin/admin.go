@@ -141,7 +141,7 @@ type request struct {
 	undecided bool // the request may have reached the server, and no reply has said what became of it
 }
 
-// segments joins texts to a path, and escapes each of them.
+// segments joins strings to a path, and escapes each of them.
 func segments(texts ...string) string {
 	var b strings.Builder
 	for _, t := range texts {

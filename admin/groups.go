@@ -139,7 +139,7 @@ type group struct {
 	Connections   int        `json:"connectionCount"`
 	Consumers     []Consumer `json:"connections"`
 
-	// Servers from 21.6 on send LastProcessed and LastKnown also as text. A text is null when there is no such event,
+	// Servers from 21.6 on send LastProcessed and LastKnown also as strings. Such a string is null when there is no such event,
 	// and the number is then 0.
 	LastProcessedText  json.RawMessage `json:"lastCheckpointedEventPosition"`
 	LastProcessedText6 json.RawMessage `json:"lastProcessedEventPosition"` // only 21.6
@@ -163,7 +163,7 @@ type settings struct {
 	Strategy        string `json:"namedConsumerStrategy"`
 }
 
-// eventNumber returns the event number that a server has sent as a number and as texts, or -1 when a text is null.
+// eventNumber returns the event number that a server has sent as a number and as strings, or -1 when a string is null.
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
 	for _, text := range texts {
 		if string(text) == "null" && g.Stream != eventstore.AllStreams {
@@ -173,7 +173,7 @@ func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
 	return number
 }
 
-// positionIn returns the position in a text such as C:12/P:12, and zero if the text has an event number or nothing.
+// positionIn returns the position in a string such as C:12/P:12, and zero if the string has an event number or nothing.
 func positionIn(text string) eventstore.Position {
 	var p eventstore.Position
 	if _, err := fmt.Sscanf(strings.Trim(text, `"`), "C:%d/P:%d", &p.Commit, &p.Prepare); err != nil {

@@ -135,7 +135,7 @@ func TestLagIsWhatIsNotAcknowledged(t *testing.T) {
 	})
 }
 
-// Servers report the positions of a group on $all as texts, and 0 for its event numbers.
+// Servers report the positions of a group on $all as strings, and 0 for its event numbers.
 func TestPositionsOfAGroupOnAll(t *testing.T) {
 	for start, want := range map[string]eventstore.Checkpoint{
 		"C:0/P:0": eventstore.Start, "C:-1/P:-1": eventstore.End, "C:9/P:7": eventstore.AtPosition(eventstore.Position{Commit: 9, Prepare: 7}),

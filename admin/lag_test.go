@@ -17,7 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// lagOf returns a text such as "7", "510+" or "510..900".
+// lagOf returns a string such as "7", "510+" or "510..900".
 func lagOf(g *admin.Group) string {
 	switch most, known := g.LagAtMost(); {
 	case !g.LagIsLowerBound():

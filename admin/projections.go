@@ -47,7 +47,7 @@ func (p *projection) toProjection() Projection {
 	return p.Projection
 }
 
-// progress is a number, or a text such as "NaN" while the server does not know it. The text becomes -1.
+// progress is a number, or a string such as "NaN" while the server does not know it. The string becomes -1.
 type progress float64
 
 func (p *progress) UnmarshalJSON(b []byte) error {

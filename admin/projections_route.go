@@ -188,7 +188,7 @@ func rpcOutcome(reply *http.Response, body []byte, hasValue bool) (status int, r
 	case rpcStatuses[s.Code] != 0:
 		return rpcStatuses[s.Code], s.Message, nil, nil
 	}
-	// Most refusals have the status Unknown, and a text that names the reply of the server's projection manager.
+	// Most refusals have the status Unknown, and a message that names the reply of the server's projection manager.
 	for name, status := range map[string]int{
 		"Conflict": http.StatusConflict, "NotFound": http.StatusNotFound, "NotAuthorized": http.StatusForbidden,
 		"OperationFailed": http.StatusInternalServerError,

@@ -13,7 +13,7 @@ import (
 )
 
 // Data that earlier versions have stored: events with a RequestID, a snapshot, and the first event after a deletion. These
-// texts never change.
+// strings never change.
 func TestStoredDataOfEarlierVersions(t *testing.T) {
 	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
 		client := srv.Client(t)
@@ -46,7 +46,7 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 	})
 }
 
-// A snapshot with checksums, and the event that replaces removed snapshots. These texts never change.
+// A snapshot with checksums, and the event that replaces removed snapshots. These strings never change.
 func TestStoredDataWithChecksums(t *testing.T) {
 	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
 		write := func(stream, eventType, data string) {

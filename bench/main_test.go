@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 // Every contender that can be built runs every case, first with the embedded server and then with the canned one. The
 // fast lane has one case of each kind, and does not build the other client.
 func TestEveryContenderDoesEveryCase(t *testing.T) {
-	t.Chdir(testenv.ByLane(t.TempDir(), ".")) // the program builds the other client only in its own folder
+	t.Chdir(testenv.ByLane(t.TempDir(), ".")) // the program builds the other client only in its own directory
 	names := testenv.ByLane("append1,async1024,read256borrowed,persistent", "")
 	chosen, err := choose(names)
 	require.NoError(t, err)

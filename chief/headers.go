@@ -35,7 +35,7 @@ func hasName(names []string, name string) bool {
 
 func isBinary(name string) bool { return strings.HasSuffix(strings.ToLower(name), "-bin") }
 
-// isPrintable reports whether gRPC can send a text as the value of a header.
+// isPrintable reports whether gRPC can send a string as the value of a header.
 func isPrintable(text string) bool {
 	return !strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c > '~' })
 }

@@ -55,7 +55,7 @@ func isReadRefusal(r *httpReply) bool {
 		return true
 	case http.StatusBadRequest, http.StatusInternalServerError: // proxies have these too
 		text := strings.ToLower(excerpt(r.body))
-		// A Go server that expects TLS replies with a text and without headers.
+		// A Go server that expects TLS replies with plain text and without headers.
 		return text != "" && !strings.Contains(text, strings.ToLower(http.StatusText(r.StatusCode))) && len(r.Header) > 0
 	default:
 		return false

@@ -42,7 +42,7 @@ func run(t *testing.T, opts ...eventstoretest.Option) *eventstoretest.Server {
 	return eventstoretest.Run(t, append(opts, eventstoretest.ForceEmbedded())...)
 }
 
-// bank is a chief.Writer in Go. A command is a text with amounts, such as "5 -3". Each amount is an event, and the state is
+// bank is a chief.Writer in Go. A command is a string with amounts, such as "5 -3". Each amount is an event, and the state is
 // the balance.
 type bank struct{}
 

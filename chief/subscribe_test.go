@@ -180,7 +180,7 @@ func TestSubscriptionsThatAreNotValid(t *testing.T) {
 	require.Equal(t, "7", r.GetRevision().GetMeta().GetEntityId())
 }
 
-// The user of the service needs rights for $all only for subscriptions to all entities.
+// The user of the service needs permissions for $all only for subscriptions to all entities.
 func TestASubscriptionWithoutRights(t *testing.T) {
 	anonymous, err := eventstore.Connect(t.Context(), strings.Replace(run(t).URL(), "admin:changeit@", "", 1))
 	require.NoError(t, err)

@@ -144,7 +144,7 @@ func readDocument(body io.Reader) ([]byte, error) {
 type dialError struct{ *net.OpError }
 
 func (e dialError) Error() string {
-	if call, ok := e.Err.(*os.SyscallError); ok { //nolint:errorlint // an error that wraps it has a text of its own
+	if call, ok := e.Err.(*os.SyscallError); ok { //nolint:errorlint // an error that wraps it has a message of its own
 		return call.Err.Error()
 	}
 	return e.Err.Error()
@@ -152,7 +152,7 @@ func (e dialError) Error() string {
 
 func (e dialError) Unwrap() error { return e.OpError }
 
-// refusedError is an ErrRefused with a text that names the cause.
+// refusedError is an ErrRefused with a message that names the cause.
 type refusedError struct {
 	text  string
 	cause error
@@ -194,7 +194,7 @@ func (g *Gossip) explainError(err error) error {
 }
 
 // speaksTLS reports whether err shows that a TLS server got plain HTTP. Such a server sends a TLS alert, and one
-// written in Go sends a text.
+// written in Go sends plain text.
 func speaksTLS(err error) bool {
 	return strings.Contains(err.Error(), `malformed HTTP response "\x15\x03`) || strings.Contains(err.Error(), "HTTP request to an HTTPS server")
 }

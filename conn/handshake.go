@@ -36,7 +36,7 @@ func (e *dialError) Unwrap() error { return e.err }
 // cause returns the text of the wrapped error without what "connect to ADDRESS" has said already. For example it makes
 // "connection refused" of "dial tcp 127.0.0.1:1113: connect: connection refused".
 func (e *dialError) cause() string {
-	op, ok := e.err.(*net.OpError) //nolint:errorlint // an error that wraps it has a text of its own
+	op, ok := e.err.(*net.OpError) //nolint:errorlint // an error that wraps it has a message of its own
 	if !ok || op.Op != "dial" {
 		return strings.ReplaceAll(e.err.Error(), ": "+e.addr+": ", ": ")
 	}
@@ -45,7 +45,7 @@ func (e *dialError) cause() string {
 
 // systemText returns the text of the operating system for an error of a socket, without the name of the system call.
 func systemText(err *net.OpError) string {
-	if call, ok := err.Err.(*os.SyscallError); ok { //nolint:errorlint // an error that wraps it has a text of its own
+	if call, ok := err.Err.(*os.SyscallError); ok { //nolint:errorlint // an error that wraps it has a message of its own
 		return call.Err.Error()
 	}
 	return err.Err.Error()
@@ -55,14 +55,14 @@ func systemText(err *net.OpError) string {
 // it makes "read: connection reset by peer" of "read tcp 127.0.0.1:5000->127.0.0.1:1113: read: connection reset by
 // peer".
 func withoutAddresses(err error) error {
-	op, ok := err.(*net.OpError) //nolint:errorlint // an error that wraps it has a text of its own
+	op, ok := err.(*net.OpError) //nolint:errorlint // an error that wraps it has a message of its own
 	if !ok {
 		return err
 	}
 	return &explainedError{op.Op + ": " + systemText(op), []error{err}}
 }
 
-// explainedError has a text that says more than the errors that it wraps.
+// explainedError has a message that says more than the errors that it wraps.
 type explainedError struct {
 	text string
 	errs []error

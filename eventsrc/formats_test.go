@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Data that earlier versions have stored. These texts never change. The values in the snapshots are not those of the
+// Data that earlier versions have stored. These strings never change. The values in the snapshots are not those of the
 // events, to show that the snapshots are used.
 func TestStoredDataOfEarlierVersions(t *testing.T) {
 	client := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
@@ -88,7 +88,7 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 }
 
 // A snapshot with the checksum of the registry, the mark of removed snapshots, and an epoch without personal data, under the
-// names for a category with "_". These texts never change.
+// names for a category with "_". These strings never change.
 func TestStoredDataWithChecksums(t *testing.T) {
 	withClient(t, func(t *testing.T, client *eventstore.Client, _ *bytes.Buffer) {
 		const id = "11111111-1111-1111-1111-111111111111"

@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// level has a text for logs and JSON, but nobody has written UnmarshalText.
+// level has a string form for logs and JSON, but nobody has written UnmarshalText.
 type level int
 
 func (level) MarshalText() ([]byte, error) { return []byte("gold"), nil }

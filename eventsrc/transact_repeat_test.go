@@ -52,7 +52,7 @@ func TestARepeatedTransactionHasTheFirstResult(t *testing.T) {
 	})
 }
 
-// The texts of this test are a stored format, and never change.
+// The strings of this test are a stored format, and never change.
 func TestTheReceiptOfATransaction(t *testing.T) {
 	const stream, text = "eventsrc_transaction-pay", `{"stored":[{"stream":"account-1","last":1},{"stream":"account-2","last":0}],"checked":["account-frozen"]}`
 	storage := eventsrc.Memory()

@@ -52,7 +52,7 @@ func (t *text) take() string {
 	return t.all.String()
 }
 
-// textIndex adds the documents of its only generation to a text.
+// textIndex adds the documents of its only generation to a [text].
 type textIndex[D any] struct {
 	feed.Index[D]
 	to *text

@@ -107,7 +107,7 @@ func TestABadFilterIsRefused(t *testing.T) {
 	})
 }
 
-// Without the right to read $all, Run and Ready return the error.
+// Without permission to read $all, Run and Ready return the error.
 func TestFanoutOfAllStreamsNeedsAccess(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		f, err := listener.NewFanout(c, listener.FanoutConfig{

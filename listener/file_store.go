@@ -75,10 +75,10 @@ func fileName(name string) string {
 
 func (s *fileStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	path := s.path(name)
-	b, err := os.ReadFile(path) // #nosec G304 -- the caller chooses the folder, and the name is escaped
+	b, err := os.ReadFile(path) // #nosec G304 -- the caller chooses the directory, and the name is escaped
 	if errors.Is(err, fs.ErrNotExist) {
 		if absolute, err := filepath.Abs(path); err == nil {
-			path = absolute // the reason may be that the program was started in another folder
+			path = absolute // the reason may be that the program was started in another directory
 		}
 		return eventstore.Checkpoint{}, fmt.Errorf("%w in %s", ErrNoCheckpoint, path)
 	}
@@ -184,7 +184,7 @@ func replaceFile(rename func() error) error {
 	}
 }
 
-// writeSynced writes content to a new temporary file in the folder of path, and returns the name of that file.
+// writeSynced writes content to a new temporary file in the directory of path, and returns the name of that file.
 func writeSynced(path, content string) (name string, err error) {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*"+tempExt)
 	if err != nil {
@@ -201,7 +201,7 @@ func writeSynced(path, content string) (name string, err error) {
 	return f.Name(), nil
 }
 
-// prepareFolder creates the folder, also after somebody has removed it. The first call removes temporary files that a crash
+// prepareFolder creates the directory, also after somebody has removed it. The first call removes temporary files that a crash
 // has left.
 func (s *fileStore) prepareFolder() error {
 	s.preparing.Lock()
@@ -225,7 +225,7 @@ func (s *fileStore) prepareFolder() error {
 	return nil
 }
 
-// makeFolder creates dir and its missing parents, and syncs each parent, so that the folder exists after a crash.
+// makeFolder creates dir and its missing parents, and syncs each parent, so that the directory exists after a crash.
 func makeFolder(dir string) error {
 	if _, err := os.Stat(dir); err == nil || !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -242,7 +242,7 @@ func makeFolder(dir string) error {
 	return syncFolder(parent)
 }
 
-// syncFolder writes the changes of a folder to the disk. Some systems do not support this, which is not an error.
+// syncFolder writes the changes of a directory to the disk. Some systems do not support this, which is not an error.
 func syncFolder(dir string) error {
 	f, err := os.Open(dir) // #nosec G304 -- see Load
 	if err != nil {

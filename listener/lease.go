@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// Leaser is a [Store] that grants leases. A lease is the exclusive right to run the listener with a given name, so you
+// Leaser is a [Store] that grants leases. A lease is the exclusive permission to run the listener with a given name, so you
 // can start several instances, in one process or many: one is active and the others stand by. [Listener.Run] acquires
 // the lease and then uses it as its store.
 //

@@ -11,14 +11,14 @@ import (
 // Rows gives [Verify] and [Repair] the rows of one stream. T is the type of the transaction, and both functions must use the one that
 // they get.
 type Rows[T any] struct {
-	// Read returns the rows as a text that is the same whenever they are the same, so sort them. It must leave out generated IDs and
+	// Read returns the rows as a string that is the same whenever they are the same, so sort them. It must leave out generated IDs and
 	// times, and must not fail if the stream has no rows.
 	Read func(ctx context.Context, tx T, stream string) (string, error)
 	// Delete deletes everything that the handler writes for the stream.
 	Delete func(ctx context.Context, tx T, stream string) error
 }
 
-// Difference describes a stream whose rows are wrong. Both texts are results of [Rows.Read].
+// Difference describes a stream whose rows are wrong. Both strings are results of [Rows.Read].
 type Difference struct {
 	Stream  string
 	Stored  string // the rows in the database

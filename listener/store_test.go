@@ -101,7 +101,7 @@ func TestCheckpointFilesOfEditors(t *testing.T) {
 	}
 }
 
-// A mistyped folder, or one whose disk is not mounted, has no checkpoint. The listener begins again, and the log says
+// A mistyped directory, or one whose disk is not mounted, has no checkpoint. The listener begins again, and the log says
 // where it has looked.
 func TestAMissingCheckpointIsLogged(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "checkpoints")

@@ -379,7 +379,7 @@ func present(b []byte) []byte {
 	return b
 }
 
-// optional returns nil for an empty text, for fields that are left out if they are empty.
+// optional returns nil for an empty string, for fields that are left out if they are empty.
 func optional(s string) *string {
 	if s == "" {
 		return nil

@@ -120,7 +120,7 @@ func sameFilter(a, b eventstore.Filter) bool {
 	return x.GetContext() == y.GetContext() && x.GetType() == y.GetType() && strings.Join(x.GetData(), ",") == strings.Join(y.GetData(), ",")
 }
 
-// differences returns texts such as "MaxRetries is 5 instead of 10".
+// differences returns strings such as "MaxRetries is 5 instead of 10".
 func (s *Settings) differences(g *groupconfig.Group, links bool) (texts []string) {
 	text := func(d time.Duration) string {
 		if d = durationOf(d.Milliseconds()); d == Never {

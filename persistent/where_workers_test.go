@@ -43,7 +43,7 @@ func TestWorkersWithDifferentFiltersAreReported(t *testing.T) {
 	})
 }
 
-// Workers of other releases compare these texts.
+// Workers of other releases compare these strings.
 func TestTheStoredFormOfAFilter(t *testing.T) {
 	inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
 		for _, c := range []struct {

@@ -21,10 +21,10 @@ var (
 	everybody = []*access.User{anonymous, operator, somebody, administrator}
 )
 
-// rightCount is the number of rights.
+// rightCount is the number of permissions.
 const rightCount = access.MetaWrite + 1
 
-// who returns the logins of the users with a right.
+// who returns the logins of the users with a permission.
 func (n *node) who(stream string, r access.Right) (logins []string) {
 	for _, u := range everybody {
 		switch {
@@ -40,7 +40,7 @@ func (n *node) who(stream string, r access.Right) (logins []string) {
 
 var (
 	public   = []string{"anonymous", "ops", "u", "admin"}
-	adminsOf = []string{"admin"} // only administrators have the right
+	adminsOf = []string{"admin"} // only administrators have the permission
 )
 
 // TestTheACLOfAll checks that the ACL of $all controls who may read the log, and that no ACL allows writing to it.
@@ -72,7 +72,7 @@ func TestUnusualSettings(t *testing.T) {
 	require.Equal(t, public, n.who("s", access.Read))
 }
 
-// TestGrantsEnd checks that a connection loses a right when the lists change, and when it uses other credentials.
+// TestGrantsEnd checks that a connection loses a permission when the lists change, and when it uses other credentials.
 func TestGrantsEnd(t *testing.T) {
 	n := run(t)
 	admin, p := n.adminPeer(t), n.peer(t)
@@ -99,7 +99,7 @@ func TestGrantsEnd(t *testing.T) {
 	require.Equal(t, messages.Success, write())
 }
 
-// TestRightsCostNothing checks that a request to a stream without metadata does not allocate memory for its right.
+// TestRightsCostNothing checks that a request to a stream without metadata does not allocate memory for its permission.
 func TestRightsCostNothing(t *testing.T) {
 	n := run(t)
 	n.adminPeer(t).appended("s", core.ExpectAny, "a")
@@ -114,7 +114,7 @@ type broken struct{ store.Store }
 
 func (broken) Head(string, int64) (store.Head, error) { return store.Head{}, errors.New("broken") }
 
-// TestABrokenStoreGrantsNothing checks that nobody gets a right if the store fails, and that passwords are not reported
+// TestABrokenStoreGrantsNothing checks that nobody gets a permission if the store fails, and that passwords are not reported
 // as wrong.
 func TestABrokenStoreGrantsNothing(t *testing.T) {
 	n := run(t)

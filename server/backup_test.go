@@ -84,7 +84,7 @@ func (n *node) download(t *testing.T, login string) []byte {
 	return body
 }
 
-// TestWhoMayBackUp checks the replies to others, and those of a server without a folder.
+// TestWhoMayBackUp checks the replies to others, and those of a server without a directory.
 func TestWhoMayBackUp(t *testing.T) {
 	n := runOn(t, t.TempDir())
 	require.Equal(t, users.Success, n.users.Create(administrator, "u", "U", "changeit", nil))

@@ -492,7 +492,7 @@ func (n *node) ask(t *testing.T, path string) (status int, body []byte) {
 	return answer.StatusCode, body
 }
 
-// TestNobodyAnonymous checks that no access list lets an anonymous user in, and that others have their usual rights.
+// TestNobodyAnonymous checks that no access list lets an anonymous user in, and that others have their usual permissions.
 func TestNobodyAnonymous(t *testing.T) {
 	n := speaking(t, Dialect{NoAnonymous: true})
 	p := n.peer(t)

@@ -16,7 +16,7 @@ import (
 // ErrLogRemoved reports that the database file was removed, replaced or truncated while the server had it open.
 var ErrLogRemoved = store.ErrRemoved
 
-// reportNew says that a new log was made. A wrong folder or a disk that is not mounted looks like an empty server.
+// reportNew says that a new log was made. A wrong directory or a disk that is not mounted looks like an empty server.
 func reportNew(to *slog.Logger, log store.Store) {
 	if d, ok := log.(*store.Disk); ok && d.IsNew() {
 		to.LogAttrs(context.Background(), slog.LevelWarn, "no database found, created a new one", slog.String("path", d.Path()))
@@ -67,7 +67,7 @@ func (s *Server) saveRemoved() error {
 	return err
 }
 
-// saveCopy stores a copy of the log in its folder.
+// saveCopy stores a copy of the log in its directory.
 func (s *Server) saveCopy() (path string, err error) {
 	f, err := os.CreateTemp(filepath.Dir(s.disk.Path()), store.DiskFile+".incomplete-*")
 	if err != nil {

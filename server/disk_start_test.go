@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// filled returns a folder with a log of so many events of 256 bytes, in streams of 50 events. Up to 100 streams are
+// filled returns a directory with a log of so many events of 256 bytes, in streams of 50 events. Up to 100 streams are
 // written at a time.
 func filled(t *testing.T, events int) string {
 	t.Helper()

@@ -24,7 +24,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
 
-// runOn starts a server with its log in a folder. It ends with the test, if it was not closed before.
+// runOn starts a server with its log in a directory. It ends with the test, if it was not closed before.
 func runOn(tb testing.TB, folder string) *node {
 	tb.Helper()
 	network := memnet.New()
@@ -34,7 +34,7 @@ func runOn(tb testing.TB, folder string) *node {
 	return &node{Server: s, network: network}
 }
 
-// restarted closes the server and starts another one with the same folder.
+// restarted closes the server and starts another one with the same directory.
 func (n *node) restarted(tb testing.TB, folder string) *node {
 	tb.Helper()
 	require.NoError(tb, n.WaitForProjections(tb.Context()))
@@ -192,7 +192,7 @@ func TestOneServerHasAFolder(t *testing.T) {
 		_, err = Start(Config{Listen: memnet.New().Listen, DB: file})
 		require.ErrorContains(t, err, file)
 
-		// If the address cannot be used, the folder is not locked.
+		// If the address cannot be used, the directory is not locked.
 		other := filepath.Join(folder, "other")
 		_, err = Start(Config{TCP: "nowhere:port:1", DB: other})
 		require.Error(t, err)

@@ -2,7 +2,7 @@ package server
 
 import "time"
 
-// The limits, names and texts of the server that the tests expect. They are copies, so that a test fails if one of them
+// The limits, names and error messages of the server that the tests expect. They are copies, so that a test fails if one of them
 // changes.
 const (
 	firstPosition          = 168

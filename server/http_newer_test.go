@@ -29,7 +29,7 @@ func newerServer(t *testing.T, d Dialect, change func(*Config)) *node {
 }
 
 // TestNewerRightsOverHTTP checks who may use the routes of newer versions. The recordings have most of them, but not
-// for each kind of user. Wrong parameters are refused after the rights.
+// for each kind of user. Wrong parameters are refused after the permissions are checked.
 func TestNewerRightsOverHTTP(t *testing.T) {
 	const (
 		no   = http.StatusUnauthorized
@@ -120,7 +120,7 @@ func TestStreamsOverHTTPAreOff(t *testing.T) {
 	require.Equal(t, http.StatusOK, n.asked(t, http.MethodGet, "/streams/s?format=json", "", "").status, "4.1 always has them")
 }
 
-// TestNewerGroupSettingsOverHTTP checks that a setting of 0 is refused, and that a position may be a text.
+// TestNewerGroupSettingsOverHTTP checks that a setting of 0 is refused, and that a position may be a string.
 func TestNewerGroupSettingsOverHTTP(t *testing.T) {
 	for _, c := range []struct {
 		dialect Dialect

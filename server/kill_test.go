@@ -79,7 +79,7 @@ func TestAServerThatAcknowledgesEarlyIsCaught(t *testing.T) {
 	t.Errorf("not caught by %d kills", enough)
 }
 
-// servedVariable makes the test program run as a server of this kind. Its argument is the folder of the log.
+// servedVariable makes the test program run as a server of this kind. Its argument is the directory of the log.
 const (
 	servedVariable  = "SERVED"
 	correctStore    = "correct"

@@ -108,7 +108,7 @@ func TestTheLastWriteOfAConnection(t *testing.T) {
 	})
 }
 
-// TestRightsComeBeforeTheState checks that a server that is shutting down refuses a request without a right as usual.
+// TestRightsComeBeforeTheState checks that a server that is shutting down refuses a request without a permission as usual.
 func TestRightsComeBeforeTheState(t *testing.T) {
 	text := proto.String
 	requests := map[string]messages.Request{

@@ -40,7 +40,7 @@ type node struct {
 // onDisk is the variable that makes all tests keep their logs on disk.
 const onDisk = testenv.Disk
 
-// folder returns the folder for the log of a test, "" for a log in memory.
+// folder returns the directory for the log of a test, "" for a log in memory.
 func folder(tb testing.TB) string {
 	tb.Helper()
 	if onDisk.Get() == "" {

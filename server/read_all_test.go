@@ -98,7 +98,7 @@ func TestReadAllToBothEnds(t *testing.T) {
 	}
 }
 
-// The conformance tests cannot know the end of a real server's log, or the rest of its error texts.
+// The conformance tests cannot know the end of a real server's log, or the rest of its error messages.
 func TestReadAllBetweenRecords(t *testing.T) {
 	n := run(t)
 	p := n.peer(t)

@@ -120,7 +120,7 @@ func TestPageOverAFrameIsSentInEveryDialect(t *testing.T) {
 	}
 }
 
-// The conformance tests check only how these texts begin, because the rest depends on a real server's .NET runtime.
+// The conformance tests check only how these messages begin, because the rest depends on a real server's .NET runtime.
 func TestTextsOfInvalidReads(t *testing.T) {
 	p := run(t).peer(t)
 	require.Equal(t, textNegativeFrom, p.forward("s", -1, 5).text)

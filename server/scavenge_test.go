@@ -253,7 +253,7 @@ func TestOneScavengeAtATime(t *testing.T) {
 	p.write(slices.Concat(
 		frame(t, first, scavengeRequest, admin...), frame(t, second, scavengeRequest, admin...), frame(t, third, scavengeRequest),
 	))
-	for _, id := range []messages.ID{second, third} { // even for users without the right
+	for _, id := range []messages.ID{second, third} { // even for users without the permission
 		a := p.next()
 		require.Equal(t, id, a.id)
 		m := p.scavenged(a)

@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// refusalText has the texts of refused writes.
+// refusalText has the error messages of refused writes.
 var refusalText = map[messages.OperationResult]string{
 	messages.WrongExpectedVersion: "Wrong expected version.",
 	messages.StreamDeleted:        "Stream is deleted.",

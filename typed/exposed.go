@@ -16,7 +16,7 @@ import (
 )
 
 // This file closes the ways by which personal data could pass the encryption: inside of other fields, under other keys of
-// the JSON, and in the texts of errors.
+// the JSON, and in error messages.
 
 // exposedField returns the name of a field in v that has the tag personal and a value, and is not among those that are
 // encrypted. It returns "" if there is none.

@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// An event with personal data and a stream with a key, as earlier versions have stored them. These texts never change.
+// An event with personal data and a stream with a key, as earlier versions have stored them. These strings never change.
 func TestStoredDataOfEarlierVersions(t *testing.T) {
 	const (
 		data = `{"Country":"SE","Customer":7,"Name":{"$person":"7","$sealed":"5QMba2tjele06+jX2StYpz7u5tQazFG0/K0BLpWyNbCuNUYb/VOqmV0="},"home":null}`

@@ -236,7 +236,7 @@ func (c *conversation) send(m *atomicpb.AtomicStoreMessageProto) {
 }
 
 // setEvents replaces the events of a result. Of a link, the client gets only the link itself: its target is in another stream,
-// which the store has read with the rights of the service.
+// which the store has read with the permissions of the service.
 func setEvents(r *atomicpb.ResultProto, events []typed.Event[typed.Raw]) {
 	r.StoredEventList, r.StoredEventTypes = make([][]byte, len(events)), make([]string, len(events))
 	for i, e := range events {

@@ -19,7 +19,7 @@ import (
 const (
 	limitHeader  = "max-receive-bytes"
 	defaultLimit = 4 << 20
-	// maxText is how many bytes each text keeps in a result that is too large. minLimit has room for all of them.
+	// maxText is how many bytes each string keeps in a result that is too large. minLimit has room for all of them.
 	maxText  = 2 << 10
 	minLimit = 8 << 10
 )

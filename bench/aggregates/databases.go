@@ -58,7 +58,7 @@ const connections = 16
 
 // startDynalite installs and starts dynalite, a DynamoDB for tests.
 func startDynalite(ctx context.Context, folder string) (url string, stop func() error, err error) {
-	_, file, _, _ := runtime.Caller(0) // the program can run in any folder
+	_, file, _, _ := runtime.Caller(0) // the program can run in any directory
 	source := filepath.Join(filepath.Dir(file), "../../eventsrc/dynamostorage/testdata/dynalite")
 	modules, err := npm.Install(ctx, source)
 	if err != nil {

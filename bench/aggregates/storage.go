@@ -36,7 +36,7 @@ var kinds = []struct {
 	{"dynamo", 50, 5_000},
 }
 
-// start starts what a kind of storage needs, such as the server of a database with its data in a folder. Each call of open
+// start starts what a kind of storage needs, such as the server of a database with its data in a directory. Each call of open
 // returns a new storage.
 func start(ctx context.Context, kind, folder string) (open func(context.Context) (storage, error), stop func() error, err error) {
 	stop = func() error { return nil }

@@ -62,7 +62,7 @@ func (t *Task) Measure(load Load) (r Result, err error) {
 	return r, err
 }
 
-// StartProfile writes a CPU profile to the file until stop is called, and creates the folder of the file. It does
+// StartProfile writes a CPU profile to the file until stop is called, and creates the directory of the file. It does
 // nothing when file is empty.
 func StartProfile(file string) (stop func(), err error) {
 	if file == "" {

@@ -1,5 +1,5 @@
 // Command gesclient is the contender with the client github.com/jdextraze/go-gesclient. The program in the parent
-// folder runs it. It is a separate module, so that go-gesclient has the versions of its dependencies that it was
+// directory runs it. It is a separate module, so that go-gesclient has the versions of its dependencies that it was
 // released with.
 package main
 

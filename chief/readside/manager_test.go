@@ -324,7 +324,7 @@ func TestSkipWhilePaused(t *testing.T) {
 	})
 }
 
-// A user without the right to read $all learns it from the list.
+// A user without permission to read $all learns it from the list.
 func TestAccessDenied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := run(t)

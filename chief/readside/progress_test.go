@@ -47,7 +47,7 @@ func (c droppingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// open starts the server with the files in a folder.
+// open starts the server with the files in a directory.
 func (d *database) open(t *testing.T, folder string) {
 	t.Helper()
 	l := bufconn.Listen(1 << 20)
@@ -80,7 +80,7 @@ func (d *database) client(t *testing.T) *eventstore.Client {
 func (d *database) backup(t *testing.T) (folder string) {
 	t.Helper()
 	folder = t.TempDir()
-	file, err := os.Create(filepath.Join(folder, "eventstore.db")) // #nosec G304 -- a folder of the test
+	file, err := os.Create(filepath.Join(folder, "eventstore.db")) // #nosec G304 -- a directory of the test
 	require.NoError(t, err)
 	require.NoError(t, d.Backup(t.Context(), file))
 	require.NoError(t, file.Close())

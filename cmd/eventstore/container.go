@@ -78,7 +78,7 @@ func ownIP() string {
 	return ""
 }
 
-// prepareContainer logs what the settings of a container have led to, and checks the folder of the events.
+// prepareContainer logs what the settings of a container have led to, and checks the directory of the events.
 func (s *serve) prepareContainer(ctx context.Context, log *slog.Logger) error {
 	if s.Container == "" {
 		return nil

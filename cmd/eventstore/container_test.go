@@ -20,7 +20,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// image runs the commands of the Dockerfile as processes. A folder stands for the root of the container, and free ports
+// image runs the commands of the Dockerfile as processes. A directory stands for the root of the container, and free ports
 // of the loopback interface for its addresses.
 type image struct {
 	root               string

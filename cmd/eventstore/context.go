@@ -39,7 +39,7 @@ type savedContext struct {
 	HTTP     string `json:"http,omitempty"`
 }
 
-// contextFolder returns the folder with the files of the contexts.
+// contextFolder returns the directory with the files of the contexts.
 func contextFolder() (string, error) {
 	base, err := os.UserConfigDir()
 	if set := os.Getenv("XDG_CONFIG_HOME"); set != "" { // UserConfigDir ignores it on macOS and Windows
@@ -130,7 +130,7 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 		return fmt.Errorf("the context %s already exists: remove it with eventstore context delete %[1]s", a.Name)
 	}
 	for key, value := range a.target.Settings {
-		if key == "tlsCA" || strings.HasSuffix(key, "File") { // the context is used from other folders too
+		if key == "tlsCA" || strings.HasSuffix(key, "File") { // the context is used from other directories too
 			if a.target.Settings[key], err = filepath.Abs(value); err != nil {
 				return err
 			}

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// defaultFile is in the folder of the contexts, and has the name of the default one. Older releases read only the files
+// defaultFile is in the directory of the contexts, and has the name of the default one. Older releases read only the files
 // that end with .json.
 const defaultFile = "default"
 
@@ -23,7 +23,7 @@ func defaultContext() (string, error) {
 		_, err = os.Lstat(path)
 	}
 	if err != nil {
-		return "", nil //nolint:nilerr // a user without a usable home folder, as in a container, has no default
+		return "", nil //nolint:nilerr // a user without a usable home directory, as in a container, has no default
 	}
 	b, err := os.ReadFile(path) //nolint:gosec // the name is a constant
 	name := strings.TrimSpace(string(b))

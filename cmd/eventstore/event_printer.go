@@ -146,7 +146,7 @@ func dataCell(data []byte) string {
 	return cmp.Or(printable(string(data)), "-")
 }
 
-// shorten cuts a text that is wider than width, and ends it with three dots.
+// shorten cuts a string that is wider than width, and ends it with three dots.
 func shorten(text string, width int) string {
 	const dots = "..."
 	used, end := 0, 0
@@ -161,7 +161,7 @@ func shorten(text string, width int) string {
 	return text
 }
 
-// textWidth returns how many columns of a terminal a text takes.
+// textWidth returns how many columns of a terminal a string takes.
 func textWidth(text string) (width int) {
 	for _, r := range text {
 		width += runeWidth(r)

@@ -24,7 +24,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
-// tarred returns an archive. Its arguments are pairs of a name and a content. A name that ends with a slash is a folder.
+// tarred returns an archive. Its arguments are pairs of a name and a content. A name that ends with a slash is a directory.
 func tarred(t *testing.T, files ...string) string {
 	t.Helper()
 	var b bytes.Buffer
@@ -71,7 +71,7 @@ func sorted(t *testing.T, lines string) string {
 	return b.String()
 }
 
-// exportOf returns an export with one event for each text, which is its data and its metadata.
+// exportOf returns an export with one event for each string, which is its data and its metadata.
 func exportOf(t *testing.T, texts ...string) string {
 	t.Helper()
 	var file strings.Builder

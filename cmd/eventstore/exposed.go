@@ -65,8 +65,8 @@ func isLocal(host string) bool {
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
-// checkPasswords returns an error when other machines can connect to the server, and the folder of --db has the default
-// passwords. It starts a server with this folder in memory, to which only this function can connect.
+// checkPasswords returns an error when other machines can connect to the server, and the directory of --db has the default
+// passwords. It starts a server with this directory in memory, to which only this function can connect.
 func (s *serve) checkPasswords(ctx context.Context, std streams) (err error) {
 	exposed := false
 	for _, l := range s.listeners() {
@@ -80,7 +80,7 @@ func (s *serve) checkPasswords(ctx context.Context, std streams) (err error) {
 	srv, err := server.Start(server.Config{ //nolint:contextcheck // Start does not wait
 		DB: s.DB, TCP: "tcp:0", HTTP: "http:0",
 		Listen: func(_, addr string) (net.Listener, error) { return listeners[addr], nil },
-		Logger: logger(s.Log, std.err, slog.LevelWarn), // it says when the folder had no log
+		Logger: logger(s.Log, std.err, slog.LevelWarn), // it says when the directory had no log
 	})
 	if err != nil {
 		return err

@@ -100,7 +100,7 @@ func runProgram(t *testing.T, args ...string) (code int, stdout, stderr string) 
 	return runWith(t, "", args...)
 }
 
-// runWith runs the program to its end in this process, with a text as its standard input.
+// runWith runs the program to its end in this process, with a string as its standard input.
 func runWith(t *testing.T, stdin string, args ...string) (int, string, string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -163,7 +163,7 @@ func TestServeAFolder(t *testing.T) {
 		_, err = c.Append(ctx, "a", eventstore.ExpectedVersion(n-1), []eventstore.EventData{{Type: "t"}})
 		require.NoError(t, err)
 		require.NoError(t, c.Close())
-		if n < testenv.ByLane[int64](1, 2) { // it waits a second for the folder
+		if n < testenv.ByLane[int64](1, 2) { // it waits a second for the directory
 			code, _, stderr := runProgram(t, append([]string{"serve"}, args...)...)
 			require.Equal(t, exitFailed, code)
 			require.Contains(t, stderr, "is already in use")

@@ -135,7 +135,7 @@ func cell(v reflect.Value) string {
 	return printable(text)
 }
 
-// counted returns a text such as "1 event" or "2 events".
+// counted returns a string such as "1 event" or "2 events".
 func counted(n int64, thing string) string {
 	if n != 1 {
 		thing += "s"

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// isolate gives the commands of this process a server, empty folders, and a resolver that finds no name.
+// isolate gives the commands of this process a server, empty directories, and a resolver that finds no name.
 func isolate(t *testing.T) {
 	t.Helper()
 	srv, err := server.Start(server.Config{})

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// TestScripts runs each file in testdata/script over TCP and over gRPC, in this process and in an empty folder.
+// TestScripts runs each file in testdata/script over TCP and over gRPC, in this process and in an empty directory.
 //
 // A line is a pipeline of the commands in scriptCommands. It must succeed, unless it begins with "exit N". Words in
 // single quotes stay as they are, and other words have $NAME replaced. The line "-- NAME --" begins a file, and ends

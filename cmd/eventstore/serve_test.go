@@ -129,7 +129,7 @@ func TestServeLogs(t *testing.T) {
 	}
 }
 
-// A server can accept connections from other machines when it has TLS on all ports and the folder has no default
+// A server can accept connections from other machines when it has TLS on all ports and the directory has no default
 // passwords.
 func TestServeOtherMachines(t *testing.T) {
 	t.Parallel()
@@ -207,7 +207,7 @@ func TestServeWithoutRights(t *testing.T) {
 		require.Contains(t, p.stderr.String(), strings.Replace(p.http, "http", "kurrentdb", 1)+"?tls=false")
 	}
 
-	// With TLS and a folder, only --no-auth keeps other machines out.
+	// With TLS and a directory, only --no-auth keeps other machines out.
 	s := serve{TCP: "127.0.0.1:0", HTTP: ":0", TLSCert: "cert", TLSKey: "key", DB: "db", Dialect: "20.10"}
 	require.NoError(t, s.Validate())
 	s.NoAuth = true

@@ -60,7 +60,7 @@ func (s *streamInfo) Run(ctx context.Context, std streams) error {
 			return err
 		}
 		m, err := c.Metadata(ctx, s.Stream)
-		if err != nil { // the user may have the right to read only the events
+		if err != nil { // the user may have permission to read only the events
 			printError(std.err, err)
 		}
 		metadata, _, _ := splitBytes(m.Raw, true)

@@ -207,7 +207,7 @@ type streamACL struct {
 // Validate is called by kong.
 func (s *streamACL) Validate() error { return s.check() }
 
-// Run makes the changes, and prints who has each right.
+// Run makes the changes, and prints who has each permission.
 func (s *streamACL) Run(ctx context.Context, std streams) error {
 	type row struct {
 		Right   string   `json:"right"`

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// maxPacking limits the layers around a text. A compressed tar archive with a compressed file has three.
+	// maxPacking limits the layers around the text. A compressed tar archive with a compressed file has three.
 	maxPacking = 4
 	gzipMagic  = "\x1f\x8b"
 	// A tar archive has tarMagic at the offset tarMagicAt.

@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 
 // dynalite is the process of a DynamoDB for tests. It ends at the latest with this process.
 type dynalite struct {
-	data    string // the folder of its items; without one they are in memory
+	data    string // the directory of its items; without one they are in memory
 	address atomic.Pointer[string]
 	kill    func()
 }

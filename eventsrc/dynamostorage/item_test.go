@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc/dynamostorage"
 )
 
-// Items that earlier versions have stored. These texts never change.
+// Items that earlier versions have stored. These strings never change.
 func TestItemsOfEarlierVersions(t *testing.T) {
 	s := start(t)
 	for _, item := range []string{

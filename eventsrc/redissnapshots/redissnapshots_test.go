@@ -25,7 +25,7 @@ func TestSnapshots(t *testing.T) {
 	storagetest.RunSnapshots(t, func(t *testing.T) eventsrc.SnapshotStorage { return redissnapshots.New(s.client(t, nil), "test:") })
 }
 
-// Snapshots that earlier versions have stored. These texts never change.
+// Snapshots that earlier versions have stored. These strings never change.
 func TestSnapshotsOfEarlierVersions(t *testing.T) {
 	client := start(t).client(t, nil)
 	require.NoError(t, client.RPush(t.Context(), "bank:account_Account_snapshot-7",

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// server is a Redis server that listens on a socket in its own folder.
+// server is a Redis server that listens on a socket in its own directory.
 type server struct {
 	folder string
 	pid    int

@@ -109,7 +109,7 @@ func TestABatchThatArrivesLateIsNotWrittenTwice(t *testing.T) {
 	require.Equal(t, p.Events, all)
 }
 
-// The embedded server stores its events in the folder of the balances, and the next start finds both.
+// The embedded server stores its events in the directory of the balances, and the next start finds both.
 func TestTheFolderAlsoHasTheEvents(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "made")
 	first := table(t, "-events", "2000", "-seed", "7", "-db", folder)
@@ -169,7 +169,7 @@ func killedRun(t *testing.T, args ...string) {
 	defer cancel()
 
 	var progress []string
-	// A run can finish before its second process is killed. Then the test begins again in a new folder, until ctx ends.
+	// A run can finish before its second process is killed. Then the test begins again in a new directory, until ctx ends.
 	for len(progress) == 0 {
 		args[len(args)-1] = t.TempDir()
 		longest := 20 * time.Millisecond

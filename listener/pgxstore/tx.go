@@ -30,7 +30,7 @@ var _ pgx.Tx = (*Tx)(nil)
 //
 // That round trip has to wait while rows of a query are open, so Queue copies the arguments. If one is a map or has nested
 // pointers or slices, the transaction is instead rolled back after the statement's first use, and the handler is called
-// again. It fails if it still meets such new statements in its tenth run, as it does if their texts change on every call.
+// again. It fails if it still meets such new statements in its tenth run, as it does if their SQL changes on every call.
 func (tx *Tx) Queue(sql string, args ...any) { tx.queue.add(sql, args) }
 
 // Exec executes a statement and waits for its result. Prefer [Tx.Queue] if you do not need it.

@@ -156,7 +156,7 @@ type member struct {
 	value json.RawMessage
 }
 
-// parse takes a JSON object apart. It returns false for any other text.
+// parse takes a JSON object apart. It returns false for any other input.
 func parse(text []byte) (object, bool) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	if brace, err := d.Token(); err != nil || brace != json.Delim('{') || !json.Valid(text) {

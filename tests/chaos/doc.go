@@ -24,7 +24,7 @@
 //
 // Other tests need no seed, because they try all faults of a kind. TestCutEverywhere breaks the connection once at
 // each frame boundary and at three places inside each frame. TestAmbiguousAppends and TestAmbiguousChanges list the
-// faults that can hit a write, and the result that the caller must get. The package followers, in the folder below,
+// faults that can hit a write, and the result that the caller must get. The package followers, in the directory below,
 // does the same as the tests here for subscriptions and listeners.
 //
 // # What is checked

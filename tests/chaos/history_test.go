@@ -44,7 +44,7 @@ func labelled(labels []string) []eventstore.EventData {
 	return all
 }
 
-// label returns the label of an event. If the event does not have the expected number, label returns a text that is
+// label returns the label of an event. If the event does not have the expected number, label returns a string that is
 // not a label.
 func label(e eventstore.ResolvedEvent, number int64) string {
 	if got := e.Original().Number; got != number {

@@ -100,7 +100,7 @@ func (e elections) loseLeader() (id int) {
 
 type noted struct{ Text string }
 
-// writers returns each way to store a text in two streams, or twice in one.
+// writers returns each way to store a string in two streams, or twice in one.
 func (e elections) writers(c, anyNode *eventstore.Client) []func(ctx context.Context, stream, text string) error {
 	event := func(text string) []eventstore.EventData {
 		return []eventstore.EventData{eventstore.JSONEvent("noted", noted{text})}

@@ -215,7 +215,7 @@ func (p *nodes) serveGossip(n *playedNode, w http.ResponseWriter) {
 	_, _ = io.WriteString(w, document(gossip))
 }
 
-// document returns the gossip document for a text such as "Leader n1, Follower n2 dead".
+// document returns the gossip document for a string such as "Leader n1, Follower n2 dead".
 func document(gossip string) string {
 	var members []string
 	for m := range strings.SplitSeq(gossip, ", ") {

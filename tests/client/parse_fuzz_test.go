@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// FuzzCheckpoint checks that any text is either an error, or a checkpoint that is written as the same text.
+// FuzzCheckpoint checks that any string is either an error, or a checkpoint that is written as the same string.
 func FuzzCheckpoint(f *testing.F) {
 	for _, s := range []string{"start", "end", "at 0", "after 9223372036854775807", "at C:1/P:2", "after C:-1/P:1", "at +5", "", "at \x00"} {
 		f.Add(s)

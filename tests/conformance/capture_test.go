@@ -74,7 +74,7 @@ func (l *line) encode(body []byte) []byte {
 
 func (l *line) String() string { return fmt.Sprintf("frame %d (%s)", l.n, l.command) }
 
-// readCapture reads a recording. Files with the extension .jsonl have the format in the README of their folder. Files
+// readCapture reads a recording. Files with the extension .jsonl have the format in the README of their directory. Files
 // with the extension .txt have frames in hex.
 func readCapture(path string) ([]line, error) {
 	b, err := os.ReadFile(path)
@@ -288,7 +288,7 @@ func parseVector(at int, mark string, frame []byte) (line, error) {
 	return l, nil
 }
 
-// messageOf returns an empty message for the body of a command, or nil if the body is a text or empty.
+// messageOf returns an empty message for the body of a command, or nil if the body is plain text or empty.
 func messageOf(c messages.Command) proto.Message {
 	if m, ok := bodies[c]; ok {
 		return proto.Clone(m)

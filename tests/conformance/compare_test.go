@@ -24,7 +24,7 @@ import (
 // A difference is a value that differs between the reply of the embedded server and the recorded reply.
 type difference struct {
 	n int // number of the recorded frame
-	// Path of the field in the message; "command", "body" for a text, or "frame" if there is one frame too many or
+	// Path of the field in the message; "command", "body" for a plain-text body, or "frame" if there is one frame too many or
 	// too few.
 	field    string
 	recorded string
@@ -76,7 +76,7 @@ const (
 	epochField = protoreflect.Name("created_epoch")
 )
 
-// varying matches the parts of a text that differ from run to run: ids, times, durations and addresses. In the
+// varying matches the parts of a string that differ from run to run: ids, times, durations and addresses. In the
 // metadata of links it matches positions and the version of the projection, which depends on the order in which the
 // server has created the projections and on how often they were reset.
 var varying = regexp.MustCompile(`[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)` +
@@ -104,7 +104,7 @@ type learned struct {
 	takenIDs  map[uuid.UUID]bool
 	sent      map[uuid.UUID]bool // ids that the client has chosen, which do not change
 	created   map[string]int64   // ticks, by the event
-	times     map[string]string  // times in texts
+	times     map[string]string  // times in strings
 	ports     map[int32]int32    // of the nodes of a cluster
 }
 
@@ -165,10 +165,10 @@ func (k *learned) inside(recorded int64) (ours int64, ok bool) {
 	return 0, false
 }
 
-// placed matches the positions in a text.
+// placed matches the positions in a string.
 var placed = regexp.MustCompile(`\b(pos|position|checkpoint) \d+`)
 
-// placedText compares two texts and the positions in them.
+// placedText compares two strings and the positions in them.
 func (k *learned) placedText(in exchange, recorded, ours []byte) bool {
 	theirs, mine := placed.FindAll(recorded, -1), placed.FindAll(ours, -1)
 	if len(theirs) != len(mine) {
@@ -201,7 +201,7 @@ func (k *learned) id(recorded, ours uuid.UUID) bool {
 	return true
 }
 
-// text reports whether two texts are equal except for the varying parts, and remembers these.
+// text reports whether two strings are equal except for the varying parts, and remembers these.
 func (k *learned) text(in exchange, recorded, ours []byte) bool {
 	if bytes.Equal(recorded, ours) {
 		return true
@@ -480,7 +480,7 @@ func showValue(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	}
 }
 
-// show quotes a text. It returns other bytes in hex.
+// show quotes a string. It returns other bytes in hex.
 func show(b []byte) string {
 	text := string(b)
 	for _, r := range text {

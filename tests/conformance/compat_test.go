@@ -183,7 +183,7 @@ func testedCommit(clone string) (string, error) {
 	return commit, nil
 }
 
-// git runs git in a folder and returns what it prints.
+// git runs git in a directory and returns what it prints.
 func git(dir string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -72,7 +72,7 @@ func TestAnonymous(t *testing.T) {
 	e, err := client.ReadEvent(ctx, stream, eventstore.End)
 	require.NoError(t, err)
 	isNumbered(t, 0, e)
-	// A system stream needs rights for reading and writing.
+	// A system stream needs permissions for reading and writing.
 	_, err = client.Append(ctx, "$"+stream, eventstore.Any, numbered(0, 1))
 	require.ErrorIs(t, err, eventstore.ErrAccessDenied)
 	_, err = client.ReadEvent(ctx, "$"+stream, eventstore.Start)

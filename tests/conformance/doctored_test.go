@@ -215,7 +215,7 @@ func TestWhatRecordingsTell(t *testing.T) {
 	require.Empty(t, p.problems)
 }
 
-// Values that the server generates are translated in texts, requests and replies.
+// Values that the server generates are translated in strings, requests and replies.
 func TestLearned(t *testing.T) {
 	k := newLearned()
 	const theirs, mine, other = "23eb2514-a105-48db-b471-b9cf9cf9cb49", "0b6f6d1c-52a4-4a3c-8e54-3a5ef2f1d0aa", "77b1a1c9-6a86-4d0b-b1a7-5ad5cbfb5c70"

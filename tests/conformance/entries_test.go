@@ -48,7 +48,7 @@ func TestAServersOwn(t *testing.T) {
 	require.Equal(t, []string{"frames 40-40, depends on the recorded server (same): nothing differs; delete the entry"}, p.problems)
 }
 
-// A position inside a record is translated to a position inside our record, in requests and in texts.
+// A position inside a record is translated to a position inside our record, in requests and in strings.
 func TestPlacesInsideOfRecords(t *testing.T) {
 	k := newLearned()
 	x := exchange{}
@@ -120,7 +120,7 @@ func TestManifestIsComplete(t *testing.T) {
 	}
 }
 
-// Each recording must be in the table of the README.md in its folder.
+// Each recording must be in the table of the README.md in its directory.
 func TestReadmesTell(t *testing.T) {
 	for name, text := range map[string]string{"not a word": "", "another": "\n| ab.jsonl | what |\n", "by the way": "b.jsonl is there"} {
 		t.Run(name, func(t *testing.T) {

@@ -397,7 +397,7 @@ func TestFollowedWithItsOwnCredentials(t *testing.T) {
 	}
 }
 
-// If a user loses the right to read the stream, the subscription must end with an error when it has to read again.
+// If a user loses the permission to read the stream, the subscription must end with an error when it has to read again.
 func TestAccessThatIsTaken(t *testing.T) {
 	ctx := testContext(t)
 	srv := serve(t)
@@ -544,7 +544,7 @@ func TestATransactionIsFollowed(t *testing.T) {
 	}
 }
 
-// Open must return an error if the user has no rights.
+// Open must return an error if the user has no permissions.
 func TestEverythingIsDenied(t *testing.T) {
 	ctx := testContext(t)
 	client := serve(t).Client(t, eventstore.WithCredentials("", ""))

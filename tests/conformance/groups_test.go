@@ -265,7 +265,7 @@ func TestGroupConnections(t *testing.T) {
 	p.metadata(stream, `{"$acl":{"$r":"$admins"}}`)
 	require.Equal(t, pb.SubscriptionDropped_AccessDenied, reason(connectTo(stream, "g", 1)))
 	p.connect(stream, 1, p.admin()...).leave()
-	if !p.bridged { // over gRPC the server checks the rights first
+	if !p.bridged { // over gRPC the server checks the permissions first
 		p.refused(p.call(connectTo(stream, "", 1)), "ConnectToPersistentSubscription")
 		p.refused(p.call(connectTo(stream, "g", -1)), "ConnectToPersistentSubscription")
 	}

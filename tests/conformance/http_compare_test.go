@@ -125,7 +125,7 @@ func shown(v any) string {
 	return string(b)
 }
 
-// same reports whether two texts are equal except for the address of the server, times and ids.
+// same reports whether two strings are equal except for the address of the server, times and ids.
 func (p *httpPlayer) same(recorded, got string) bool {
 	recorded = recordedURL.ReplaceAllString(recorded, p.url)
 	if recorded == got || p.samePositions(recorded, got) || p.newer && p.sameETag(recorded, got) {
@@ -143,7 +143,7 @@ var aTime = regexp.MustCompile(`[0-9]{4}(?:-[0-9]{2}){2}T[0-9]{2}(?::[0-9]{2}){2
 // anID matches an id.
 var anID = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
-// sameIDs reports whether two texts only differ in their ids. It remembers our ids.
+// sameIDs reports whether two strings only differ in their ids. It remembers our ids.
 func (p *httpPlayer) sameIDs(recorded, got string) bool {
 	theirs, ours := anID.FindAllString(recorded, -1), anID.FindAllString(got, -1)
 	if len(theirs) == 0 || len(theirs) != len(ours) || anID.ReplaceAllString(recorded, "") != anID.ReplaceAllString(got, "") {
@@ -177,7 +177,7 @@ func (p *httpPlayer) sameETag(recorded, got string) bool {
 // aPosition matches a position in the log.
 var aPosition = regexp.MustCompile(`(C:|P:|\$c":|\$p":)[0-9]+`)
 
-// samePositions reports whether two texts only differ in their positions in the log. It remembers our positions.
+// samePositions reports whether two strings only differ in their positions in the log. It remembers our positions.
 func (p *httpPlayer) samePositions(recorded, got string) bool {
 	theirs, ours := aPosition.FindAllString(recorded, -1), aPosition.FindAllString(got, -1)
 	if len(theirs) == 0 || len(theirs) != len(ours) || aPosition.ReplaceAllString(recorded, "$1") != aPosition.ReplaceAllString(got, "$1") {

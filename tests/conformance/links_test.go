@@ -180,7 +180,7 @@ func TestLinksToWhatMayNotBeRead(t *testing.T) {
 	p := dialPeer(t, srv)
 	s := p.in(existing)
 	secret := "$" + newStream("secret")
-	if since(t, "20.10") { // the right to read the link is enough
+	if since(t, "20.10") { // the permission to read the link is enough
 		p.written(secret, "{}", p.admin()...)
 		stream := p.links("0@"+s, "0@"+secret, "1@"+s)
 		m := p.resolvedPage(false, stream, 0, 3)

@@ -84,7 +84,7 @@ func (r *rule) is(path string, d difference) bool {
 
 // recording has the entries of one file in the manifest.
 type recording struct {
-	path   string // relative to the folder of the manifest
+	path   string // relative to the directory of the manifest
 	mode   mode
 	words  []inWords
 	races  []race
@@ -336,7 +336,7 @@ func (r *recording) expect(columns []string) error {
 	return nil
 }
 
-// complete checks that each file has an entry and is in the README.md of its folder, and that each entry has a file.
+// complete checks that each file has an entry and is in the README.md of its directory, and that each entry has a file.
 func (m *manifest) complete(dir string) error {
 	var files []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

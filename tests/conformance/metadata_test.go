@@ -204,7 +204,7 @@ func TestWhatCountsAsMetadata(t *testing.T) {
 	require.EqualValues(t, 3, p.forward(stream, 0, 100).numbers[0])
 }
 
-// Only the last event of a metastream can be read, and it has the access rights of its stream.
+// Only the last event of a metastream can be read, and it has the permissions of its stream.
 func TestMetastream(t *testing.T) {
 	srv := serve(t)
 	p := dialPeer(t, srv)

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	newerName = "newer" // the folder with the recordings of servers from 20.10 on
+	newerName = "newer" // the directory with the recordings of servers from 20.10 on
 	listName  = "differences.tsv"
 	// updateList writes the list of differences again. A new row has the reason missingReason. With the value merge,
 	// the rows stay that differ from those of this run, as rows of chance.

@@ -33,7 +33,7 @@ func httpBefore40(t *testing.T, a *admin.Admin) bool {
 	return strings.HasPrefix(info.Version, "3.")
 }
 
-// httpFrom20 reports whether the server is of version 20 or later, where rights are checked before anything else.
+// httpFrom20 reports whether the server is of version 20 or later, where permissions are checked before anything else.
 func httpFrom20(t *testing.T, a *admin.Admin) bool {
 	t.Helper()
 	info, err := a.Info(testContext(t))

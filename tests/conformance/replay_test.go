@@ -107,7 +107,7 @@ func (p *playing) report(t *testing.T, replies int) {
 	require.Positive(t, p.compared)
 }
 
-// dialect returns the dialect of the recorded server. Its version is at the end of the name of the folder.
+// dialect returns the dialect of the recorded server. Its version is at the end of the name of the directory.
 func (r *recording) dialect() server.Dialect {
 	folder := path.Dir(r.path)
 	version := folder[strings.LastIndexByte(folder, '-')+1:]

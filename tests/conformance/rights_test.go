@@ -70,12 +70,12 @@ func (p *peer) written(stream, data string, credentials ...string) {
 	require.Equal(p.t, messages.Success, m.GetResult(), "%s", m.GetMessage())
 }
 
-// An operation needs a right.
+// An operation needs a permission.
 type operation struct {
 	name  string
 	right string // its key in $acl
 	// denied reports whether the user may not do the operation. Writes and deletes use a wrong expected version, so
-	// that they change nothing. The server checks the rights first.
+	// that they change nothing. The server checks the permissions first.
 	denied func(p *peer, stream string, credentials ...string) bool
 }
 
@@ -190,7 +190,7 @@ func (l logins) may(p *peer, o operation, stream string) []string {
 	return granted
 }
 
-// mayAll checks each right for a stream. The map rights has the users for some rights, by key. For all others
+// mayAll checks each permission for a stream. The map rights has the users for some permissions, by key. For all others
 // byDefault applies.
 func (l logins) mayAll(p *peer, stream string, byDefault []string, rights map[string][]string) {
 	p.t.Helper()
@@ -299,8 +299,8 @@ func TestNobodysRights(t *testing.T) {
 	})
 }
 
-// The server must check the rights before the expected version and the state of the stream. Up to 5.0 it checks the
-// page size before the rights.
+// The server must check the permissions before the expected version and the state of the stream. Up to 5.0 it checks the
+// page size before the permissions.
 func TestRightsAreCheckedFirst(t *testing.T) {
 	p := dialPeer(t, serve(t))
 	stream := p.in(softDeleted)

@@ -103,7 +103,7 @@ const (
 	textDeleted = "Stream is deleted."
 )
 
-// textDenied returns the text of a refusal because of a missing right.
+// textDenied returns the message of a refusal because of a missing permission.
 func textDenied(tb testing.TB) string {
 	tb.Helper()
 	if since(tb, "20.10") {
@@ -317,7 +317,7 @@ func TestUnknownTransactions(t *testing.T) {
 	}
 }
 
-// The start and the commit need the right to write. The writes in between need it from 20.6 on.
+// The start and the commit need permission to write. The writes in between need it from 20.6 on.
 func TestTransactionRights(t *testing.T) {
 	srv := serve(t)
 	p := dialPeer(t, srv)

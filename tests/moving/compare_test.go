@@ -122,7 +122,7 @@ func (w *world) strangers(to *view) (found []string) {
 	return found
 }
 
-// metadataDifferences compares the texts of the metadata. The other parts of a view show what the servers make of them.
+// metadataDifferences compares the metadata as text. The other parts of a view show what the servers make of it.
 func metadataDifferences(from, to *view, streams []string) (found []string) {
 	for _, name := range streams {
 		want, got := strings.TrimPrefix(from.metadata[name], byteOrderMark), to.metadata[name]

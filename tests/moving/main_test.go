@@ -20,9 +20,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
 )
 
-const root = "../.." // the folder of the module
+const root = "../.." // the directory of the module
 
-// scratch is a folder that lasts as long as the tests.
+// scratch is a directory that lasts as long as the tests.
 var scratch string
 
 func TestMain(m *testing.M) {

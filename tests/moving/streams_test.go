@@ -205,7 +205,7 @@ func (w *world) truncate(ctx context.Context, stream string) error {
 	return err
 }
 
-// ignoredMetadata are texts that servers do not obey.
+// ignoredMetadata are strings that servers do not obey.
 var ignoredMetadata = []string{`{"$maxCount":"1"}`, `{"$tb":2,"$acl":{"$r":"bank"},"$maxAge":true}`, `{"$tb":1`, `no JSON`, `[1]`}
 
 func (w *world) setIgnoredMetadata(ctx context.Context, stream string) error {

@@ -133,8 +133,8 @@ func (k *keys) inTx(ctx context.Context, person string, f func(tx *sql.Tx) error
 	return err
 }
 
-// refuses reports whether PostgreSQL will never accept a person: the text is not valid, or too long for the index. The
-// second code is also that of an outage, so it counts only for a text that is long enough.
+// refuses reports whether PostgreSQL will never accept a person: the string is not valid, or too long for the index. The
+// second code is also that of an outage, so it counts only for a string that is long enough.
 func refuses(err error, person string) bool {
 	const dataException, limitExceeded, long = "22", "54000", 2000
 	state := sqlerr.State(err)

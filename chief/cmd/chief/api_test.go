@@ -19,7 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// post sends a text as a command over HTTP, and returns the response.
+// post sends a string as a command over HTTP, and returns the response.
 func post(ctx context.Context, address, command string, changes ...func(*http.Request, *http.Transport)) (status int, body string, err error) {
 	packed, err := anypb.New(wrapperspb.String(command))
 	if err != nil {

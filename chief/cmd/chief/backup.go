@@ -21,7 +21,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// folderService backs up and scavenges the folder of chief serve --db. Only the commands in this file call it. Both
+// folderService backs up and scavenges the directory of chief serve --db. Only the commands in this file call it. Both
 // requests are empty. Backup replies with a stream of BytesValue, and Scavenge with the removed bytes in an Int64Value.
 const folderService = "goeventstore.chief.v1.FolderService"
 

@@ -64,7 +64,7 @@ func startWithEverything(t *testing.T) *node {
 	return n
 }
 
-// startManager runs the program with a folder and the read side bank, and returns the address of its manager. The
+// startManager runs the program with a directory and the read side bank, and returns the address of its manager. The
 // program shows the certificate of id, and wants the same one from its clients.
 func startManager(t *testing.T, id identity) string {
 	t.Helper()

@@ -48,7 +48,7 @@ CREATE TABLE state_snapshot (
 CREATE TABLE cos_migrations (version_number int PRIMARY KEY NOT NULL, upgraded_at bigint, is_snapshot boolean);
 INSERT INTO cos_migrations VALUES (6, 0, true);`
 
-// oldJournal is a database of Chief of State. The events and states are texts.
+// oldJournal is a database of Chief of State. The events and states are strings.
 type oldJournal struct {
 	t   *testing.T
 	url string
@@ -295,7 +295,7 @@ func testImportWithVariables(t *testing.T, pg *postgres.Server) {
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, listener.Close()) }()
-	go func() { // PostgreSQL has only a socket in its folder
+	go func() { // PostgreSQL has only a socket in its directory
 		for {
 			client, err := listener.Accept()
 			if err != nil {

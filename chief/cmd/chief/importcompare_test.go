@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/postgres"
 )
 
-// change replaces an event and its state with a text.
+// change replaces an event and its state with a string.
 func (j oldJournal) change(id string, revision int, event, state string) {
 	j.t.Helper()
 	data, err := proto.Marshal(&chiefpb.StoredEvent{Event: textAny(j.t, event), ResultingState: textAny(j.t, state), Meta: metaOf(id, revision)})

@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// texts is a write handler. Each command is a text and becomes an event, and the state is the text of the last one.
+// texts is a write handler. Each command is a string and becomes an event, and the state is the text of the last one.
 type texts struct {
 	cospb.UnimplementedWriteSideHandlerServiceServer
 	commands chan string   // gets each command with its header x-user, unless it is nil

@@ -21,7 +21,7 @@ import (
 // maxFile is the size of the largest file with settings. It has room for thousands of read sides.
 const maxFile = 1 << 20
 
-// readFiles reads the read sides in a file, or in all files of a folder and of the folders in it.
+// readFiles reads the read sides in a file, or in all files of a directory and of the directories in it.
 func (s *readSidesSettings) readFiles(e *environment, path string) (found []foundReadSide) {
 	files := folderFiles{paths: []string{path}}
 	info, err := os.Stat(path)
@@ -36,7 +36,7 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 	var skipped []string
 	for _, file := range files.paths {
 		data, err := readLimited(file)
-		// A folder can have other files too, such as a README.
+		// A directory can have other files too, such as a README.
 		if file != path && !isYAML(file) && (isCopy(file) || !errors.Is(err, fs.ErrPermission) && !namesReadSide(data)) {
 			skipped = append(skipped, file)
 			continue
@@ -68,13 +68,13 @@ func namesReadSide(data []byte) bool { return idKey.Match(bytes.ReplaceAll(data,
 // isCopy reports whether a name is one that editors and people give to an old version of a YAML file.
 var isCopy = regexp.MustCompile(`(?i)(~|\.ya?ml\.(bak|old|orig))$`).MatchString
 
-// folderFiles collects the files of a folder.
+// folderFiles collects the files of a directory.
 type folderFiles struct {
 	paths []string
-	seen  map[string]bool // folders and files, by their paths without links
+	seen  map[string]bool // directories and files, by their paths without links
 }
 
-// add adds a file, or the files in a folder and below it. It follows links, because all files are links in a folder
+// add adds a file, or the files in a directory and below it. It follows links, because all files are links in a directory
 // that Kubernetes makes from a ConfigMap. It takes each file once, whatever the number of links to it.
 func (f *folderFiles) add(path string) error {
 	info, err := os.Stat(path)
@@ -90,7 +90,7 @@ func (f *folderFiles) add(path string) error {
 		f.seen[target] = true
 		entries, err := os.ReadDir(path)
 		for _, entry := range entries {
-			// Kubernetes has folders of its own with such names, and editors have temporary files.
+			// Kubernetes has directories of its own with such names, and editors have temporary files.
 			if !strings.HasPrefix(entry.Name(), ".") {
 				err = errors.Join(err, f.add(filepath.Join(path, entry.Name())))
 			}

@@ -30,7 +30,7 @@ func readSidesOf(t *testing.T, environ ...string) (readSidesSettings, string, er
 	return s, log.String(), e.err()
 }
 
-// writeFiles writes files into a new folder. A text that begins with "-> " makes a link.
+// writeFiles writes files into a new directory. A string that begins with "-> " makes a link.
 func writeFiles(t *testing.T, files map[string]string) string {
 	t.Helper()
 	folder := t.TempDir()
@@ -141,7 +141,7 @@ func TestReadSidesOfAFolder(t *testing.T) {
 	require.Contains(t, log, "number=2\n")
 }
 
-// In such a folder, each file is a link to a file in a hidden folder, which is a link too.
+// In such a directory, each file is a link to a file in a hidden directory, which is a link too.
 func TestReadSidesOfAConfigMap(t *testing.T) {
 	folder := writeFiles(t, map[string]string{
 		"..2026_12_23/a.yaml": readSideFile("a"), "..2026_12_23/below/b.yaml": readSideFile("b"), "..data": "-> ..2026_12_23",

@@ -17,7 +17,7 @@ import (
 )
 
 // A compose file for Chief of State has the command run, the variables of a database and of a cluster, and read sides
-// both in a folder and in variables. Only the store is new.
+// both in a directory and in variables. Only the store is new.
 func TestTheCommandAndVariablesOfAComposeFile(t *testing.T) {
 	h := readHandler{got: make(chan string, 10)}
 	_, port, err := net.SplitHostPort(serveGRPC(t, func(s *grpc.Server) { cospb.RegisterReadSideHandlerServiceServer(s, h) }))

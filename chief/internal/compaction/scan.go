@@ -105,7 +105,7 @@ func (s *scan) close() {
 
 var errNoAll = errors.New("read $all")
 
-// asNoAll marks the error of a read of $all for which the user lacks the right.
+// asNoAll marks the error of a read of $all for which the user lacks the permission.
 func asNoAll(err error) error {
 	if errors.Is(err, eventstore.ErrAccessDenied) {
 		return fmt.Errorf("%w: %w", errNoAll, err)

@@ -98,7 +98,7 @@ type Filter struct {
 	Categories []string `json:"categories,omitempty"` // if there are several; older programs use Prefixes instead
 }
 
-// maxFilter is how many bytes the texts of a Filter may have, because each record repeats them.
+// maxFilter is how many bytes the strings of a Filter may have, because each record repeats them.
 const maxFilter = 1024
 
 // FilterOf converts a valid filter, which may be nil. It returns false if the filter is too large for a record.

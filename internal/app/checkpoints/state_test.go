@@ -39,7 +39,7 @@ var (
 		split + ", reset 4":            {At: five, Layout: layout{Partitions: 8, First: 2, Last: 3}, Round: 4},
 	}
 
-	// refused has what Decode understands of other texts.
+	// refused has what Decode understands of other strings.
 	refused = map[string]state{
 		"after 5 held -":                     {At: five},
 		"after 5 held -1":                    {At: five},

@@ -216,7 +216,7 @@ func (r *Requests) commit(stream string, base, end Mark, requests []request) {
 		return // the next request with an id reads them
 	}
 	for _, stored := range requests {
-		stored.id = strings.Clone(stored.id) // it may be a part of a large text
+		stored.id = strings.Clone(stored.id) // it may be a part of a large string
 		in.add(stored, r.window)
 	}
 	r.cache.Replace(stream, in, in.after(end))

@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Stores have these texts, so they must always be understood.
+// Stores have these strings, so they must always be understood.
 func TestTheTextsOfIDs(t *testing.T) {
 	const a, b = "0b1c2d3e-0000-4000-8000-00000000000a", "0b1c2d3e-0000-4000-8000-00000000000b"
 	id, target := uuid.MustParse(a), uuid.MustParse(b)

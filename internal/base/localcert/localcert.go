@@ -38,7 +38,7 @@ func New(dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	ca, err := filepath.Abs(filepath.Join(dir, "ca.pem")) // clients may run in another folder
+	ca, err := filepath.Abs(filepath.Join(dir, "ca.pem")) // clients may run in another directory
 	if err != nil {
 		return nil, err
 	}

@@ -79,7 +79,7 @@ func TestARenewalWithTheOldModificationTime(t *testing.T) {
 	require.Empty(t, f.log.String())
 }
 
-// Kubernetes links each file to the folder ..data, which is a link that it replaces.
+// Kubernetes links each file to the directory ..data, which is a link that it replaces.
 func TestARenewalThroughALink(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("symbolic links need a privilege on Windows")

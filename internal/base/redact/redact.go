@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 )
 
-// leftOut ends a text that was cut.
+// leftOut ends a string that was cut.
 const leftOut = " [see the log for the value]"
 
 // beforeValue matches the words after which a message quotes a value.

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/redact"
 )
 
-// pgxError and pqError have the fields and texts of the errors of pgx and lib/pq.
+// pgxError and pqError have the fields and messages of the errors of pgx and lib/pq.
 type (
 	pgxError struct{ Severity, Code, Message, TableName, ColumnName string }
 	pqError  struct{ Code, Message, Table, Column string }

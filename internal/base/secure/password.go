@@ -9,8 +9,8 @@ var (
 	// afterKey matches the value of a key for a password. It takes all the rest, because a password can have the
 	// character that separates keys.
 	afterKey = regexp.MustCompile(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
-	// beforeLogin matches a text up to where a login can begin: after a scheme, also a mistyped one. Without a scheme, only
-	// the users that each server has tell a login from other texts with a colon.
+	// beforeLogin matches a string up to where a login can begin: after a scheme, also a mistyped one. Without a scheme, only
+	// the users that each server has tell a login from other strings with a colon.
 	beforeLogin = regexp.MustCompile(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
 	// address matches a host with a port that is clearly not a user with a password of digits.
 	address = regexp.MustCompile(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)

@@ -70,7 +70,7 @@ func field(e Error, names ...string) string {
 	return ""
 }
 
-// Mentions reports whether the text of an error contains one of the texts. SQLite's drivers have no common error codes.
+// Mentions reports whether the text of an error contains one of the strings. SQLite's drivers have no common error codes.
 func Mentions(err error, texts ...string) bool {
 	return err != nil && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
 }

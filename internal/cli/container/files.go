@@ -14,7 +14,7 @@ import (
 // dataFolders has those of the vendor's images, the newer one first. The Dockerfile creates both.
 var dataFolders = []string{"var/lib/kurrentdb", "var/lib/eventstore"}
 
-// storage adds the folder for the events. A real server keeps them on disk unless MEM_DB is true, so they survive a
+// storage adds the directory for the events. A real server keeps them on disk unless MEM_DB is true, so they survive a
 // restart of the container even without a volume.
 func (t *translation) storage() {
 	db, hasDB := t.get("DB")
@@ -38,7 +38,7 @@ func (t *translation) storage() {
 	}
 }
 
-// useVolume adds the data folder that is on a volume, and reports whether there is one. Of two volumes, it prefers the
+// useVolume adds the data directory that is on a volume, and reports whether there is one. Of two volumes, it prefers the
 // one that has events.
 func (t *translation) useVolume() bool {
 	mounts, _ := fs.ReadFile(t.Root, "proc/self/mountinfo") // each container on Linux has it
@@ -62,7 +62,7 @@ func (t *translation) useVolume() bool {
 
 func (t *translation) useFolder(folder string) { t.add("--db", filepath.Join(t.RootPath, folder)) }
 
-// Files that show which server has used a folder.
+// Files that show which server has used a directory.
 const (
 	ownLog  = "eventstore.db"
 	realLog = "writer.chk"
@@ -101,7 +101,7 @@ func (t *translation) refuseFiles() {
 
 // configuresOnlyLogs reports whether a file is a JSON object that has no sections other than those for the log.
 func (t *translation) configuresOnlyLogs(file string) bool {
-	text, _ := fs.ReadFile(t.Root, file) // without a text, Unmarshal fails
+	text, _ := fs.ReadFile(t.Root, file) // if the file cannot be read, Unmarshal fails
 	var sections map[string]json.RawMessage
 	err := json.Unmarshal(bytes.TrimPrefix(text, []byte("\uFEFF")), &sections)
 	maps.DeleteFunc(sections, func(name string, _ json.RawMessage) bool { return keyOf(name) == "logging" || keyOf(name) == "serilog" })

@@ -118,7 +118,7 @@ func (r *ListenerReport) rankCauses() {
 	r.MoreCauses = len(r.AllCauses) - len(r.Causes)
 }
 
-// shorten returns at most so many characters of a text, followed by an ellipsis if it has more.
+// shorten returns at most so many characters of a string, followed by an ellipsis if it has more.
 func shorten(text string, limit int) string {
 	start := fmt.Sprintf("%.*s", limit, text)
 	if len(start) < len(text) {

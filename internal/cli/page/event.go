@@ -21,7 +21,7 @@ const (
 	maxName    = 1 << 10  // of a name, a type, a reason or an error
 )
 
-// place names an event. Numbers are texts here and in the other replies, because JavaScript rounds those above 2^53.
+// place names an event. Numbers are strings here and in the other replies, because JavaScript rounds those above 2^53.
 type place struct {
 	Stream string `json:"stream"`
 	Number int64  `json:"number,string"`
@@ -42,7 +42,7 @@ type shownEvent struct {
 	Reason      string    `json:"reason,omitempty"` // why a group has parked the event
 }
 
-// preview is the beginning of data or metadata. JSON is a text in it, so that the browser shows each number as it is.
+// preview is the beginning of data or metadata. JSON is a string in it, so that the browser shows each number as it is.
 type preview struct {
 	Kind string `json:"kind"` // json, text, or binary for a dump in hexadecimal
 	Text string `json:"text"`

@@ -65,7 +65,7 @@ func splitLine(line string) (words []string, quote rune) {
 	return append(words, word.String()), quote
 }
 
-// escape returns what to type for a text after the open quote, which may be 0.
+// escape returns what to type for a string after the open quote, which may be 0.
 func escape(text string, quote rune) string {
 	var b strings.Builder
 	for _, r := range text {

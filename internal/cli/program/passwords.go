@@ -72,7 +72,7 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	return p
 }
 
-// hasClearLogin reports whether a text is a URL in which each parser finds the same password.
+// hasClearLogin reports whether a string is a URL in which each parser finds the same password.
 func hasClearLogin(text string) bool {
 	u, err := url.Parse(text)
 	return err == nil && u.User != nil && strings.Count(text, "@") == 1
@@ -88,7 +88,7 @@ func (p *Passwords) add(password string) {
 	}
 }
 
-// escapeBytes escapes a text as the errors of package time do.
+// escapeBytes escapes a string as the errors of package time do.
 func escapeBytes(s string) string {
 	var b strings.Builder
 	for i := range len(s) {

@@ -310,7 +310,7 @@ func (e *refusedError) Unwrap() error { return e.cause }
 // version has the first three numbers of the version of a server.
 type version [3]int
 
-// parseVersion reads a text such as 24.10.4-prerelease. Missing numbers are 0.
+// parseVersion reads a string such as 24.10.4-prerelease. Missing numbers are 0.
 func parseVersion(text string) (v version) {
 	_, _ = fmt.Sscanf(text, "%d.%d.%d", &v[0], &v[1], &v[2])
 	return v

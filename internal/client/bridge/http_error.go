@@ -78,7 +78,7 @@ func errorOfStatus(reply *http.Response) *httpError {
 }
 
 // errorOfProxy returns the error for a status that a proxy may have made, or nil for one of the node. Envoy sends its own
-// replies as gRPC statuses. Those of a node have the trailer "exception", details, or a known text or code. Unauthenticated
+// replies as gRPC statuses. Those of a node have the trailer "exception", details, or a known message or code. Unauthenticated
 // means the same from both.
 func errorOfProxy(s *rpc.Status) *httpError {
 	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
@@ -108,7 +108,7 @@ const adviceRoute = "; check that the proxy routes all gRPC methods to the serve
 const statusClientClosed = 499
 
 // errorOfTransport returns the error for a call that net/http has ended with err. net/http has no exported types for
-// these errors. If their texts change, they become interruptions, which is always safe.
+// these errors. If their messages change, they become interruptions, which is always safe.
 func errorOfTransport(err error) *httpError {
 	text := err.Error()
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)

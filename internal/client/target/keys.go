@@ -144,7 +144,7 @@ func nearest(name string, names []string) string {
 	return best
 }
 
-// distance returns the Levenshtein distance. It compares only the beginning of a long text.
+// distance returns the Levenshtein distance. It compares only the beginning of a long string.
 func distance(a, b string) int {
 	a = a[:min(len(a), 64)]
 	row := make([]int, len(b)+1)

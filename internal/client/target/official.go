@@ -31,7 +31,7 @@ func officialToURL(s string) string {
 	return prefix + strings.TrimRight(rest[:end], ", ") + strings.TrimRight(rest[end:], "/")
 }
 
-// escapeOnce escapes a login or a password. A text that is not validly escaped, such as 100%, stands for itself.
+// escapeOnce escapes a login or a password. A string that is not validly escaped, such as 100%, stands for itself.
 func escapeOnce(s string) string {
 	if plain, err := url.PathUnescape(s); err == nil {
 		s = plain

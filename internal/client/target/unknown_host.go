@@ -45,7 +45,7 @@ func UnknownHost(text string, err error) error {
 	return nil
 }
 
-// hiddenError has another text than its cause.
+// hiddenError has a different message than its cause.
 type hiddenError struct {
 	text  string
 	cause error

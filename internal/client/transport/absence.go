@@ -81,7 +81,7 @@ func readAtLeader(r messages.Request) (stream string, ok bool) {
 	return "", false
 }
 
-// submitAfterElection submits a read of a stream when the node takes appends, or has denied the user the right to write.
+// submitAfterElection submits a read of a stream when the node takes appends, or has denied the user permission to write.
 func (c *Call) submitAfterElection(stream string) {
 	t := c.t
 	ctx, cancel := context.WithTimeout(t.running, t.Timeout)

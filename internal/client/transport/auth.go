@@ -237,7 +237,7 @@ func (t *Transport) probeAfterReconnect(ctx context.Context, c *conn.Conn) error
 }
 
 // findLeader asks the cluster for its leader. leaderless says that the cluster has none. A new cluster elects its first
-// leader after a few seconds, and has no users before. Servers from 20.6 on check rights first, so that they reject the
+// leader after a few seconds, and has no users before. Servers from 20.6 on check permissions first, so that they reject the
 // credentials instead of saying that they are not ready.
 func (t *Transport) findLeader(ctx context.Context) (addr string, leaderless bool) {
 	if t.members == nil {

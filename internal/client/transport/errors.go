@@ -209,7 +209,7 @@ func newFailure(addr string, attempts int, err error) Failure {
 	return Failure{Addr: addr, Attempts: attempts, Err: err}
 }
 
-// shortError has a text of its own instead of that of the error that it wraps.
+// shortError has a message of its own instead of that of the error that it wraps.
 type shortError struct {
 	text string
 	err  error

@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// The id of metadata that an earlier version has copied, and the type of its fillers. These texts never change.
+// The id of metadata that an earlier version has copied, and the type of its fillers. These strings never change.
 func TestStoredDataOfEarlierVersions(t *testing.T) {
 	const id, filler = "11111111-1111-4111-9111-636f70696564", "$filler"
 	withTwo(t, func(t *testing.T, to, from side) {

@@ -21,7 +21,7 @@ type GroupPart struct {
 	Parked  map[int64]*ParkedLink `json:"parked,omitempty"`
 }
 
-// partSize is how many bytes the record of a group or a part may have, if each byte of its texts needs six in JSON.
+// partSize is how many bytes the record of a group or a part may have, if each byte of its strings needs six in JSON.
 const partSize = 32 << 20
 
 // addGroups writes the groups, each after the stream of its parked messages. It reads the stream of several groups only once.

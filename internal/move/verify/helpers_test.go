@@ -119,7 +119,7 @@ func fails(t *testing.T, want error, problem string) func(verify.Report, error) 
 
 func notes(r verify.Report) string { return strings.Join(r.Notes, "\n") }
 
-// event returns the event for a text of the form STREAM/LABEL, which is the same on each server.
+// event returns the event for a string of the form STREAM/LABEL, which is the same on each server.
 func event(text string) (stream string, e eventstore.EventData) {
 	stream, _, _ = strings.Cut(text, "/")
 	return stream, eventstore.EventData{ID: uuid.NewSHA1(uuid.Nil, []byte(text)), Type: "added", JSON: true, Data: []byte("1"), Metadata: []byte("{}")}

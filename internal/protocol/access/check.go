@@ -49,7 +49,7 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 		return false
 	}
 	if of, ok := strings.CutPrefix(stream, metadataPrefix); ok {
-		// The rights $mr and $mw of a stream apply to its metastream. Nobody can delete a metastream.
+		// The permissions $mr and $mw of a stream apply to its metastream. Nobody can delete a metastream.
 		if r == Delete || strings.HasPrefix(of, metadataPrefix) && !a.settings.MetaOfMeta {
 			return false
 		}
@@ -59,7 +59,7 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 		return false
 	}
 	own, err := a.lists(stream)
-	if err != nil { // if the list cannot be read, nobody gets the right
+	if err != nil { // if the list cannot be read, nobody gets the permission
 		a.log.LogAttrs(context.Background(), slog.LevelError, "the store could not be read", slog.Any("err", err))
 		return false
 	}
@@ -70,7 +70,7 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	return u.hasOneOf(list)
 }
 
-// metaRight returns the right on a stream that is needed to use its metastream.
+// metaRight returns the permission on a stream that is needed to use its metastream.
 func metaRight(r Right) Right {
 	if r == Read {
 		return MetaRead

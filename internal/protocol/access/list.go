@@ -16,7 +16,7 @@ const (
 	Delete
 	MetaRead
 	MetaWrite
-	rights // the number of rights
+	rights // the number of permissions
 )
 
 // AllStreams is the name under which permissions on the whole log are checked.
@@ -33,7 +33,7 @@ const (
 // restrict the permission to administrators.
 type List [rights][]string
 
-// aclKeys has the keys of $acl by right.
+// aclKeys has the keys of $acl by permission.
 var aclKeys = [rights]string{"$r", "$w", "$d", "$mr", "$mw"}
 
 // Parse reads the value of $acl. If a key occurs twice, the last one counts. An unknown key makes the list invalid.

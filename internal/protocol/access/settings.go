@@ -17,7 +17,7 @@ type Settings struct {
 // BuiltInSettings are the defaults if $settings has no lists.
 var BuiltInSettings = &Settings{user: forAll(roleAll), system: forAll(RoleAdmins)}
 
-// forAll returns a list that gives all rights to one role.
+// forAll returns a list that gives all permissions to one role.
 func forAll(role string) (a List) {
 	for r := range a {
 		a[r] = []string{role}
@@ -66,7 +66,7 @@ func (d *Settings) parse(r *dotnet.JSONReader) bool {
 	return r.Kind == dotnet.ObjectEnd
 }
 
-// complete takes the missing rights from another list.
+// complete takes the missing permissions from another list.
 func (a *List) complete(from *List) {
 	for r := range a {
 		if a[r] == nil {

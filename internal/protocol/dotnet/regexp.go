@@ -42,7 +42,7 @@ func CompileRegexp(pattern string) (*Regexp, error) {
 // Size returns the most steps that a match takes for each character.
 func (r *Regexp) Size() int { return len(r.prog.Inst) }
 
-// forPlainText returns a copy of a tree that has the same result for a plain text.
+// forPlainText returns a copy of a tree that has the same result for plain text.
 func forPlainText(tree *syntax.Regexp) *syntax.Regexp {
 	if tree.Op == opEndOfLastLine {
 		return &syntax.Regexp{Op: syntax.OpEndText}
@@ -57,7 +57,7 @@ func forPlainText(tree *syntax.Regexp) *syntax.Regexp {
 	return plain
 }
 
-// isPlainText reports whether a text has only ASCII characters, and no line feed.
+// isPlainText reports whether a string has only ASCII characters, and no line feed.
 func isPlainText(text string) bool {
 	for i := range len(text) {
 		if text[i] >= utf8.RuneSelf || text[i] == '\n' {

@@ -186,7 +186,7 @@ func (p *regexpParser) repeated(atom *syntax.Regexp) *syntax.Regexp {
 		return atom
 	}
 	p.skipBlanks()
-	p.skip("?") // a lazy quantifier matches the same texts
+	p.skip("?") // a lazy quantifier matches the same strings
 	return &syntax.Regexp{Op: syntax.OpRepeat, Min: least, Max: most, Sub: []*syntax.Regexp{atom}}
 }
 

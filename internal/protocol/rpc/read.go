@@ -150,7 +150,7 @@ func (r *Record) decodeEntry(b []byte, names *messages.Names) error {
 	return err
 }
 
-// decodeEntry decodes an entry of a map of texts.
+// decodeEntry decodes an entry of a map of strings.
 func decodeEntry(b []byte) (key, value []byte, err error) {
 	f := wire.Fields{Rest: b}
 	for f.Next() {

@@ -53,7 +53,7 @@ func NewStatus(code Code, message string, trailers ...string) *Status {
 // Error implements error.
 func (s *Status) Error() string { return fmt.Sprintf("gRPC status %d: %s", s.Code, s.Message) }
 
-// maxValue bounds a header that has a text of the client, such as the name of a stream. Clients drop a reply whose
+// maxValue bounds a header that has a string from the client, such as the name of a stream. Clients drop a reply whose
 // headers have more than 8 KiB.
 const maxValue = 1 << 10
 
@@ -68,12 +68,12 @@ func (s *Status) Write(h http.Header, prefix string) {
 	}
 	if len(s.Details) > 0 {
 		whole := &rpcpb.Status{Code: int32(s.Code), Message: strings.ToValidUTF8(s.Message, "?"), Details: s.Details}
-		encoded, _ := proto.Marshal(whole) // it fails only for a text that is not UTF-8
+		encoded, _ := proto.Marshal(whole) // it fails only for a string that is not UTF-8
 		h[prefix+"Grpc-Status-Details-Bin"] = []string{base64.RawStdEncoding.EncodeToString(encoded)}
 	}
 }
 
-// escape writes each byte that a header cannot have as %XX, and cuts a long text. percent says whether % is escaped too.
+// escape writes each byte that a header cannot have as %XX, and cuts a long string. percent says whether % is escaped too.
 func escape(text string, percent bool) string {
 	var b strings.Builder
 	for _, r := range text {

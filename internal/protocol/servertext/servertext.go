@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Texts of the TCP protocol.
+// Error messages of the TCP protocol.
 
 // RefusesKnownFilter reports whether a BadRequest comes from a server that supports filters and rejects this one. The
 // text is "Could not unwrap network package for command X.", where X is the name of a command that the server knows,
@@ -21,7 +21,7 @@ func RefusesKnownFilter(text string) bool { return strings.Contains(text, "comma
 // docs/maintainers/protocol.md, "Scavenge".
 func DeniesScavenge(text string) bool { return text == "Access denied." }
 
-// Texts of both protocols.
+// Error messages of both protocols.
 
 // NamesLogEnd reports whether a failed read of $all says that the log ends at this position: "Requested position N is
 // greater than writer checkpoint M when requesting...". Over gRPC, 26.1 includes M and 23.10 does not. See
@@ -43,7 +43,7 @@ const PatternRefused = "the filter's regular expression "
 // RefusesPattern reports whether the embedded server has given up on a regular expression, so that a retry would fail too.
 func RefusesPattern(text string) bool { return strings.Contains(text, PatternRefused) }
 
-// Texts of gRPC statuses.
+// Messages of gRPC statuses.
 
 // IsUnhandledException reports whether a node has failed unexpectedly, which also happens while it shuts down. Recorded
 // from 23.10.6 and 26.1.0.
@@ -96,7 +96,7 @@ func IsProjectionReply(text, reply string) bool {
 	return strings.HasSuffix(text, "received "+reply+" instead")
 }
 
-// Texts of the HTTP API.
+// Error messages of the HTTP API.
 
 // RefusesProjectionDelete reports whether a projection was not deleted because it is still running, or belongs to the
 // system. The first text is the reason of an HTTP reply, recorded from 26.1.0. The second is a gRPC status, recorded

@@ -28,7 +28,7 @@ func TestSameIgnoresOrderAndSpelling(t *testing.T) {
 	require.False(t, streammeta.Same([]byte(`{"a":1}`), []byte(`{"a":1,"b":1}`)))
 }
 
-// A change of $tb changes no other rule, and a quoted text has none.
+// A change of $tb changes no other rule, and a quoted string has none.
 func FuzzWithTruncateBefore(f *testing.F) {
 	for _, seed := range []string{`{"$acl":{"$r":"hr"},}`, "\uFEFF{$maxAge:5,x:/*c*/1}", `{"x":[1,,2],"$maxCount":010}`, "{\"x\":\"\xff\"}", `{"$tb":`, `{x:}`} {
 		f.Add([]byte(seed))

@@ -38,7 +38,7 @@ func (r Reason) Errorf(format string, args ...any) error {
 	return fmt.Errorf("%s%w", prefixes[r], fmt.Errorf(format, args...))
 }
 
-// ParseReason is the inverse of [Reason.Text]. For any other text it returns NoReason and the whole text.
+// ParseReason is the inverse of [Reason.Text]. For any other string it returns NoReason and the whole string.
 func ParseReason(text string) (r Reason, detail string) {
 	for r := NoReason + 1; int(r) < len(prefixes); r++ {
 		if detail, ok := strings.CutPrefix(text, prefixes[r]); ok {

@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
-// The gateway sends these texts to TCP clients, which may be of another release.
+// The gateway sends these strings to TCP clients, which may be of another release.
 func TestReasonsKeepTheirWireFormat(t *testing.T) {
 	for want, text := range map[tcpext.Reason]string{
 		tcpext.NoReason:           "EOF",

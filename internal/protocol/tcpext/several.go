@@ -9,7 +9,7 @@ import (
 
 // The commands for an append to several streams. The body of the request is
 // an rpcpb.SeveralRequest. That of the reply has one byte with a messages.OperationResult, and then an
-// rpcpb.SeveralReply for Success, an rpcpb.FailedChecks for WrongExpectedVersion, or else a text.
+// rpcpb.SeveralReply for Success, an rpcpb.FailedChecks for WrongExpectedVersion, or else an error message.
 const (
 	AppendStreams          messages.Command = 0xE0
 	AppendStreamsCompleted messages.Command = 0xE1

@@ -84,7 +84,7 @@ type Place struct {
 	Byte  int64
 }
 
-// String returns a short text without spaces, for the name of a subtest: conn1-to-server-frame3+2.
+// String returns a short string without spaces, for the name of a subtest: conn1-to-server-frame3+2.
 func (p Place) String() string {
 	conn := "every"
 	if p.Conn > 0 {

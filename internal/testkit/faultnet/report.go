@@ -78,7 +78,7 @@ func Repeat(tb testing.TB, plan Plan) string {
 	return b.String()
 }
 
-// packageFolder returns the folder of the tested package, relative to its module. go test runs a test in that folder.
+// packageFolder returns the directory of the tested package, relative to its module. go test runs a test in that directory.
 func packageFolder() string {
 	dir, err := os.Getwd()
 	if err != nil {

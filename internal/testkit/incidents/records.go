@@ -46,7 +46,7 @@ func (s *Scene) Hold(name string, partitions, keys, events int, errorOf func(key
 	}
 }
 
-// StoreError returns an error text as a listener with a SQL store records it.
+// StoreError returns an error message as a listener with a SQL store records it.
 func StoreError(checkpoint, text string) string {
 	return fmt.Sprintf("transaction: checkpoint %q in table public.checkpoints: %s", checkpoint, text)
 }

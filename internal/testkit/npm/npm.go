@@ -29,7 +29,7 @@ func Modules(tb testing.TB, folder string) string {
 	return modules
 }
 
-// Command returns a command that runs a file with node, with the Modules of its folder. The command is killed when ctx
+// Command returns a command that runs a file with node, with the Modules of its directory. The command is killed when ctx
 // ends.
 func Command(tb testing.TB, ctx context.Context, file string, args ...string) *exec.Cmd { //nolint:revive // tb comes first
 	tb.Helper()
@@ -50,8 +50,8 @@ func Command(tb testing.TB, ctx context.Context, file string, args ...string) *e
 // endWithStdin ends a program when its standard input ends. So it also ends when the process of the test is killed.
 const endWithStdin = `data:text/javascript,process.stdin.on("end", () => process.exit()).resume()`
 
-// Install installs the packages of a folder that has package.json, package-lock.json and .npmrc. They go to the cache
-// folder of the user, unless they are there already. Install returns the folder where they are.
+// Install installs the packages of a directory that has package.json, package-lock.json and .npmrc. They go to the cache
+// directory of the user, unless they are there already. Install returns the directory where they are.
 func Install(ctx context.Context, folder string) (string, error) {
 	if _, err := exec.LookPath("node"); err != nil {
 		return "", err
@@ -59,7 +59,7 @@ func Install(ctx context.Context, folder string) (string, error) {
 	sum := sha256.New()
 	files := make(map[string][]byte)
 	for _, name := range []string{"package.json", "package-lock.json", ".npmrc"} {
-		content, err := os.ReadFile(filepath.Join(folder, name)) // #nosec G304 -- the test names the folder
+		content, err := os.ReadFile(filepath.Join(folder, name)) // #nosec G304 -- the test names the directory
 		if err != nil {
 			return "", err
 		}
@@ -76,7 +76,7 @@ func Install(ctx context.Context, folder string) (string, error) {
 	if _, err := os.Stat(modules); err == nil {
 		return modules, nil
 	}
-	// Install in a temporary folder first, because another test can do the same at this time.
+	// Install in a temporary directory first, because another test can do the same at this time.
 	if err := os.MkdirAll(cache, 0o750); err != nil {
 		return "", err
 	}

@@ -59,7 +59,7 @@ func LeaveOut(pkg string) {
 		}
 		for _, test := range o.tests {
 			pattern := "^" + strings.ReplaceAll(test, "/", "$/^") + "$"
-			_ = skip.Set(strings.TrimPrefix(skip.String()+"|"+pattern, "|")) // the flag takes any text
+			_ = skip.Set(strings.TrimPrefix(skip.String()+"|"+pattern, "|")) // the flag takes any string
 		}
 		if testing.Verbose() {
 			fmt.Fprintf(os.Stderr, "NOT TESTED over gRPC: %s: %s\n", strings.Join(o.tests, " "), o.reason)

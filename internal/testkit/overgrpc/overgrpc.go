@@ -22,7 +22,7 @@ func Real() bool {
 }
 
 // Configure prepares an embedded server for clients that use gRPC. The server gets a port for HTTP. Unless the test has
-// chosen a dialect, it gets the one that the variable names, but without TLS, and with rights for anonymous clients.
+// chosen a dialect, it gets the one that the variable names, but without TLS, and with permissions for anonymous clients.
 func Configure(cfg *server.Config) error {
 	d, err := server.ParseDialect(testenv.GRPC.Get())
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 // attributes returns the attributes for the processes of PostgreSQL. PostgreSQL refuses to run as root, so root gives
-// the folder and the processes to the user nobody.
+// the directory and the processes to the user nobody.
 func attributes(folder string) (*syscall.SysProcAttr, error) {
 	a := &syscall.SysProcAttr{Setpgid: true} // so that an interrupt in the terminal does not reach the server
 	if os.Getuid() != 0 {

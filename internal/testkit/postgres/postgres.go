@@ -22,9 +22,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// Server is a PostgreSQL server. It has its own folder, and listens only on a socket in that folder.
+// Server is a PostgreSQL server. It has its own directory, and listens only on a socket in that directory.
 type Server struct {
-	programs   string // the folder with the programs of PostgreSQL
+	programs   string // the directory with the programs of PostgreSQL
 	folder     string
 	settings   []string
 	attributes *syscall.SysProcAttr
@@ -145,12 +145,12 @@ func (s *Server) Restart(crash bool) error {
 	return s.start()
 }
 
-// Stop stops the server and removes its folder.
+// Stop stops the server and removes its directory.
 func (s *Server) Stop() error {
 	return errors.Join(s.in.Close(), s.cmd.Wait(), os.RemoveAll(s.folder))
 }
 
-// programs returns the folder of the postgres in PATH, or else that of the newest version that Debian has installed. It does not
+// programs returns the directory of the postgres in PATH, or else that of the newest version that Debian has installed. It does not
 // look for initdb, because some packages of the client have that without the server.
 func programs() (string, error) {
 	if runtime.GOOS == "windows" {

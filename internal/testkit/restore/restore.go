@@ -62,7 +62,7 @@ func (p *Pair) Write(t *testing.T, stream string, data ...string) {
 	p.Backup.Write(t, stream, data...)
 }
 
-// Write writes an event for each text, whose id depends on the stream and the text. Texts of the same length give records of
+// Write writes an event for each string, whose id depends on the stream and the string. Strings of the same length give records of
 // the same size, so that two histories can have the same positions. It waits for the projections.
 func (n Node) Write(t *testing.T, stream string, data ...string) {
 	t.Helper()
@@ -82,7 +82,7 @@ func (n Node) BeginEpoch(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Texts returns n different texts for Write that begin with prefix and are of one length.
+// Texts returns n different strings for Write that begin with prefix and are of one length.
 func Texts(prefix string, n int) []string {
 	texts := make([]string, n)
 	for i := range texts {

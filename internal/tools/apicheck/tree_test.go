@@ -18,7 +18,7 @@ import (
 
 const module = "github.com/goeventstore/eventstore"
 
-// private matches the folders whose packages are not for users.
+// private matches the directories whose packages are not for users.
 var private = regexp.MustCompile(`(^|/)(internal|tests|examples|cmd|bench|deploy|testdata|node_modules|[._][^/]+)$`)
 
 // publicPackages returns the import paths of the packages that users can import.

@@ -20,10 +20,10 @@ type Name struct {
 	Number int64
 }
 
-// String returns a text such as "3@order-7". Records of held events store it.
+// String returns a string such as "3@order-7". Records of held events store it.
 func (n Name) String() string { return fmt.Sprintf("%d@%s", n.Number, n.Stream) }
 
-// ParseName is the opposite of String. It returns zero for another text.
+// ParseName is the opposite of String. It returns zero for any other string.
 func ParseName(text string) Name {
 	digits, stream, _ := strings.Cut(text, "@")
 	number, err := strconv.ParseInt(digits, 10, 64)

@@ -37,7 +37,7 @@ func (w *Writer) Continue(ctx context.Context, stored checkpoints.HeldRef) (*Set
 	if err != nil {
 		return nil, err
 	}
-	if !stored.IsSet && !w.cfg.OnFailure.Holds { // the listener may have no right to read the records
+	if !stored.IsSet && !w.cfg.OnFailure.Holds { // the listener may have no permission to read the records
 		return set, nil
 	}
 	last, err := w.makeLast(ctx, set)
@@ -50,7 +50,7 @@ func (w *Writer) Continue(ctx context.Context, stored checkpoints.HeldRef) (*Set
 	return set.recordedAt(last), nil
 }
 
-// listPartition is called only once a partition holds events, so that a listener that never does needs no right to write.
+// listPartition is called only once a partition holds events, so that a listener that never does needs no permission to write.
 func (w *Writer) listPartition(ctx context.Context) error {
 	if w.isListed || !w.cfg.IsPartition() {
 		return nil

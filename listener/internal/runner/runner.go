@@ -360,7 +360,7 @@ func (r *Runner) hasFollowed() bool { return r.tracker.Snapshot().HasCheckpoint 
 func (r *Runner) mayRecover(err error) bool { return r.hasFollowed() && r.trouble.MayPass(err) }
 
 // noteNoCheckpoint logs that the listener begins at Config.From. The error of the store says where it has looked, so
-// that people notice a wrong folder. It is not logged again after a pause if no event was handled in between. It is a
+// that people notice a wrong directory. It is not logged again after a pause if no event was handled in between. It is a
 // warning if this run has had a checkpoint.
 func (r *Runner) noteNoCheckpoint(ctx context.Context, from eventstore.Checkpoint, err error) {
 	if r.hasFollowed() && r.tracker.Snapshot().At.Checkpoint == from {

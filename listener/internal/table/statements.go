@@ -19,7 +19,7 @@ type statements struct {
 	lock          string // reads and locks a row, with the same limit
 
 	// Only for PostgreSQL:
-	server      string // reads a text that changes whenever the database may have lost commits
+	server      string // reads a string that changes whenever the database may have lost commits
 	startTime   string // reads a part of that, which a crash of one process leaves unchanged
 	mayIdentify string // reads whether the role may run server
 	mayDelete   string // reads whether the role may delete rows

@@ -88,7 +88,7 @@ func (s *Store[T]) Save(ctx context.Context, name string, at eventstore.Checkpoi
 	}))
 }
 
-// Remove implements listener.Remover. A role without the right to delete leaves the rows behind, with no checkpoint.
+// Remove implements listener.Remover. A role without permission to delete leaves the rows behind, with no checkpoint.
 func (s *Store[T]) Remove(ctx context.Context, name string) error {
 	return s.wrap(ctx, name, s.change(ctx, name, sqltx.IdleLimit, func(tx T, _ *row) error {
 		mayDelete, err := s.mayDelete(ctx, tx)
@@ -235,7 +235,7 @@ func (s *Store[T]) limitIdle(ctx context.Context, tx T) error {
 	return s.db.Exec(ctx, tx, `SET LOCAL idle_in_transaction_session_timeout = `+milliseconds(sqltx.IdleLimit))
 }
 
-// server returns a text that changes whenever the database may have lost commits.
+// server returns a string that changes whenever the database may have lost commits.
 func (s *Store[T]) server(ctx context.Context, tx T) (server string, err error) {
 	if s.db.IsSQLite() {
 		return "", nil

@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Texts of the result Error. If no record begins or ends at a position, a real server reads a length from other bytes
+// Messages of the result Error. If no record begins or ends at a position, a real server reads a length from other bytes
 // there and reports it. Here it is always 0.
 const (
 	textInvalidPosition = "Invalid position."

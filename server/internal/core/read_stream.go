@@ -14,7 +14,7 @@ import (
 // maxReadCount is the largest number of events that a client may ask for.
 const maxReadCount = 4096
 
-// Texts of the result Error.
+// Messages of the result Error.
 const (
 	textReadTooBig   = "Read size too big, should be less than 4096 items"
 	textNegativeFrom = "fromEventNumber should be non negative."

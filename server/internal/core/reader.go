@@ -30,7 +30,7 @@ func (n *Node) Reader(u *access.User) Reader {
 // mayRead reports whether the user may read a stream.
 func (r *Reader) mayRead(stream string) bool { return r.access.Allowed(r.user, stream, access.Read) }
 
-// mayFollow reports whether the user may read the target of a link. From 20.6 on, the right to read the link is enough.
+// mayFollow reports whether the user may read the target of a link. From 20.6 on, the permission to read the link is enough.
 func (r *Reader) mayFollow(out *Resolved) bool {
 	return out.Target == "" || r.dialect.shared().Generation >= Generation20 || r.mayRead(out.Target)
 }

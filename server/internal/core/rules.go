@@ -32,7 +32,7 @@ func (d *Rules) forGRPC() *Rules {
 	return &rules
 }
 
-// shared returns the rules for what must be the same for all protocols: rights and stored formats.
+// shared returns the rules for what must be the same for all protocols: permissions and stored formats.
 func (d *Rules) shared() *Rules {
 	if d.origin != nil {
 		return d.origin

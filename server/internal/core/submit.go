@@ -11,7 +11,7 @@ import (
 // errWriterEnded is returned when the writer has ended without a reply to the request.
 var errWriterEnded = errors.New("the server has stopped writing")
 
-// Write asks the writer to append events, and waits for the reply. The writer keeps the slice of the events. Rights
+// Write asks the writer to append events, and waits for the reply. The writer keeps the slice of the events. Permissions
 // are not checked. The functions that the writer calls must not call it.
 func (n *Node) Write(m *messages.Append) (messages.AppendCompleted, error) {
 	r := n.NewRequest()
@@ -25,7 +25,7 @@ func (n *Node) WriteEvent(stream string, expected int64, e messages.NewEvent) (m
 	return a.Result, err
 }
 
-// DeleteStream asks the writer to delete a stream, and waits for the reply. Rights are not checked.
+// DeleteStream asks the writer to delete a stream, and waits for the reply. Permissions are not checked.
 func (n *Node) DeleteStream(stream string, expected int64, hard bool) (messages.AppendCompleted, error) {
 	r := n.NewRequest()
 	r.Command, r.Hard = messages.DeleteStream, hard

@@ -10,7 +10,7 @@ import (
 // frame. Clients can leave transactions open for ever, so the least recently used ones are forgotten.
 const maxTransactionBytes = 128 << 20
 
-// transactionSize is an upper bound for the memory of a transaction, or of an event in it, without its texts and data.
+// transactionSize is an upper bound for the memory of a transaction, or of an event in it, without its strings and data.
 const transactionSize = 256
 
 // transaction is a transaction that can be committed, or has been.

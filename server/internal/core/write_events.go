@@ -24,7 +24,7 @@ const (
 	maxEventSize  = maxRecordSize - 10_000
 )
 
-// Texts of failed writes.
+// Error messages of failed writes.
 const (
 	textWrongVersion   = "Wrong expected version."
 	textStreamDeleted  = "Stream is deleted."

@@ -66,7 +66,7 @@ const maxBatch = 1024
 // Request asks the writer to change the log. The writer owns everything that it refers to.
 type Request struct {
 	Origin
-	User  *access.User    // set if the writer has to check a right
+	User  *access.User    // set if the writer has to check a permission
 	Write messages.Append // deletes and transactions use the stream and the expected version
 	Body  []byte          // the memory that Write refers to
 	Hard  bool            // for a delete: it is a hard delete
@@ -390,7 +390,7 @@ func prepareEnd(r *store.Record) (int64, error) {
 	return r.Prepare + recordSize(r.Stream, &messages.NewEvent{Type: e.Type, Data: e.Data, Metadata: e.Metadata}), err
 }
 
-// prefixedSize returns the size of a text of n bytes and its length, which takes a byte for each 7 bits.
+// prefixedSize returns the size of a string of n bytes and its length, which takes a byte for each 7 bits.
 func prefixedSize(n int) int {
 	size := n + 1
 	for ; n >= 0x80; n >>= 7 {
@@ -404,7 +404,7 @@ type arena struct{ free []byte }
 
 const (
 	arenaBlock = 64 << 10
-	// encodedOverhead is an upper bound for the size of an encoded event without its texts and data.
+	// encodedOverhead is an upper bound for the size of an encoded event without its strings and data.
 	encodedOverhead = 96
 )
 

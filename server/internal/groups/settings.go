@@ -14,7 +14,7 @@ type Settings struct {
 	Statistics      bool   `json:"extraStatistics,omitempty"`
 	MessageTimeout  int32  `json:"messageTimeout,omitempty"` // in milliseconds; what 0 means depends on the version
 	StartFrom       int64  `json:"startFrom,omitempty"`      // negative for the end of the stream
-	StartPosition   string `json:"startPosition,omitempty"`  // StartFrom as a text, in events that versions from 21.10 on write
+	StartPosition   string `json:"startPosition,omitempty"`  // StartFrom as a string, in events that versions from 21.10 on write
 	LiveBuffer      int32  `json:"liveBufferSize,omitempty"`
 	Buffer          int32  `json:"historyBufferSize,omitempty"`
 	MaxRetries      int32  `json:"maxRetryCount,omitempty"`

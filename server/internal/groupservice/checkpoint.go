@@ -27,7 +27,7 @@ func (s *Service) lastCheckpoint(g *group) ([]byte, error) {
 	return core.EventData(event.Encoded), nil
 }
 
-// parseCheckpoint reads a number, or a text with a number, which versions from 21.10 on write. It returns nil for an
+// parseCheckpoint reads a number, or a string with a number, which versions from 21.10 on write. It returns nil for an
 // invalid checkpoint. On a real server, such a group never begins to read.
 func parseCheckpoint(data []byte) *int64 {
 	number, err := strconv.ParseInt(strings.Trim(strings.TrimSpace(string(data)), `"`), 10, 64)

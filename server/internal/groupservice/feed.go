@@ -233,7 +233,7 @@ func (s *Service) succeeded(err error) bool {
 	return err == nil
 }
 
-// readPage reads a page for a group. Rights are not checked.
+// readPage reads a page for a group. Permissions are not checked.
 func readPage(v core.View, stream string, r groups.Read, follow bool) (events []groups.Event, next int64, end bool, err error) {
 	if r.Count <= 0 {
 		return nil, -1, true, nil

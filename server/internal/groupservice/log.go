@@ -123,7 +123,7 @@ func (s *Service) checkLogSettings(settings *groups.Settings) string {
 	return ""
 }
 
-// parseLogCheckpoint reads a position, which is stored as a JSON text. It returns groups.NoPosition for an invalid one.
+// parseLogCheckpoint reads a position, which is stored as a JSON string. It returns groups.NoPosition for an invalid one.
 func parseLogCheckpoint(data []byte) store.Position {
 	var p store.Position
 	if _, err := fmt.Sscanf(string(data), `"C:%d/P:%d"`, &p.Commit, &p.Prepare); err != nil || p.Prepare < 0 || p.Prepare > p.Commit {

@@ -40,7 +40,7 @@ func (r Result) Wire() byte {
 // must not block.
 type Done func(result Result, reason string)
 
-// Texts of refusals.
+// Messages of refusals.
 const (
 	textCreateDenied = "You do not have permissions to create streams" // a delete is refused with this text too
 	textUpdateDenied = "You do not have permissions to update the subscription"
@@ -65,7 +65,7 @@ func (s *Service) MayManage(u *access.User) bool {
 	return s.node.Access.Allowed(u, access.SettingsStream, access.Write)
 }
 
-// deny refuses a request of a user without the right. Older versions have a text for each request.
+// deny refuses a request of a user without the permission. Older versions have a message for each request.
 func (s *Service) deny(done Done, text string) {
 	if s.node.Dialect.Generation >= core.Generation20 {
 		text = textDenied

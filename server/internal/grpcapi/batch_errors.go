@@ -21,7 +21,7 @@ func (w *batchWrite) encodedError() []byte {
 	if w.refusal == nil && !w.outcome.Failed() {
 		return nil
 	}
-	encoded, _ := proto.Marshal(w.failure()) // it fails only for a text that is not UTF-8
+	encoded, _ := proto.Marshal(w.failure()) // it fails only for a string that is not UTF-8
 	return encoded
 }
 
@@ -55,7 +55,7 @@ func (w *batchWrite) failure() *rpcpb.Status {
 
 // batchError returns an error with a detail of the named type. detail is nil for a type without fields.
 func batchError(code rpc.Code, name string, detail proto.Message) *rpcpb.Status {
-	value, _ := proto.Marshal(detail) // it fails only for a text that is not UTF-8
+	value, _ := proto.Marshal(detail) // it fails only for a string that is not UTF-8
 	return &rpcpb.Status{
 		Code: int32(code), Message: name,
 		Details: []*rpcpb.Status_Detail{{TypeUrl: "type.googleapis.com/event_store.client." + name, Value: value}},

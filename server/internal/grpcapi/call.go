@@ -283,7 +283,7 @@ func (c *call) end(err error) {
 	}
 }
 
-// invalidInHeader reports whether the web server of a real server refuses a text as the value of a header or a trailer.
+// invalidInHeader reports whether the web server of a real server refuses a string as the value of a header or a trailer.
 // Real servers put names there without escaping them, and the call then ends without a status.
 func invalidInHeader(text string) bool {
 	return strings.ContainsFunc(text, func(r rune) bool { return r != '\t' && (r < ' ' || r > '~') })

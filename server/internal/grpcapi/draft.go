@@ -43,7 +43,7 @@ type draft struct {
 	outcome core.Outcome
 }
 
-// begin checks the options and the right of the user.
+// begin checks the options and the permission of the user.
 func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right access.Right) *rpc.Status {
 	if len(o.Stream) > maxDraftStream {
 		return invalidRequest("The stream name has %d bytes. The limit is %d.", len(o.Stream), maxDraftStream)

@@ -22,7 +22,7 @@ const (
 	// maxUnread is how many more messages than its window may wait for a consumer. More than the window wait only if
 	// messages time out, or the client acks them without reading them.
 	maxUnread = 1000
-	// Longer texts are cut.
+	// Longer strings are cut.
 	maxNackReason   = 8 << 10
 	maxConsumerName = 256
 )

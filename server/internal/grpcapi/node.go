@@ -74,7 +74,7 @@ func (c *call) nodeStats() error {
 	}
 }
 
-// onlyFor returns the function of a method that needs a right. Without the right, the request is not read.
+// onlyFor returns the function of a method that needs a permission. Without the permission, the request is not read.
 func onlyFor(right func(*access.User) bool, serve func(*call) error) func(*call) error {
 	return func(c *call) error {
 		if !right(c.user) {
@@ -84,5 +84,5 @@ func onlyFor(right func(*access.User) bool, serve func(*call) error) func(*call)
 	}
 }
 
-// anyLogin is the right of everybody who has signed in.
+// anyLogin is the permission of everybody who has signed in.
 func anyLogin(u *access.User) bool { return u != nil }

@@ -24,7 +24,7 @@ var (
 	flatMessages = proto.UnmarshalOptions{DiscardUnknown: true}
 )
 
-// textField returns the present field as a text. If it is not UTF-8, it ends the iteration with an error.
+// textField returns the present field as a string. If it is not UTF-8, it ends the iteration with an error.
 func textField(f *wire.Fields) string {
 	if !utf8.Valid(f.Bytes) {
 		f.Err = errNotUTF8
@@ -144,7 +144,7 @@ func notInType(c rune) bool {
 	return !unicode.IsLetter(c) && !unicode.IsNumber(c) && !strings.ContainsRune("_-.:$", c)
 }
 
-// severalID returns the zero id for a text that is no id.
+// severalID returns the zero id for a string that is no id.
 func severalID(text string) uuid.UUID {
 	id, err := uuid.Parse(text)
 	if err != nil {

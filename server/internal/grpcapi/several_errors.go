@@ -41,12 +41,12 @@ func reasoned(code rpc.Code, domain, reason, message string) *rpc.Status {
 
 // detailed adds a detail to a status. name is that of its type on a real server.
 func detailed(s *rpc.Status, name string, detail proto.Message) *rpc.Status {
-	encoded, _ := proto.Marshal(detail) // it fails only for a text that is not UTF-8
+	encoded, _ := proto.Marshal(detail) // it fails only for a string that is not UTF-8
 	s.Details = append(s.Details, &rpcpb.Status_Detail{TypeUrl: "type.googleapis.com/" + name, Value: encoded})
 	return s
 }
 
-// shortened cuts a text of the client for an error. Clients drop a status of more than 8 KiB.
+// shortened cuts a string from the client for an error. Clients drop a status of more than 8 KiB.
 func shortened(text string) string {
 	const limit = 512
 	if len(text) <= limit {

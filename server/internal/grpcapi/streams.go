@@ -23,7 +23,7 @@ func streamIsDeleted(stream string) *rpc.Status {
 }
 
 // refuseNoName returns the status for a request whose stream name is empty, or is missing unless given is true. From
-// 24.10 on, an empty name gets as far as the check of the rights, which denies it to everybody.
+// 24.10 on, an empty name gets as far as the check of the permissions, which denies it to everybody.
 func (c *call) refuseNoName(given bool) *rpc.Status {
 	if given && c.kurrent() && c.Users.Anonymous() == nil {
 		return errDenied

@@ -13,7 +13,7 @@ import (
 type groupSettings struct {
 	ResolveLinks     bool   `json:"resolveLinktos"`
 	StartFrom        int64  `json:"startFrom"`
-	StartPosition    any    `json:"startPosition,omitempty"` // the same as a text, from 21.6 on
+	StartPosition    any    `json:"startPosition,omitempty"` // StartFrom as a string, from 21.6 on
 	MessageTimeout   int32  `json:"messageTimeoutMilliseconds"`
 	ExtraStatistics  bool   `json:"extraStatistics"`
 	MaxRetries       int32  `json:"maxRetryCount"`

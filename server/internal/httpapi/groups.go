@@ -208,8 +208,8 @@ func (c *call) listGroups() response {
 	return c.json(http.StatusOK, all)
 }
 
-// groupPositions has the last checkpoint of a group, and the last event that it knows. From 21.6 on they are texts too,
-// which are null for "none", and the number is then 0. A group on $all has positions as its texts in each dialect.
+// groupPositions has the last checkpoint of a group, and the last event that it knows. From 21.6 on they are strings too,
+// which are null for "none", and the number is then 0. A group on $all has positions as its strings in each dialect.
 type groupPositions struct {
 	LastProcessed     int64 `json:"lastProcessedEventNumber"`
 	LastProcessedText any   `json:"lastCheckpointedEventPosition,omitempty"`

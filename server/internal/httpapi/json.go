@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// escaped escapes a text for use as a segment of a path.
+// escaped escapes a string for use as a segment of a path.
 func escaped(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 
 // indented indents JSON like a real server. It returns false if the text is not JSON, or if the result is longer than

@@ -127,7 +127,7 @@ var nakActions = map[string]groups.Action{"park": groups.Park, "retry": groups.R
 // nakText is the reason that is stored with a message that was parked by HTTP.
 const nakText = "Nacked from HTTP"
 
-// ackMessages acks or naks messages. As on a real server, no right is needed, and unknown messages or groups are not an
+// ackMessages acks or naks messages. As on a real server, no permission is needed, and unknown messages or groups are not an
 // error.
 func (c *call) ackMessages(texts []string, nak bool) response {
 	ids := make([]uuid.UUID, len(texts))

@@ -34,7 +34,7 @@ func levelOf(r *route) right {
 	return nil
 }
 
-// allowed adds a right to routes that have none.
+// allowed adds a permission to routes that have none.
 func allowed(r right, routes ...route) []route {
 	for i := range routes {
 		if routes[i].allow == nil {
@@ -44,23 +44,23 @@ func allowed(r right, routes ...route) []route {
 	return routes
 }
 
-// These rights need a user, or one with a role.
+// These permissions need a user, or one with a role.
 func signedIn(c *call) bool  { return c.user != nil }
 func operators(c *call) bool { return c.user.IsOperator() }
 func admins(c *call) bool    { return c.user.IsAdmin() }
 
-// self is the right to change a password. Administrators do not have it.
+// self is the permission to change a password. Administrators do not have it.
 func self(c *call) bool { return c.user != nil && c.user.Login == c.params[0] }
 
-// endpoints is the right to read statistics.
+// endpoints is the permission to read statistics.
 func endpoints(c *call) bool { return c.user != nil || !c.dialect.NoAnonymous }
 
-// consume is the right to take, ack and nak messages of a group.
+// consume is the permission to take, ack and nak messages of a group.
 func consume(c *call) bool {
 	return c.user != nil && c.node.Access.Allowed(c.user, c.params[0], access.Read)
 }
 
-// onStream returns the right that the access list of a stream gives.
+// onStream returns the permission that the access list of a stream gives.
 func onStream(r access.Right) right {
 	return func(c *call) bool { return c.node.Access.Allowed(c.user, c.params[0], r) }
 }
@@ -70,8 +70,8 @@ func onMetadata(r access.Right) right {
 	return func(c *call) bool { return c.node.Access.Allowed(c.user, store.MetastreamPrefix+c.params[0], r) }
 }
 
-// readAll is the right to read all streams.
+// readAll is the permission to read all streams.
 func readAll(c *call) bool { return c.node.Access.Allowed(c.user, access.AllStreams, access.Read) }
 
-// noRight is the reply to a user without the right for a route.
+// noRight is the reply to a user without the permission for a route.
 var noRight = response{status: http.StatusUnauthorized, noChallenge: true}

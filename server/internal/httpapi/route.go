@@ -387,7 +387,7 @@ func writeRaw(conn net.Conn, answer *response, header http.Header) {
 	_ = w.Flush()
 }
 
-// singleLine replaces control characters, so that a text from a client cannot add lines to the header.
+// singleLine replaces control characters, so that a string from a client cannot add lines to the header.
 func singleLine(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7F {

@@ -83,7 +83,7 @@ func (c *call) currentScavenge() response {
 	return c.scavengeReply("ScavengeId: "+id+", ScavengeLink: "+link, values)
 }
 
-// scavengeReply replies with a text or the same values in JSON, as the client wants.
+// scavengeReply replies with plain text or the same values in JSON, as the client wants.
 func (c *call) scavengeReply(text string, values any) response {
 	if c.media == mediaJSON {
 		return c.json(http.StatusOK, values)

@@ -67,7 +67,7 @@ func inBubble() bool {
 	return now == now.Round(0) //nolint:staticcheck // Equal ignores that reading
 }
 
-// worstCase returns an upper bound for the steps of a match on a text of some length. It may be infinite.
+// worstCase returns an upper bound for the steps of a match on a string of some length. It may be infinite.
 func (b *backtracking) worstCase(length int) float64 {
 	positions := float64(length + 1)
 	_, steps := cost(b.tree, positions)

@@ -303,7 +303,7 @@ func correlationToIndex(d *core.Rules, r *store.Record) (correlation string, ok 
 	return correlation, ok && m.Kind == dotnet.ObjectEnd && m.Ends()
 }
 
-// correlationOf returns the value of $correlationId in the metadata of an event as a text, or "". The links for the
+// correlationOf returns the value of $correlationId in the metadata of an event as a string, or "". The links for the
 // event get it too.
 func correlationOf(d *core.Rules, r *store.Record) string {
 	if !bytes.Contains(r.Encoded, []byte(correlationKey)) {

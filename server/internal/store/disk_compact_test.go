@@ -70,7 +70,7 @@ func (r *compactRun) goesOn() {
 	require.Equal(r.t, want, r.all(r.disk))
 }
 
-// opened returns what a store has whose folder has these files.
+// opened returns what a store has whose directory has these files.
 func (r *compactRun) opened(files map[string][]byte) []string {
 	r.t.Helper()
 	folder := r.t.TempDir()

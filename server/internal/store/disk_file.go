@@ -14,7 +14,7 @@ import (
 // diskFile is the open file of a Disk. bbolt has opened and locked it.
 type diskFile struct {
 	*os.File
-	path      string // absolute, so that it stays valid when the process changes its folder
+	path      string // absolute, so that it stays valid when the process changes its directory
 	info      fs.FileInfo
 	size      atomic.Int64 // at least; bbolt never shortens the file
 	confirmed bool         // for the writer only

@@ -70,7 +70,7 @@ func TestAnEmptiedFileBlocksNobody(t *testing.T) {
 }
 
 // TestAFileThatIsEmptiedInUseBlocksNobody lets a reader break the store while a backup and a commit are under way. Both
-// need the locks that bbolt keeps. The folder can then be opened with a copy of the file.
+// need the locks that bbolt keeps. The directory can then be opened with a copy of the file.
 func TestAFileThatIsEmptiedInUseBlocksNobody(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows does not shorten open files")
@@ -134,7 +134,7 @@ func errorsOf(all ...error) error {
 	return nil
 }
 
-// TestAFileIsFoundAfterAChangeOfTheFolder opens a relative path. The process then works in another folder.
+// TestAFileIsFoundAfterAChangeOfTheFolder opens a relative path. The process then works in another directory.
 func TestAFileIsFoundAfterAChangeOfTheFolder(t *testing.T) {
 	t.Chdir(t.TempDir())
 	d := openDisk(t, "db")

@@ -98,7 +98,7 @@ func replaced(path string, opened fs.FileInfo) bool {
 	return err == nil && !os.SameFile(now, opened)
 }
 
-// checkSaved returns an error if a folder has saved copies. It names the newest one.
+// checkSaved returns an error if a directory has saved copies. It names the newest one.
 func checkSaved(folder string) error {
 	files, err := os.ReadDir(folder) // sorted by name
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -161,9 +161,9 @@ func createDisk(folder, path string, start int64) error {
 	return syncFolder(folder)
 }
 
-// syncFolder writes the names in a folder to disk, if the system supports it.
+// syncFolder writes the names in a directory to disk, if the system supports it.
 func syncFolder(folder string) error {
-	dir, err := os.Open(folder) // #nosec G304 -- the caller chooses the folder
+	dir, err := os.Open(folder) // #nosec G304 -- the caller chooses the directory
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 		Timeout: lockTime, FreelistType: bbolt.FreelistMapType, NoStatistics: true, InitialMmapSize: mapSize(size),
 		NoFreelistSync: true, // else Open might write before diskFile.confirm is called
 		OpenFile: func(name string, flag int, mode fs.FileMode) (opened *os.File, err error) {
-			opened, err = os.OpenFile(name, flag, mode) // #nosec G304 -- the caller chooses the folder
+			opened, err = os.OpenFile(name, flag, mode) // #nosec G304 -- the caller chooses the directory
 			file = opened
 			return opened, err
 		},
@@ -226,7 +226,7 @@ func checkBeforeOpen(path string, size int64) error {
 	if size == 0 {
 		return nil
 	}
-	f, err := os.Open(path) // #nosec G304 -- the caller chooses the folder
+	f, err := os.Open(path) // #nosec G304 -- the caller chooses the directory
 	if err != nil {
 		return err
 	}

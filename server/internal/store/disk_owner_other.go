@@ -7,5 +7,5 @@ import (
 	"os"
 )
 
-// copyOwner does nothing. On these systems, a new file gets its rights from its folder.
+// copyOwner does nothing. On these systems, a new file gets its permissions from its directory.
 func copyOwner(*os.File, fs.FileInfo) {}

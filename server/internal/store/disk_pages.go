@@ -249,7 +249,7 @@ func (p *pageFile) check() error {
 // lockPages opens a file to read its pages. It returns ErrTimeout of bbolt if a server has the file open, which would
 // change it meanwhile.
 func lockPages(path string) (p *pageFile, unlock func(), err error) {
-	f, err := os.Open(path) // #nosec G304 -- the caller chooses the folder
+	f, err := os.Open(path) // #nosec G304 -- the caller chooses the directory
 	if err != nil {
 		return nil, nil, err
 	}

@@ -20,13 +20,13 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// told returns a record as a short text.
+// told returns a record as a short string.
 func told(r *store.Record) string {
 	return fmt.Sprintf("%d %.40s %d %s %s %d %d %d %d bytes %x", r.Kind, r.Stream, r.Number, r.ID, r.Type, r.Commit, r.Prepare,
 		r.Created, len(r.Encoded), crc32.ChecksumIEEE(r.Encoded))
 }
 
-// everything returns all that a store has in these streams and in the log, as of a position, as texts.
+// everything returns all that a store has in these streams and in the log, as of a position, as strings.
 func everything(tb testing.TB, s store.Store, at int64, streams ...string) []string {
 	tb.Helper()
 	said := []string{fmt.Sprint(s.Tip(), s.ScavengedTo())}

@@ -24,7 +24,7 @@ func (d *Disk) PageSize() int { return d.db.Info().PageSize }
 // LeaveOutFreeList makes the next commits leave out the list of free pages, as after a large scavenge.
 func (d *Disk) LeaveOutFreeList() { d.free.long, d.free.commits = true, 0 }
 
-// HasFreeList reports whether the file in a folder has a list of free pages.
+// HasFreeList reports whether the file in a directory has a list of free pages.
 func HasFreeList(t *testing.T, folder string) bool {
 	t.Helper()
 	file, err := os.ReadFile(filepath.Join(folder, DiskFile))

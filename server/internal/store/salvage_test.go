@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// salvaged writes a file to a folder, salvages it, and returns the events of the result by their names, such as 0@s1.
+// salvaged writes a file to a directory, salvages it, and returns the events of the result by their names, such as 0@s1.
 func salvaged(t *testing.T, file []byte) (result *store.Salvaged, events map[string]string, err error) {
 	t.Helper()
 	from, to := t.TempDir(), t.TempDir()

@@ -15,13 +15,13 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
 
-// Texts of NotAuthenticated.
+// Messages of NotAuthenticated.
 const (
 	textNotAuthenticated = "Not Authenticated"
 	textUnauthorized     = "Unauthorized"
 	textInternalError    = "Internal Server Error"
 	textNotYetReady      = "Server not yet ready"
-	textNoCredentials    = "No user credentials provided." //nolint:gosec // a text about credentials, and no credential
+	textNoCredentials    = "No user credentials provided." //nolint:gosec // a message about credentials, and no credential
 )
 
 // identity has the users that a session acts for.

@@ -12,7 +12,7 @@ import (
 // partnerWait is how long a write waits for the next one of its connection.
 const partnerWait = time.Millisecond
 
-// waitingWrite is a write of a user who is not an administrator. From 20.6 on, a real server looks up the rights of
+// waitingWrite is a write of a user who is not an administrator. From 20.6 on, a real server looks up the permissions of
 // each such write on its own, and processes first what it finds first. So writes that are in flight together change
 // places by chance, and those with an exact expected version fail. The writes and the commit of a transaction change
 // places for administrators too, because the server first looks up the stream of the transaction.

@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// denied reports whether a request is refused because the user lacks a right. From 20.6 on, rights are checked before
+// denied reports whether a request is refused because the user lacks a permission. From 20.6 on, permissions are checked before
 // the state of the node, so a node that is not ready, or does not lead, replies to such a request itself.
 func (c *session) denied(f *messages.Frame, u *access.User) bool {
 	if c.server.dialect.Generation < core.Generation20 {

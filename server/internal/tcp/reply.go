@@ -46,7 +46,7 @@ func (c *session) Flush() {
 // BodyReleased implements core.Requester.
 func (c *session) BodyReleased(size int) { c.out.releaseBytes(size) }
 
-// denyWrite replies to a write without the necessary right, and releases the request.
+// denyWrite replies to a write without the necessary permission, and releases the request.
 func (c *session) denyWrite(r *core.Request) {
 	r.Answer = core.RefusedWrite(messages.AccessDenied, -1)
 	c.send(c.appendReply(c.scratch[:0], &r.Origin, &r.Outcome))

@@ -185,7 +185,7 @@ func frameText(err error) string {
 	return "Received bad network package. Error: " + err.Error()
 }
 
-// sendText sends a frame with a text as its body. The text may be empty.
+// sendText sends a frame with a string as its body. The string may be empty.
 func (c *session) sendText(command messages.Command, id messages.ID, body string) {
 	b := messages.AppendFrameStart(c.scratch[:0], command, id, nil)
 	c.send(append(b, body...))

@@ -25,7 +25,7 @@ type subscription struct {
 	session *session
 	id      messages.ID
 	stream  string // "" for the whole log
-	resolve bool   // links are resolved; the right to read their targets is not checked
+	resolve bool   // links are resolved; the permission to read their targets is not checked
 
 	filter   *core.Filter // nil selects all events
 	interval int32        // a checkpoint follows after so many examined events; 0 means never
@@ -71,7 +71,7 @@ func (c *session) missingStream(f *messages.Frame) error {
 	return errProtocol{id: f.ID, text: "Error while processing package. Error: Value cannot be null. (Parameter 'value')"}
 }
 
-// subscribeTo checks the right and starts a subscription.
+// subscribeTo checks the permission and starts a subscription.
 func (c *session) subscribeTo(f *messages.Frame, u *access.User, sub *subscription) error {
 	if len(c.subs)+len(c.replaced) >= maxSubscriptions {
 		c.sendText(messages.BadRequest, f.ID, textManySubscriptions)

@@ -69,7 +69,7 @@ func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 	return c.submitTransaction(r, f, u)
 }
 
-// transactionWrite serves TransactionWrite. The writer checks the right.
+// transactionWrite serves TransactionWrite. The writer checks the permission.
 func (c *session) transactionWrite(f *messages.Frame, u *access.User) error {
 	var m pb.TransactionWrite
 	r := c.server.node.NewRequest()
@@ -88,7 +88,7 @@ func (c *session) transactionWrite(f *messages.Frame, u *access.User) error {
 	return c.submitTransaction(r, f, u)
 }
 
-// transactionCommit serves TransactionCommit. The writer checks the right.
+// transactionCommit serves TransactionCommit. The writer checks the permission.
 func (c *session) transactionCommit(f *messages.Frame, u *access.User) error {
 	var m pb.TransactionCommit
 	r := c.server.node.NewRequest()

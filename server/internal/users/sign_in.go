@@ -83,7 +83,7 @@ type account struct {
 // for its event.
 type Service struct {
 	node      *core.Node
-	everybody *access.User // the user of all requests if rights are switched off, else nil
+	everybody *access.User // the user of all requests if authorization is switched off, else nil
 
 	// changes counts the changes of users.
 	changes atomic.Uint64

@@ -31,7 +31,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// repository is the root folder of the repository.
+// repository is the root directory of the repository.
 const repository = "../../.."
 
 func read(t *testing.T, name string) string {
@@ -98,7 +98,7 @@ func TestTheObjectsBelongTogether(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// The pods have no rights in the cluster, and meet the standard "restricted" of Kubernetes.
+// The pods have no permissions in the cluster, and meet the standard "restricted" of Kubernetes.
 func TestThePodsHaveNoRights(t *testing.T) {
 	pod := readManifests(t).deployment.Spec.Template.Spec
 	require.False(t, *pod.AutomountServiceAccountToken)
@@ -142,7 +142,7 @@ func TestGoKnowsTheMemoryLimit(t *testing.T) {
 	require.LessOrEqual(t, mebibytes<<20, container.Resources.Limits.Memory().Value()*8/10)
 }
 
-// The compose file of the page mounts its volume at a folder that belongs to the user of the image.
+// The compose file of the page mounts its volume at a directory that belongs to the user of the image.
 func TestTheUserCanWriteToTheVolume(t *testing.T) {
 	page := read(t, "docs/chief/deploy.md")
 	folder := regexp.MustCompile(`CHIEF_DB: (\S+)`).FindStringSubmatch(page)

@@ -2,7 +2,7 @@
 // only tests.
 //
 // The npm package node-eventstore-client needs node and npm. Without them its tests are skipped, or fail in
-// CI. The tests install the package once, in the cache folder of the user.
+// CI. The tests install the package once, in the cache directory of the user.
 // scenarios.js has the scenarios, and client.js runs them. To run one scenario by hand:
 //
 //	npm ci

@@ -27,7 +27,7 @@ const scriptTime = 5 * time.Minute // catches a hang; the scenarios take about t
 // script is client.js with its packages, or another program with the same flags and output. It is ready to run.
 type script struct {
 	command []string
-	modules string // the folder with the packages
+	modules string // the directory with the packages
 }
 
 // result is a line that the script prints about a scenario.

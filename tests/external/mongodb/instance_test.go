@@ -29,7 +29,7 @@ const instanceVariable = "GOEVENTSTORE_TEST_MONGODB_INSTANCE"
 // instance describes a process that runs the listener of the manual.
 type instance struct {
 	Target, URI, Database string
-	Traps                 string // a folder
+	Traps                 string // a directory
 	BatchSize             int
 	Bug                   bug
 }

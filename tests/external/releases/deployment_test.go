@@ -160,7 +160,7 @@ func (d *deployment) sleepBriefly() {
 	time.Sleep(time.Duration(d.plan.Random.IntN(1500)) * time.Millisecond)
 }
 
-// await waits until lacks returns an empty text.
+// await waits until lacks returns an empty string.
 func (d *deployment) await(lacks func() string) {
 	d.t.Helper()
 	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {

@@ -1,3 +1,3 @@
 // Package releases tests that instances of the last release and of this commit can share one read model in PostgreSQL. It builds
-// the program in the folder instance from both, and so needs the history of the repository.
+// the program in the directory instance from both, and so needs the history of the repository.
 package releases

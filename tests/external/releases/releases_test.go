@@ -83,7 +83,7 @@ func (d *deployment) fix(keys ...string) {
 	d.requireExact()
 }
 
-// checkOut returns a folder with the last release, and the program of this commit in it.
+// checkOut returns a directory with the last release, and the program of this commit in it.
 func checkOut(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

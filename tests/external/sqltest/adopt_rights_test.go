@@ -121,7 +121,7 @@ var (
 	aclLine   = regexp.MustCompile(`^eventstore streams acl '?([^' ]+)'?((?: --[a-z-]+ billing)+)( #.*)?\n`)
 )
 
-// grantsOf returns the permissions in the block of SQL that contains a text.
+// grantsOf returns the permissions in the block of SQL that contains a string.
 func grantsOf(t *testing.T, text string) (all []permission) {
 	t.Helper()
 	for line := range strings.Lines(codeOf(t, adoptPage, text)) {
@@ -134,7 +134,7 @@ func grantsOf(t *testing.T, text string) (all []permission) {
 	return all
 }
 
-// aclsOf returns the permissions in the block of commands that contains a text.
+// aclsOf returns the permissions in the block of commands that contains a string.
 func aclsOf(t *testing.T, text string) (all []permission) {
 	t.Helper()
 	for line := range strings.Lines(codeOf(t, adoptPage, text)) {

@@ -72,7 +72,7 @@ func TestEventsInPostgresBehindAPooler(t *testing.T) {
 	}
 }
 
-// Tables that earlier releases have written. These texts never change.
+// Tables that earlier releases have written. These strings never change.
 var storedEvents = []string{
 	`CREATE TABLE bank_streams (name TEXT NOT NULL PRIMARY KEY, last BIGINT NOT NULL)`,
 	`CREATE TABLE bank_events (stream TEXT NOT NULL, number BIGINT NOT NULL, id TEXT NOT NULL, type TEXT NOT NULL, json BOOLEAN NOT NULL,

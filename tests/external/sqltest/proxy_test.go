@@ -280,7 +280,7 @@ func (p *proxy) redirect(socket string) {
 	p.locked(func() { p.socket = socket })
 }
 
-// Texts for count.
+// Strings for count.
 const (
 	readOnly         = "25006"
 	statementTimeout = "statement timeout"

@@ -12,7 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
-// The role may not delete checkpoints, list or end sessions, or read statistics. The test has its own server, because PUBLIC loses rights.
+// The role may not delete checkpoints, list or end sessions, or read statistics. The test has its own server, because PUBLIC
+// loses permissions.
 func TestSelectInsertAndUpdateAreEnough(t *testing.T) {
 	t.Parallel()
 	server := pg.Run(t)

@@ -137,13 +137,13 @@ func (d *deployment) streamsOf(v version) (names []string) {
 	})
 }
 
-// codeOfThePage returns the first block of code in the page about read models that contains a text.
+// codeOfThePage returns the first block of code in the page about read models that contains a string.
 func codeOfThePage(t *testing.T, text string) string {
 	t.Helper()
 	return codeOf(t, "read-models.md", text)
 }
 
-// codeOf returns the first block of code in a how-to page that contains a text.
+// codeOf returns the first block of code in a how-to page that contains a string.
 func codeOf(t *testing.T, name, text string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/how-to/" + name)

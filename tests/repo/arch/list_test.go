@@ -20,7 +20,7 @@ import (
 
 const (
 	module = "github.com/goeventstore/eventstore"
-	root   = "../../.." // the folder of the root module
+	root   = "../../.." // the directory of the root module
 )
 
 // listed is the output of go list for a package.
@@ -77,8 +77,8 @@ func importsOfIgnored(p listed) (imports, testImports []string, err error) {
 	return imports, testImports, err
 }
 
-// moduleDirs returns the folder of each go.mod. It also makes the cached result of the test correct: go test does not
-// know which files go list reads, but it notices that this function opens every folder.
+// moduleDirs returns the directory of each go.mod. It also makes the cached result of the test correct: go test does not
+// know which files go list reads, but it notices that this function opens every directory.
 func moduleDirs(t *testing.T) []string {
 	t.Helper()
 	var dirs []string
@@ -97,12 +97,12 @@ func moduleDirs(t *testing.T) []string {
 	return dirs
 }
 
-// skipped reports whether ./... skips the folder.
+// skipped reports whether ./... skips the directory.
 func skipped(name string) bool {
 	return name == "testdata" || name == "node_modules" || strings.HasPrefix(name, ".") || strings.HasPrefix(name, "_")
 }
 
-// list runs go list in the folder of a module. With -e it also lists packages that are
+// list runs go list in the directory of a module. With -e it also lists packages that are
 // missing or broken, because the compiler reports these. It downloads nothing for nested modules.
 func list(t *testing.T, dir string, args ...string) []listed {
 	t.Helper()

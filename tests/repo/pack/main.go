@@ -1,5 +1,5 @@
 // Command pack puts a built program and the code in wrappers/ into npm packages and a Python wheel. GoReleaser runs it
-// for each system, and wrappers/build for this machine. It runs in the root folder, after .ci/archive-files.
+// for each system, and wrappers/build for this machine. It runs in the root directory, after .ci/archive-files.
 //
 // It writes both formats itself, so that a build needs neither npm nor Python and gives the same bytes each time.
 package main

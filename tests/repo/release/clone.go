@@ -20,7 +20,7 @@ type clone struct {
 	goEnv []string // makes the go command download the modules of this repository from the clone
 }
 
-// newClone clones the repository into the empty folder temp.
+// newClone clones the repository into the empty directory temp.
 func newClone(ctx context.Context, repository, temp string) (*clone, error) {
 	c := &clone{path: filepath.Join(temp, "clone")}
 	command := []string{"git", "clone"}
@@ -98,7 +98,7 @@ func (c *clone) prepare(ctx context.Context, version string, out io.Writer) (tag
 	return tags, c.run(ctx, append(restore, step{".", "git", "commit", "--all", "--message=release: restore the replace lines after " + version}))
 }
 
-// step has a folder of the clone, and then the words of a command.
+// step has a directory of the clone, and then the words of a command.
 type step []string
 
 func (c *clone) run(ctx context.Context, steps []step) error {

@@ -105,7 +105,7 @@ func checkHighest(ctx context.Context, repository, version string) error {
 	return err
 }
 
-// sortable returns a text with the order of the versions. A version comes after those with a suffix such as -rc.1.
+// sortable returns a string with the order of the versions. A version comes after those with a suffix such as -rc.1.
 func sortable(version string) string {
 	if !strings.Contains(version, "-") {
 		version += "~"
@@ -113,7 +113,7 @@ func sortable(version string) string {
 	return regexp.MustCompile(`\d+`).ReplaceAllStringFunc(version, func(n string) string { return fmt.Sprintf("%020s", n) })
 }
 
-// run runs a command in a folder with more environment variables, and returns its standard output.
+// run runs a command in a directory with more environment variables, and returns its standard output.
 func run(ctx context.Context, dir string, env []string, command ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...) // #nosec G204 G702 -- git and go, with a version that was checked
 	cmd.Dir, cmd.Env = filepath.FromSlash(dir), append(os.Environ(), env...)

@@ -12,7 +12,7 @@ import (
 
 const rootModule = "github.com/goeventstore/eventstore"
 
-// private matches the folders of modules that users do not import.
+// private matches the directories of modules that users do not import.
 var private = regexp.MustCompile(`^(bench|examples|internal|testdata|tests)(/|$)`)
 
 // module is a nested module.

@@ -9,7 +9,7 @@ import (
 // examples is how many names a note has, unless the user has to act on each.
 const examples = 3
 
-// Notes collects texts for the user, each with the names of the streams or groups that it is about. It is safe for concurrent use.
+// Notes collects messages for the user, each with the names of the streams or groups that it is about. It is safe for concurrent use.
 type Notes struct {
 	mu    sync.Mutex
 	notes []*note

@@ -24,7 +24,7 @@ const (
 	maxCount = 4096
 )
 
-// The texts of a TCP server, and textExceedsFrame.
+// The error messages of a TCP server, and textExceedsFrame.
 const (
 	textDenied       = "Access Denied"
 	textCountTooBig  = "Read size too big, should be less than 4096 items"

@@ -1,4 +1,4 @@
-// Command instance runs one replica of a read model for the test in the folder above. It must also compile with the last release.
+// Command instance runs one replica of a read model for the test in the directory above. It must also compile with the last release.
 //
 // It adds a row for each event, so an event that takes effect twice or out of order shows. An event of the type "bad" fails until
 // its stream is in the table fixed.
