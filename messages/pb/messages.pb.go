@@ -3271,7 +3271,7 @@ type CreatePersistentSubscription struct {
 	ResolveLinkTos *bool `protobuf:"varint,3,opt,name=resolve_link_tos,json=resolveLinkTos" json:"resolve_link_tos,omitempty"`
 	// Number of the first event; -1 means only new events. int32 before server 4.0. Required.
 	StartFrom *int64 `protobuf:"varint,4,opt,name=start_from,json=startFrom" json:"start_from,omitempty"`
-	// How long a delivered event may stay unacknowledged. 0 means no timeout from server 4.0 on. Required.
+	// How long a delivered event may stay unacknowledged. 0 means no timeout only on servers 4.x and 5.x. Required.
 	MessageTimeoutMilliseconds *int32 `protobuf:"varint,5,opt,name=message_timeout_milliseconds,json=messageTimeoutMilliseconds" json:"message_timeout_milliseconds,omitempty"`
 	// Required.
 	RecordStatistics *bool `protobuf:"varint,6,opt,name=record_statistics,json=recordStatistics" json:"record_statistics,omitempty"`
