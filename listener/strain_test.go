@@ -227,7 +227,7 @@ func TestTheCureGetsItsTurnWithAnotherLeaseTTL(t *testing.T) {
 				s.leaseTTL = ttls[1]
 				cure := s.pod(s.srv.Client(t), 0, 0)
 				time.Sleep(3 * time.Minute)
-				require.NoError(t, catchUpWithin(t, cure, 2*time.Second), ttls)
+				require.NoError(t, catchUpWithin(t, cure, 2*time.Second), "%v\n%s", ttls, s.log.String())
 			})
 		}
 	}

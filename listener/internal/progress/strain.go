@@ -24,7 +24,8 @@ func (t *Tracker) noteTrend() {
 	stats := t.sub.Stats()
 	now := lag{at: offsetOf(t.now.At.Checkpoint), age: time.Since(t.backlog.oldest)}
 	now.left = offsetOf(ordering.Later(t.backlog.end, stats.End)) - now.at
-	isCaughtUp := stats.Live && !t.backlog.isBusy
+	// Between two calls of the handler the listener is not busy either, so only the buffer shows that events are waiting.
+	isCaughtUp := stats.Live && stats.Buffered == 0 && !t.backlog.isBusy
 	if isCaughtUp || now.age < endInterval {
 		t.trend = nil
 		return
