@@ -194,7 +194,7 @@ func (s *serving) join(ctx context.Context, t *testing.T, c *eventstore.Client) 
 
 // After a lost leader, calls, subscriptions and consumers succeed again within one gossip timeout and the longest pause
 // of the backoff. The time begins when the new leader reports itself and the client can have noticed the loss. This
-// also holds for a client that makes no calls.
+// also holds for a client that makes no calls. A subscription can need a second pause.
 func TestTimeToServeAgain(t *testing.T) {
 	for name, tt := range map[string]struct {
 		opts    []eventstore.Option
@@ -212,7 +212,9 @@ func TestTimeToServeAgain(t *testing.T) {
 					o := measureOutage(t, rand.New(rand.NewPCG(seed, 1)), way, tt.opts...)
 					bound := time.Second + tt.longest
 					require.LessOrEqual(t, o.slowest, bound, "a call, seed %d", seed)
-					require.LessOrEqual(t, o.followed, bound, "the subscription, seed %d", seed)
+					// A read first asks whether the leader takes appends. If that question times out during one of its own pauses, the
+					// read pauses too, so two pauses can follow each other.
+					require.LessOrEqual(t, o.followed, bound+tt.longest, "the subscription, seed %d", seed)
 					require.LessOrEqual(t, o.delivered, bound, "the consumer, seed %d", seed)
 					worst = outage{
 						first: max(worst.first, o.first), slowest: max(worst.slowest, o.slowest), dials: max(worst.dials, o.dials),
