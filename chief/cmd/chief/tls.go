@@ -97,7 +97,8 @@ func (c renewedClient) Clone() credentials.TransportCredentials {
 func clientTLS(read pemfile.ReadFunc, ca, cert, key pemfile.File) (c *tls.Config, err error) {
 	c = &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca.Path != "" {
-		if c.RootCAs, err = ca.Authorities(read); err != nil {
+		c.RootCAs, err = ca.Authorities(read)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -36,7 +36,8 @@ func (t *TLS) Loader(first *tls.Config) func() *tls.Config {
 
 // Config returns the TLS configuration for the settings.
 func (t *TLS) Config() (_ *tls.Config, err error) {
-	if t.files, err = pemfile.NewRenewable(t.load); err != nil {
+	t.files, err = pemfile.NewRenewable(t.load)
+	if err != nil {
 		if slices.ContainsFunc([]string{t.CA, t.UserCert, t.UserKey}, func(name string) bool { return secure.FindPassword(name) != "" }) {
 			err = transport.Argument("cannot load a TLS file, whose name is not shown because it may contain a password; give only a path " +
 				"in tlsCA, userCertFile and userKeyFile, and separate keys with &")
