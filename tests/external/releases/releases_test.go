@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	lastRelease = "2c300d75"
+	lastRelease = "c9b1ce90"
 	root        = "../../.."
 	program     = "tests/external/releases/instance"
 )
