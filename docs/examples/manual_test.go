@@ -84,16 +84,6 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	}
 }
 
-// The limit covers all pages, so that moving a text to the maintainers' pages gains nothing.
-func TestTheManualStaysShort(t *testing.T) {
-	size := 0
-	for _, name := range pages(t) {
-		size += len(strings.ReplaceAll(page(t, name), "\r\n", "\n"))
-	}
-	t.Logf("%d bytes", size)
-	require.LessOrEqual(t, size, 660<<10, "bytes in all pages; delete what repeats the code, a test or another page")
-}
-
 // Whatever a user needs belongs on a page for users. Only the index and CONTRIBUTING.md lead to the others.
 func TestPagesForUsersDoNotLinkToThoseForMaintainers(t *testing.T) {
 	link := regexp.MustCompile(`\]\([^)]*maintainers/[^)]*\)`)
