@@ -288,3 +288,34 @@ func TestAPanicWhileReadingAheadReachesTheCallerOfRun(t *testing.T) {
 		require.PanicsWithValue(t, "broken hook", func() { _ = l.Run(t.Context()) })
 	})
 }
+
+func TestARareDeadlockDoesNotEndBatching(t *testing.T) {
+	for _, liveEvents := range []int{1, 300} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			s := newTxStore()
+			var deadlocks atomic.Bool
+			s.before = func() error {
+				time.Sleep(5 * time.Millisecond)
+				if !deadlocks.Load() {
+					return nil
+				}
+				deadlocks.Store(false)
+				time.Sleep(time.Second)
+				return deadlock{}
+			}
+			keepRunning(t, newTx(t, c, s, record))
+			for i := range liveEvents + 1 {
+				deadlocks.Store(i == liveEvents)
+				write(t, c, i, 1)
+				time.Sleep(time.Second)
+			}
+			time.Sleep(time.Minute)
+
+			deadlocks.Store(true)
+			write(t, c, liveEvents+1, 1000)
+			time.Sleep(time.Minute)
+			s.want(t, 0, liveEvents+1001)
+			s.locked(t, func() { require.Less(t, len(s.committed)-liveEvents, 20) })
+		})
+	}
+}

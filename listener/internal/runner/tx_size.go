@@ -17,8 +17,8 @@ const (
 	// they read no further ahead than their shared pages reach.
 	maxTxBytes = 8 << 20
 
-	// After deadlocks, transactions keep to one event for singlesFactor times as long as the larger ones have taken, so that the
-	// next try costs only a small part of the time. maxSingles limits that.
+	// After frequent deadlocks, transactions keep to one event for singlesFactor times as long as the last deadlock has taken, so
+	// that the next try costs only a small part of the time. maxSingles limits that.
 	singlesFactor = 30
 	maxSingles    = 5 * time.Minute
 )
@@ -31,9 +31,8 @@ type txSize struct {
 	safeTime          time.Duration // that does not endanger the lease
 
 	single       time.Duration // that the quickest transaction with one event has taken; 0 before the first
-	done         int           // events since the last deadlock, or since singlesUntil
-	busy         time.Duration // that their transactions have taken
-	singlesUntil time.Time
+	done         int           // events since singlesUntil
+	singlesUntil time.Time     // the time of the last deadlock, or the end of the single events that it has caused
 }
 
 func newTxSize(cfg *settings.Settings) *txSize {
@@ -56,7 +55,6 @@ func (s *txSize) adapt(events int, took time.Duration) {
 		return
 	}
 	s.done += events
-	s.busy += took
 	switch {
 	case took > s.safeTime:
 		s.events = max(events/2, 1)
@@ -73,17 +71,19 @@ func (s *txSize) adapt(events int, took time.Duration) {
 // noteFailure is called after a transaction has failed.
 //
 // Large transactions of several partitions lock shared rows in any order, and PostgreSQL needs a second to find each deadlock.
-// Single events mostly lock one such row, and cannot deadlock. So if they would have been faster since the last deadlock, the size
-// stays at one for a while. A rare deadlock changes nothing.
+// Single events mostly lock one such row, and cannot deadlock. So the size stays at one for a while if a deadlock comes soon after
+// another, and has cost more time than batching has saved in between. A rare deadlock changes nothing.
 func (s *txSize) noteFailure(err error, took time.Duration) {
 	s.events = 1
 	if sqlerr.State(err) != "40P01" {
 		return
 	}
-	s.busy += took
-	if s.single > 0 && time.Duration(s.done)*s.single < s.busy {
-		s.singlesUntil = time.Now().Add(min(singlesFactor*s.busy, maxSingles))
-	}
+	period := min(singlesFactor*took, maxSingles)
+	isFrequent := time.Since(s.singlesUntil) < period
+	areSinglesFaster := s.single > 0 && time.Duration(s.done)*s.single < took
 	s.done = 0
-	s.busy = 0
+	s.singlesUntil = time.Now()
+	if isFrequent && areSinglesFaster {
+		s.singlesUntil = s.singlesUntil.Add(period)
+	}
 }
