@@ -50,7 +50,7 @@ type Holder struct {
 
 	hadLease  bool      // it has acquired the lease before, in any call of Run
 	hasWaited bool      // it was a standby in this call of Run
-	gaveWay   time.Time // when it last offered the lease after working; zero if it never has
+	gaveWay   time.Time // when it last offered the lease after working; zero if it never has, or has passed since
 
 	mu         sync.Mutex // guards the fields below
 	loan       *loan      // nil while Run does not have the lease
@@ -113,7 +113,10 @@ func (h *Holder) hold(ctx context.Context) error {
 	if err != nil {
 		return h.wrapAcquireError(err)
 	}
-	if time.Since(began) > shortWait && time.Since(h.gaveWay) < timing.Turn { // another standby may not have tried yet
+	if time.Since(began) > shortWait && time.Since(h.gaveWay) < timing.Turn {
+		// This instance has just had its turn, and the wait suggests that a second one has had one too. So it passes, in case a third
+		// has not tried yet. It passes only once, because a slow store causes the same wait, and then nobody would work.
+		h.gaveWay = time.Time{}
 		release(ctx, lease)
 		return errkind.ErrGiveWay
 	}
