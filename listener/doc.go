@@ -61,9 +61,10 @@
 //   - The key of an event must never change, because its partition is the CRC-32 of the key modulo the number of partitions. If
 //     you change Config.Key, rebuild the read model. Run notices only that it was added or removed. A panic in it ends Run.
 //   - The error of one partition ends Run. One that retries an event without limit moves to the next instance about once a minute,
-//     and a new instance gets those with a problem first, because it may have the fix. An instance whose lag has grown for two
-//     minutes, or that has not reached the event store for that long, leaves its partitions to healthy instances for ten minutes.
-//     So a key that is too slow everywhere can leave one instance with all the work for a while.
+//     and a new instance first gets those that lag or have a problem, because it may have the fix.
+//   - An instance leaves its partitions to the others for ten minutes if all of them have been behind for two minutes, its lag
+//     grows, and another instance has caught up with its own share or is idle. It takes them back as soon as the others have fallen
+//     behind for two minutes too. It also leaves them if it has not reached the event store for two minutes.
 //   - Each instance calls OnInit when Run starts, one instance at a time, and again if it recreates the partitions after a reset.
 //     It is not called when a partition moves.
 //   - OnCaughtUp is called when the last of this instance's partitions catches up. [Listener.CatchUp] covers all instances.

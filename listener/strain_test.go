@@ -156,22 +156,22 @@ func cuttable(t *testing.T, srv *eventstoretest.Server, opts ...eventstore.Optio
 }
 
 func TestAnInstanceThatStaysCutOffAfterAnOutageGetsNoPartitions(t *testing.T) {
-	for recovers := range 2 {
+	for _, row := range []struct{ partitions, recovers int }{{4, 0}, {4, 1}, {1, 0}, {1, 1}} {
 		withSteadyWrites(t, func(t *testing.T, s *strained) {
 			var pods [2]*listener.Listener
 			var cutOff [2]func(bool)
 			for i := range pods {
 				var c *eventstore.Client
 				c, cutOff[i] = cuttable(t, s.srv)
-				pods[i] = s.pod(c, 4, 0)
+				pods[i] = s.pod(c, row.partitions, 0)
 			}
 			time.Sleep(time.Minute)
 			cutOff[0](true)
 			cutOff[1](true)
 			time.Sleep(5 * time.Minute)
-			cutOff[recovers](false)
+			cutOff[row.recovers](false)
 			time.Sleep(time.Minute)
-			require.NoError(t, catchUpWithin(t, pods[recovers], 2*time.Second))
+			require.NoError(t, catchUpWithin(t, pods[row.recovers], 2*time.Second))
 		})
 	}
 }

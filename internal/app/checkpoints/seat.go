@@ -29,8 +29,8 @@ type Strain int
 
 // Zero means that the instance is doing well.
 const (
-	WasStrained Strain = 1 // in the last minutes, it could not keep up or reach the event store
-	CutOff      Strain = 2 // it still cannot reach the event store
+	NoRelief Strain = 1 // it has not caught up with its share, or it could not keep up or reach the event store in the last minutes
+	CutOff   Strain = 2 // it still cannot reach the event store
 )
 
 // Encode returns the checkpoint that a store gets with this write.

@@ -9,7 +9,6 @@ package balancer
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -50,12 +49,12 @@ type balancer struct {
 	workers *shares.Coordinator[int, checkpoints.Layout] // a worker ends when the layout changes
 	pages   *sharedpages.Cache
 
-	layout     checkpoints.Layout // as it was last read
-	share      []int              // the partitions that this instance should have
-	delivery   context.Context    //nolint:containedctx // ends when a pause begins, and is nil once all instances have paused
-	hasFailed  bool               // the last step
-	isSettled  bool               // the last step had nothing to change or to wait for
-	strainedAt time.Time          // when this instance last could not keep up
+	layout    checkpoints.Layout // as it was last read
+	share     []int              // the partitions that this instance should have
+	delivery  context.Context    //nolint:containedctx // ends when a pause begins, and is nil once all instances have paused
+	hasFailed bool               // the last step
+	isSettled bool               // the last step had nothing to change or to wait for
+	condition condition
 
 	hasStarted atomic.Bool // OnInit has returned
 	isOffered  []atomic.Bool
@@ -119,6 +118,7 @@ func (b *balancer) coordinate(ctx context.Context) (wait time.Duration, _ error)
 	}
 	isPaused := b.pauses() || b.seats.others(func(other *seat) bool { return other.Pauses })
 	b.assign(ctx, isPaused)
+	b.updateCondition()
 
 	// A pause is complete once the others could read the request, and all have answered that their workers have ended.
 	next := b.nextSeat(isPaused)
@@ -159,24 +159,6 @@ func (b *balancer) read(ctx context.Context) error {
 		b.layout = whole.Layout
 	}
 	return err
-}
-
-// strain remembers lag for a timing.Turn, because an instance that has given up its partitions has none.
-func (b *balancer) strain() checkpoints.Strain {
-	trackers := []*progress.Tracker{b.tracker}
-	for _, part := range b.Partitions {
-		trackers = append(trackers, part.Tracker())
-	}
-	if slices.ContainsFunc(trackers, (*progress.Tracker).IsStrained) {
-		b.strainedAt = time.Now()
-	}
-	switch {
-	case slices.ContainsFunc(trackers, (*progress.Tracker).IsCutOff):
-		return checkpoints.CutOff
-	case time.Since(b.strainedAt) < timing.Turn:
-		return checkpoints.WasStrained
-	}
-	return 0
 }
 
 func (b *balancer) pauses() bool { return b.delivery == nil || b.delivery.Err() != nil }
@@ -237,23 +219,15 @@ func (b *balancer) assign(ctx context.Context, isPaused bool) {
 	}
 }
 
-// nextSeat describes the workers for the other instances. Those with a problem come last in the claims, and so are given up
-// first, since a new instance may have the fix.
+// nextSeat describes the workers for the other instances. Those that lag or have a problem come last in the claims, and so are given
+// up first, since a new instance may have the fix.
 func (b *balancer) nextSeat(isPaused bool) seat {
-	next := seat{ID: b.seats.own.ID, TTL: b.cfg.LeaseTTL.Milliseconds(), IsStarting: !b.hasStarted.Load(), Pauses: b.pauses(), IsPaused: isPaused}
-	// A strained instance leaves all its partitions to the others, but only if one of them is doing better. Otherwise an
-	// overload would take away the capacity when it is needed most.
-	next.Strain = b.strain()
-	hasRelief := b.seats.others(func(other *seat) bool { return !other.IsStarting && other.Strain < next.Strain })
-	if hasRelief && !next.IsStarting && !b.seats.own.IsStarting {
-		b.cfg.Logger.Info("a listener leaves its partitions to the other instances", slog.String("listener", b.cfg.Name),
-			slog.String("reason", "it cannot keep up, or cannot reach the event store"))
-	}
-	next.IsStarting = next.IsStarting || hasRelief
+	next := seat{ID: b.seats.own.ID, TTL: b.cfg.LeaseTTL.Milliseconds(), Strain: b.condition.strain(), Pauses: b.pauses(), IsPaused: isPaused}
+	next.IsStarting = !b.hasStarted.Load() || b.stepsAside()
 	if b.seats.lookout() < 0 {
 		next.View = b.seats.view(b.layout)
 	}
-	var healthy, failing, leaving []int
+	var healthy, lagging, failing, leaving []int
 	for number, part := range b.Partitions {
 		isOwn := slices.Contains(b.share, number)
 		isRunning := b.workers.IsRunning(number)
@@ -261,10 +235,12 @@ func (b *balancer) nextSeat(isPaused bool) seat {
 		switch {
 		case b.isOffered[number].Load():
 			next.Offers = append(next.Offers, number)
-		case isOwn && status.Problem == "":
-			healthy = append(healthy, number)
-		case isOwn:
+		case isOwn && status.Problem != "":
 			failing = append(failing, number)
+		case isOwn && !part.Tracker().KeepsUp():
+			lagging = append(lagging, number)
+		case isOwn:
+			healthy = append(healthy, number)
 		case isRunning:
 			leaving = append(leaving, number)
 		default:
@@ -273,7 +249,7 @@ func (b *balancer) nextSeat(isPaused bool) seat {
 		next.Handled += status.Handled
 		next.IsPaused = next.IsPaused && !isRunning
 	}
-	next.Partitions = slices.Concat(healthy, failing, leaving)
+	next.Partitions = slices.Concat(healthy, lagging, failing, leaving)
 	next.HasProblem = b.cfg.Report && len(failing)+len(next.Offers) > 0
 	return next
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/subscription"
 )
 
 // strainTime is how long the lag must grow, or the event store be out of reach, before another instance should try.
@@ -24,9 +25,7 @@ func (t *Tracker) noteTrend() {
 	stats := t.sub.Stats()
 	now := lag{at: offsetOf(t.now.At.Checkpoint), age: time.Since(t.backlog.oldest)}
 	now.left = offsetOf(ordering.Later(t.backlog.end, stats.End)) - now.at
-	// Between two calls of the handler the listener is not busy either, so only the buffer shows that events are waiting.
-	isCaughtUp := stats.Live && stats.Buffered == 0 && !t.backlog.isBusy
-	if isCaughtUp || now.age < endInterval {
+	if !t.hasOldEvents(&stats) {
 		t.trend = nil
 		return
 	}
@@ -35,6 +34,31 @@ func (t *Tracker) noteTrend() {
 }
 
 const trendLength = int(strainTime/endInterval) + 1
+
+// hasOldEvents reports whether an event has been waiting for more than a moment. Held events do not count. t.mu must be locked.
+func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {
+	// Between two calls of the handler the listener is not busy either, so only the buffer shows that events are waiting.
+	isIdle := stats.Live && stats.Buffered == 0 && !t.backlog.isBusy
+	return !isIdle && time.Since(t.backlog.oldest) >= endInterval
+}
+
+// IsBehind reports whether the runner has yet to catch up, apart from held events.
+func (t *Tracker) IsBehind() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.sub == nil {
+		return true
+	}
+	stats := t.sub.Stats()
+	return !stats.Live || t.hasOldEvents(&stats)
+}
+
+// KeepsUp is true unless the runner has been subscribed and behind for all of the last two minutes.
+func (t *Tracker) KeepsUp() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.trend) < trendLength
+}
 
 // IsCutOff reports whether this instance has not reached the event store for two minutes.
 func (t *Tracker) IsCutOff() bool { return t.problems.Lasts(problems.ServerFails) >= strainTime }

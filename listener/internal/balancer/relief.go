@@ -1,0 +1,89 @@
+package balancer
+
+import (
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// An instance that cannot keep up, or cannot reach the event store, steps aside: it leaves all its partitions to the others. Without
+// that, a faster release could not be deployed, because its first pod becomes ready only when all partitions have caught up. But
+// stepping aside takes away capacity when it is needed most, so another instance must have shown that it does better.
+
+// condition is how well this instance is doing.
+type condition struct {
+	isCutOff     bool      // from the event store
+	isOverloaded bool      // its lag grows, and none of its partitions keeps up
+	strainedAt   time.Time // when it was last cut off, or the lag of a partition last grew
+	hasCaughtUp  bool      // with its whole share, at some time since its start and since strainedAt
+}
+
+// update looks at the trackers of all runners, and at those of the partitions that this instance should have.
+func (c *condition) update(all, share []*progress.Tracker) {
+	isStrained := slices.ContainsFunc(all, (*progress.Tracker).IsStrained)
+	c.isCutOff = slices.ContainsFunc(all, (*progress.Tracker).IsCutOff)
+	// If one partition keeps up, the cause of the lag is a busy key and not the machine. That key would be as slow elsewhere, and
+	// the other keys would have one machine less.
+	c.isOverloaded = isStrained && !slices.ContainsFunc(share, (*progress.Tracker).KeepsUp)
+	switch {
+	case isStrained:
+		c.strainedAt = time.Now()
+		c.hasCaughtUp = false
+	case len(share) > 0 && !slices.ContainsFunc(share, (*progress.Tracker).IsBehind):
+		c.hasCaughtUp = true
+	}
+}
+
+// wasStrained remembers lag for a timing.Turn, because an instance that has stepped aside has none.
+func (c *condition) wasStrained() bool { return time.Since(c.strainedAt) < timing.Turn }
+
+// strain is what the seat tells the others. A replica that is added during an overload has had no time to fall behind. If it
+// claimed to do well for that reason, all others would step aside for it.
+func (c *condition) strain() checkpoints.Strain {
+	switch {
+	case c.isCutOff:
+		return checkpoints.CutOff
+	case c.wasStrained(), !c.hasCaughtUp:
+		return checkpoints.NoRelief
+	}
+	return 0
+}
+
+func (b *balancer) updateCondition() {
+	all := []*progress.Tracker{b.tracker}
+	for _, part := range b.Partitions {
+		all = append(all, part.Tracker())
+	}
+	var share []*progress.Tracker
+	for _, number := range b.share {
+		share = append(share, b.Partitions[number].Tracker())
+	}
+	b.condition.update(all, share)
+}
+
+// stepsAside reports whether this instance should have no partitions for now.
+func (b *balancer) stepsAside() bool {
+	if b.seats.own.IsStarting {
+		return b.condition.wasStrained() && b.hasRelief()
+	}
+	needsRelief := b.condition.isCutOff || b.condition.isOverloaded
+	if !needsRelief || !b.hasRelief() {
+		return false
+	}
+	b.cfg.Logger.Info("a listener leaves its partitions to the other instances", slog.String("listener", b.cfg.Name),
+		slog.String("reason", "it cannot keep up, or cannot reach the event store"))
+	return true
+}
+
+// hasRelief reports whether another instance does better than this one, or whether there is another one for each partition. In the
+// second case one of them would otherwise stay idle, and could never show that it does better.
+func (b *balancer) hasRelief() bool {
+	working, _ := b.seats.taken()
+	others := slices.DeleteFunc(working, func(other seat) bool { return other.ID == b.seats.own.ID || other.Strain == checkpoints.CutOff })
+	doesBetter := func(other seat) bool { return other.Strain < b.condition.strain() }
+	return slices.ContainsFunc(others, doesBetter) || len(others) >= b.cfg.Partitions
+}
