@@ -96,6 +96,13 @@ func (n *node) electAfterTimeout(ballot int) {
 
 // answerCoordinator replies to a request for a promise. A refusal has the ballot that was promised before.
 func (n *node) answerCoordinator(by *node, ballot int) {
+	// Two nodes that begin an election at the same moment choose the same ballot, and refuse each other. If each needs
+	// the other for a majority, both would wait for their timeouts. So one of them goes on to the next ballot at once.
+	isTie := n.round == ballot && n.promised == ballot
+	if isTie && n.id < by.id {
+		n.coordinate()
+		return
+	}
 	if ballot <= n.promised {
 		promised := n.promised
 		n.world.send(n, by, func() {

@@ -59,3 +59,23 @@ func TestPromoteInAnyState(t *testing.T) {
 		b.settle(slices.DeleteFunc(proposed, func(e *Entry) bool { return e == nil }))
 	}
 }
+
+func TestSimultaneousElectionsDoNotWaitForATimeout(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{3, 5} {
+		for seed := range uint64(5) {
+			b := newBench(t, size, seed)
+			b.run(10 * time.Second)
+			require.Empty(t, b.steady())
+			old := b.leader()
+			b.world.Cut(old)
+			for _, n := range b.world.nodes {
+				if n.id != old {
+					n.coordinate()
+				}
+			}
+			b.run(electionPatience / 2)
+			require.NotContains(t, []int{old, nobody}, b.leader(), "%d nodes, seed %d", size, seed)
+		}
+	}
+}
