@@ -81,6 +81,25 @@ func TestASlowPageHasAllItsEvents(t *testing.T) {
 	})
 }
 
+func TestASlowPageDoesNotOvertakeTheProbe(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{T: t, network: memnet.New()}
+		w.startServer()
+		w.fill("a", 20, 10_000)
+		p := grpcproxy.Start(t, w.network.Dial, "127.0.0.1:2113", grpcproxy.Limits{})
+		p.OnCall(func(call *grpcproxy.Call) {
+			if call.Method == "Gossip/Read" {
+				time.Sleep(time.Millisecond)
+			}
+		})
+		w.startSlowGateway(p.Dial)
+		var page pb.ReadStreamEventsCompleted
+		w.dial(admin).ask(&messages.StreamRead{Stream: "a", Count: 20}, &page)
+		require.Len(t, page.GetEvents(), 20)
+	})
+}
+
 func TestAPageOutlivesItsCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -75,15 +75,20 @@ func inSlowWorld(t *testing.T, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{T: t, network: memnet.New()}
 		w.startServer()
-		w.Cleanup(func() { time.Sleep(time.Second) }) // for the last Read
-		w.startGateway(Config{
-			Target: "kurrentdb://127.0.0.1:2113?tls=false&keepAliveInterval=-1",
-			Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
-				nc, err := w.network.Dial(ctx, network, addr)
-				return slowConn{nc}, err
-			},
-		})
+		w.startSlowGateway(w.network.Dial)
 		test(w)
+	})
+}
+
+// startSlowGateway starts a gateway that reads slowly from the connections of dial.
+func (w *world) startSlowGateway(dial func(ctx context.Context, network, addr string) (net.Conn, error)) {
+	w.Cleanup(func() { time.Sleep(time.Second) }) // for the last Read
+	w.startGateway(Config{
+		Target: "kurrentdb://127.0.0.1:2113?tls=false&keepAliveInterval=-1",
+		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			nc, err := dial(ctx, network, addr)
+			return slowConn{nc}, err
+		},
 	})
 }
 

@@ -121,6 +121,13 @@ func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.
 			return nil, err
 		}
 	}
+	// A page of Foreign has no size limit. If its call overtook the probe, the probe's reply would queue behind the page,
+	// which nobody reads until that reply is there. On a slow connection, both would time out while the node is sending.
+	if method == methodRead && b.cfg.Foreign != nil {
+		if err := b.health.waitForProbe(ctx, true); err != nil {
+			return nil, c.canceled()
+		}
+	}
 	c.pool = &b.node.usual
 	if s.wide {
 		c.pool = &b.node.wide
