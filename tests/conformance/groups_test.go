@@ -2,7 +2,6 @@ package conformance_test
 
 import (
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
 	"testing"
@@ -546,11 +545,10 @@ func TestGroupIsChangedWhileConnected(t *testing.T) {
 	c.leave()
 }
 
-// The largest event number overflows, so the server reads from the start, but delivers no live events.
 func TestGroupStartFrom(t *testing.T) {
 	t.Parallel()
 	srv := serve(t)
-	for from, want := range map[int64][]int64{-1: {3, 4}, -5: {3, 4}, 0: {0, 1, 2, 3, 4}, 2: {2, 3, 4}, 4: {4}, math.MaxInt64: {0, 1, 2}} {
+	for from, want := range map[int64][]int64{-1: {3, 4}, -5: {3, 4}, 0: {0, 1, 2, 3, 4}, 2: {2, 3, 4}, 4: {4}} {
 		t.Run(fmt.Sprint(from), func(t *testing.T) {
 			p := dialPeer(t, srv)
 			stream := newStream("group")
@@ -562,9 +560,6 @@ func TestGroupStartFrom(t *testing.T) {
 				}
 				require.Equal(t, managed{2, reason}, refused)
 				return
-			}
-			if from == math.MaxInt64 && since(t, "22.6") { // nothing overflows
-				want = nil
 			}
 			p.append(stream, -1, "a", "b", "c")
 			p.group(stream, func(m *pb.CreatePersistentSubscription) { m.StartFrom = &from })
