@@ -22,6 +22,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/certs"
+	"github.com/goeventstore/eventstore/internal/testkit/freeport"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
@@ -107,7 +108,7 @@ func (p program) fromManual(t *testing.T) string {
 func (s setup) test(t *testing.T) {
 	t.Helper()
 	p := s.program
-	config, folder, front := p.defaults, t.TempDir(), freeAddress(t)
+	config, folder, front := p.defaults, t.TempDir(), freeport.Address(t)
 	target := "kurrentdb://admin:changeit@" + front + "?tls=false"
 	var cfg server.Config
 	var opts []eventstore.Option
@@ -167,14 +168,6 @@ func startMesh(t *testing.T, addr string) string {
 			mesh.Serve(nc)
 		}
 	}()
-	return l.Addr().String()
-}
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, l.Close())
 	return l.Addr().String()
 }
 

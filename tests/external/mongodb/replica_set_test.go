@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -21,6 +20,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
+	"github.com/goeventstore/eventstore/internal/testkit/freeport"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
@@ -63,7 +63,7 @@ func runReplicaSet(tb testing.TB, size int) *replicaSet {
 	var addresses []string
 	var configs bson.A
 	for i := range size {
-		m := &member{address: freeAddress(tb), folder: tb.TempDir()}
+		m := &member{address: freeport.Address(tb), folder: tb.TempDir()}
 		m.start(tb)
 		tb.Cleanup(m.kill)
 		m.direct = connect(tb, "mongodb://"+m.address+"/?directConnection=true")
@@ -78,18 +78,6 @@ func runReplicaSet(tb testing.TB, size int) *replicaSet {
 	s.uri = "mongodb://" + strings.Join(addresses, ",") + "/?replicaSet=test"
 	s.client = connect(tb, s.uri)
 	return s
-}
-
-// freeAddress has a port below those that the kernel hands out, so that no connection takes it while its member is down.
-func freeAddress(tb testing.TB) string {
-	tb.Helper()
-	var address string
-	await(tb, "a free port", func() bool {
-		address = fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(7000))
-		l, err := new(net.ListenConfig).Listen(tb.Context(), "tcp", address)
-		return err == nil && l.Close() == nil
-	})
-	return address
 }
 
 func connect(tb testing.TB, uri string) *mongo.Client {
