@@ -69,8 +69,10 @@ import (
 // # Cost
 //
 // Each call reads its event and searches the followed stream for it, backward from the end. It rereads the event every
-// 5 s, and once more at the end unless the listener remembers it. Concurrent calls share the search and the checkpoint
-// reads. If the event is not among the last 4,096, WaitFor may wait for a later event instead, which it identifies by
+// 5 s, and once more at the end unless the listener remembers it. One search serves all partitions, and concurrent calls share
+// the search and the checkpoint reads. The checkpoint of each awaited partition that runs elsewhere is loaded from the store.
+//
+// If the event is not among the last 4,096, WaitFor may wait for a later event instead, which it identifies by
 // timestamp, so the clocks of a cluster must agree. If the listener filters out thousands of consecutive events, the
 // wait can take 30 s, because that is how often the checkpoint advances past them.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {

@@ -82,9 +82,15 @@ func (p *Position) Held(ctx context.Context) (*held.Set, error) {
 	return p.log.Named(ctx, p.ref)
 }
 
-// Locate returns the position of a runner, from memory while it is subscribed in this process, and otherwise from the store.
-func (v *View) Locate(ctx context.Context, r Runner) (Position, error) {
-	return v.locate(ctx, r, true, v.keeper.LoadWhole)
+// Locate returns the position of each runner, from memory while it is subscribed in this process, and otherwise from the store.
+func (v *View) Locate(ctx context.Context, runners []Runner) ([]Position, error) {
+	positions := make([]Position, len(runners))
+	loadWhole := sync.OnceValues(func() (states.Own, error) { return v.keeper.LoadWhole(ctx) })
+	err := InEach(ctx, len(runners), func(ctx context.Context, i int) (err error) {
+		positions[i], err = v.locate(ctx, runners[i], true, func(context.Context) (states.Own, error) { return loadWhole() })
+		return err
+	})
+	return positions, err
 }
 
 // locate lets its caller load the state of the whole listener once for all partitions.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
@@ -43,12 +44,12 @@ func (w *waiter) doubt(d time.Duration) {
 }
 
 // recallDoubtful gives their places to the waiters in doubt whose events the listener remembers.
-func (g *waiting) recallDoubtful(list []*waiter) {
+func recallDoubtful(list []*waiter) {
 	for _, w := range list {
 		if w.doubtUntil.IsZero() {
 			continue
 		}
-		e, ok := g.tracker.Recent().Recall(w.event, w.created)
+		e, ok := w.runner.Tracker.Recent().Recall(w.event, w.created)
 		if ok {
 			w.found(e.Place, e.Place)
 			w.doubtUntil, w.passedBy = time.Time{}, eventstore.Start
@@ -83,10 +84,17 @@ func (g *waiting) awaitedBy(w *waiter) recordRef {
 }
 
 // isAwaitedRemoved reports whether the record that a call waits for was removed, so that the checkpoint may never pass it.
-// It returns false if the server cannot be asked.
-func (g *waiting) isAwaitedRemoved(ctx context.Context, w *waiter) bool {
+// It returns false if the server cannot be asked. With several runners it reads only the newest record: the call cannot end before
+// that is passed, and then the next one has its turn.
+func (g *waiting) isAwaitedRemoved(ctx context.Context, pending []*waiter) bool {
+	var r recordRef
 	g.mu.Lock()
-	r := w.awaited
+	for _, w := range pending {
+		isNewer := w.awaited.stream == r.stream && ordering.After(w.awaited.at, r.at)
+		if r.stream == "" || isNewer {
+			r = w.awaited
+		}
+	}
 	g.mu.Unlock()
 	if r.stream == "" {
 		return false
@@ -130,7 +138,7 @@ func (g *waiting) checkNotGivenUp(ctx context.Context, w *waiter, isHandled bool
 	if err != nil || kept.IsComplete() {
 		return err
 	}
-	number, isGivenUp := g.tracker.Recent().RecallGivenUp(w.event, w.created)
+	number, isGivenUp := g.recallGivenUp(w)
 	if isHandled && !isGivenUp {
 		return nil
 	}
@@ -144,6 +152,17 @@ func (g *waiting) checkNotGivenUp(ctx context.Context, w *waiter, isHandled bool
 	}
 	return fmt.Errorf("%w: the event may have been skipped or parked, because %q has lost records that ReplayFailed has not handled; "+
 		"do not truncate or delete that stream, or set $maxAge or $maxCount on it", errkind.ErrUnconfirmed, stream)
+}
+
+// recallGivenUp asks all runners, because the events of one write can have different keys.
+func (g *waiting) recallGivenUp(w *waiter) (number int64, isFound bool) {
+	for _, r := range g.runners {
+		number, isFound = r.Tracker.Recent().RecallGivenUp(w.event, w.created)
+		if isFound {
+			break
+		}
+	}
+	return number, isFound
 }
 
 // checkNotRemoved returns ErrUnconfirmed unless the event of a waiter and its link still exist.

@@ -8,6 +8,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -23,9 +25,9 @@ const (
 
 // search finds the places of the events of waiters in the stream that the listener follows. No request returns the number of
 // the link to an event, and only gRPC tells its position. But the events are new as a rule, so it reads backward from the end.
+// One search serves all partitions: the place in each is the last event of its own that is not after the awaited one.
 type search struct {
 	cfg  *settings.Settings
-	at   eventstore.Checkpoint // of the listener
 	end  eventstore.Checkpoint // after the first event that was read
 	read int
 	last *eventstore.ResolvedEvent // the oldest event that was read
@@ -35,27 +37,38 @@ type search struct {
 
 	missing map[eventinfo.Name][]*waiter // their events were not read yet
 	// The events of these waiters were read, or later ones. They wait for the next event that is read and that the handler
-	// gets, because the checkpoint passes other events only slowly.
-	seen []*waiter
+	// gets in their partition, because the checkpoint passes other events only slowly. Without partitions the key is 0.
+	seen map[int][]*waiter
 	// The positions of these events are known, and further back than the search has read. Each gets a search of its own.
-	distant []*waiter
+	distant map[eventstore.Position][]*waiter
+
+	isMarkRead map[history.Mark]bool
 }
 
-// findPlaces sets the places of the waiters that are not found yet. at is the checkpoint of the listener.
-func findPlaces(ctx context.Context, cfg *settings.Settings, list []*waiter, at eventstore.Checkpoint) error {
-	s := &search{cfg: cfg, at: at, missing: make(map[eventinfo.Name][]*waiter)}
+func newSearch(cfg *settings.Settings, list []*waiter, isMarkRead map[history.Mark]bool) *search {
+	s := &search{
+		cfg: cfg, isMarkRead: isMarkRead,
+		missing: make(map[eventinfo.Name][]*waiter), seen: make(map[int][]*waiter), distant: make(map[eventstore.Position][]*waiter),
+	}
 	for _, w := range list {
 		if !w.isFound {
 			s.missing[w.event] = append(s.missing[w.event], w)
 		}
 	}
+	return s
+}
+
+// findPlaces sets the places of the waiters that are not found yet. It also sets those entries of isMarkRead whose records it reads.
+func findPlaces(ctx context.Context, cfg *settings.Settings, list []*waiter, isMarkRead map[history.Mark]bool) error {
+	s := newSearch(cfg, list, isMarkRead)
 	err := s.run(ctx, eventstore.End, firstSearch)
-	for _, w := range s.distant {
+	for position, distant := range s.distant {
 		if err != nil {
 			break
 		}
-		own := &search{cfg: cfg, at: at, end: s.end, isAtEvent: true, missing: map[eventinfo.Name][]*waiter{w.event: {w}}}
-		err = own.run(ctx, eventstore.AtPosition(w.position), 1)
+		own := newSearch(cfg, distant, isMarkRead)
+		own.end, own.isAtEvent = s.end, true
+		err = own.run(ctx, eventstore.AtPosition(position), 1)
 	}
 	return err
 }
@@ -81,8 +94,8 @@ func (s *search) run(ctx context.Context, from eventstore.Checkpoint, size int) 
 			s.finish(page.Last)
 			return nil
 		}
-		if ordering.After(s.at, page.Next) && s.isFiltered() { // the checkpoint has passed whatever comes next
-			s.foundAt(page.Next)
+		if s.isFiltered() { // a checkpoint after page.Next has passed whatever comes next
+			s.foundIfPassed(page.Next)
 		}
 		from, size = page.Next, page.NextCount
 		if s.isFiltered() && !wasFiltered {
@@ -115,15 +128,28 @@ func (s *search) readPage(ctx context.Context, from eventstore.Checkpoint, size 
 	return s.cfg.Client.ReadPage(ctx, s.cfg.Stream, from, size, append(opts, eventstore.RawLinks())...)
 }
 
-// isDelivered reports whether the handler may get an event. Config.Pick cannot judge a link without its target.
-func (s *search) isDelivered(e *eventstore.ResolvedEvent) (bool, error) {
+// foundIfDelivered makes an event the place in each partition whose handler may get it. The error is a panic of Config.Pick or Config.Key.
+func (s *search) foundIfDelivered(e *eventstore.ResolvedEvent) error {
+	place := eventinfo.Place(e)
 	switch {
 	case !filters.Matches(s.cfg.Filter, e), s.cfg.IsOwnRecord(e):
-		return false, nil
-	case s.lacksTargets && e.Original().Type == eventinfo.LinkType:
-		return e.Original().Stream != s.cfg.OnFailure.Stream, nil
+		return nil
+	case s.lacksTargets && e.Original().Type == eventinfo.LinkType: // Pick and Key cannot judge a link without its target
+		if e.Original().Stream != s.cfg.OnFailure.Stream {
+			s.foundAt(place)
+		}
+		return nil
+	case s.cfg.Partitions > 0:
+		return invoke.Handler(func() error {
+			s.foundIn(s.cfg.PartitionFor(*e), place)
+			return nil
+		})
 	}
-	return s.cfg.IsPicked(*e)
+	isPicked, err := s.cfg.IsPicked(*e)
+	if isPicked {
+		s.foundAt(place)
+	}
+	return err
 }
 
 // finish is called at the beginning of the stream. lastNumber is that of its last event, even if that was removed.
@@ -162,25 +188,26 @@ func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 	if !e.All { // $all has the event itself, and links to it only later
 		s.see(eventinfo.Target(e), e)
 	}
-	isPassed := ordering.After(s.at, eventinfo.Place(e))
+	s.noteMark(e)
 	if endsPage {
-		s.compareTimes(e, isPassed)
+		s.compareTimes(e)
+	}
+	s.foundIfPassed(eventinfo.Place(e))
+	if s.read >= 2*maxSearch {
+		s.foundAt(eventinfo.Place(e))
 	}
 	if len(s.seen) == 0 {
 		return nil
 	}
-	isPlace := isPassed || s.read >= 2*maxSearch
-	if !isPlace {
-		var err error
-		isPlace, err = s.isDelivered(e)
-		if err != nil {
-			return err
-		}
+	return s.foundIfDelivered(e)
+}
+
+func (s *search) noteMark(e *eventstore.ResolvedEvent) {
+	mark := history.After(e).Mark
+	_, isWanted := s.isMarkRead[mark]
+	if isWanted {
+		s.isMarkRead[mark] = true
 	}
-	if isPlace {
-		s.foundAt(eventinfo.Place(e))
-	}
-	return nil
 }
 
 // see notes that e is the event with this name, or the link to it.
@@ -194,21 +221,43 @@ func (s *search) see(name eventinfo.Name, e *eventstore.ResolvedEvent) {
 			w.doubtUntil = time.Time{}
 			w.created = e.Original().Created
 		}
+		s.addSeen(w)
 	}
-	s.seen = append(s.seen, s.missing[name]...)
 	delete(s.missing, name)
 }
 
-func (s *search) foundAt(place eventstore.Checkpoint) {
-	for _, w := range s.seen {
+func (s *search) addSeen(w *waiter) {
+	partition := w.runner.Settings.Partition()
+	s.seen[partition] = append(s.seen[partition], w)
+}
+
+// foundIn gives a place to the seen waiters of one partition.
+func (s *search) foundIn(partition int, place eventstore.Checkpoint) {
+	for _, w := range s.seen[partition] {
 		w.found(place, s.end)
 	}
-	s.seen = nil
+	delete(s.seen, partition)
+}
+
+// foundAt is foundIn for all partitions.
+func (s *search) foundAt(place eventstore.Checkpoint) {
+	for partition := range s.seen {
+		s.foundIn(partition, place)
+	}
+}
+
+// foundIfPassed is foundIn for the partitions whose checkpoints have passed the place.
+func (s *search) foundIfPassed(place eventstore.Checkpoint) {
+	for partition, list := range s.seen {
+		if ordering.After(list[0].at, place) {
+			s.foundIn(partition, place)
+		}
+	}
 }
 
 // compareTimes limits the search for events that are not among the newest ones. If such an event is older than e, it is
 // enough to wait for e. If it is newer, its link is not written yet, and the next search reads only what is new by then.
-func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
+func (s *search) compareTimes(e *eventstore.ResolvedEvent) {
 	written, original := e.Original().Created, e.Event
 	if e.All {
 		written, original = written.Add(clockSlack), e.Original()
@@ -227,13 +276,13 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 				}
 				w.place = s.end
 			case e.All && w.position.Commit > 0 && isLong && !s.isAtEvent:
-				s.distant = append(s.distant, w)
+				s.distant[w.position] = append(s.distant[w.position], w)
 			case e.All && w.position.Commit > 0 && s.read >= maxSearch:
 				// A later event would not do for a listener of an index, whose checkpoint passes no other events of the log.
 				w.record = eventstore.AtPosition(w.position)
 				w.found(w.record, s.end)
-			case age > clockSlack && isPassed, age > 0 && s.read >= maxSearch:
-				s.seen = append(s.seen, w)
+			case age > clockSlack && ordering.After(w.at, eventinfo.Place(e)), age > 0 && s.read >= maxSearch:
+				s.addSeen(w)
 			case written.Before(w.created), !ordering.After(eventinfo.Place(e), w.place):
 				w.place = s.end
 			default:

@@ -21,17 +21,19 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/observe"
 	"github.com/goeventstore/eventstore/listener/internal/progress"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
-	"github.com/goeventstore/eventstore/subscription"
 )
 
-// waiter is a call of WaitFor. After await has added it, only the goroutine of the waiters changes it.
+// waiter is the wait of one call for one runner. After await has added it, only the goroutine of the waiters changes it.
 type waiter struct {
 	event    eventinfo.Name
 	created  time.Time           // of the event; zero if it was removed, until the search or the listener knows it
 	position eventstore.Position // of the event; zero if the server has not told it
 	isLink   bool
-	removed  error      // why the event could not be read; nil if it was read
-	done     chan error // the goroutine of the waiters sends the result, once and without waiting
+	removed  error // why the event could not be read; nil if it was read
+
+	runner observe.Runner
+	at     eventstore.Checkpoint // of the runner at the last look; Start if that is not known
+	done   chan<- result         // the goroutine of the waiters sends once; it has room for all waiters of the call
 
 	// If isFound, the wait is over when the checkpoint is after place. Otherwise the event is not before place.
 	place   eventstore.Checkpoint
@@ -50,24 +52,29 @@ type waiter struct {
 	end      eventstore.Checkpoint // the stream reaches at least so far
 }
 
+type result struct {
+	waiter *waiter
+	err    error
+}
+
 func (w *waiter) found(place, end eventstore.Checkpoint) {
 	w.place = place
 	w.end = end
 	w.isFound = true
 }
 
-func (w *waiter) isPassedBy(at eventstore.Checkpoint) bool {
-	return w.isFound && ordering.After(at, w.place)
+func (w *waiter) isPassed() bool {
+	return w.isFound && ordering.After(w.at, w.place)
 }
 
-// isOver reports whether the event is handled if the listener has the checkpoint at.
-func (w *waiter) isOver(at eventstore.Checkpoint) bool {
+// isOver reports whether the runner has passed the event, with a checkpoint that can be trusted.
+func (w *waiter) isOver() bool {
 	needsNoEvent := w.isFound && w.place.IsStart()
-	isPassed := w.isPassedBy(at) && !w.passedBy.IsStart() && !ordering.After(w.passedBy, w.end)
+	isPassed := w.isPassed() && !w.passedBy.IsStart() && !ordering.After(w.passedBy, w.end)
 	return needsNoEvent || isPassed
 }
 
-// waiters are the calls of WaitFor of a listener. One goroutine serves them all, so that they share their requests. The
+// waiters are the calls that wait for the same runners. One goroutine serves them all, so that they share their requests. The
 // first call starts it, and the last one stops it.
 type waiters struct {
 	stop  context.CancelFunc
@@ -76,9 +83,9 @@ type waiters struct {
 
 	// waiting.mu guards these fields:
 	calls     int
-	pending   map[*waiter]struct{}  // the calls without a result
-	wakeAfter eventstore.Checkpoint // a checkpoint up to this one is of no interest
-	lastErr   error                 // why the last look has failed
+	pending   map[*waiter]struct{}                     // those without a result
+	wakeAfter map[observe.Runner]eventstore.Checkpoint // only a later checkpoint is of interest, and none of a runner that is missing
+	lastErr   error                                    // why the last look has failed
 }
 
 func (ws *waiters) signal() {
@@ -89,35 +96,58 @@ func (ws *waiters) signal() {
 }
 
 // wake makes the goroutine of the waiters look again, if the state or the checkpoint is of interest.
-func (g *waiting) wake(at eventstore.Checkpoint, isNewState bool) {
+func (g *waiting) wake(r observe.Runner, at eventstore.Checkpoint, isNewState bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.waiters == nil {
 		return
 	}
-	if isNewState || ordering.After(at, g.waiters.wakeAfter) {
+	after, isAwaited := g.waiters.wakeAfter[r]
+	hasPassed := isAwaited && ordering.After(at, after)
+	if isNewState || hasPassed {
 		g.waiters.signal()
 	}
 }
 
-// await waits until the checkpoint has passed the event of w. It returns errRemoved or errDoubtful if that may never happen.
-func (g *waiting) await(ctx context.Context, w *waiter) error {
-	ws := g.addWaiter(ctx, w)
-	defer g.removeWaiter(ws, w)
+// await waits until the runners have passed the event of one call, and returns the waiter that has ended the wait. The error is
+// errRemoved or errDoubtful if that may never happen.
+func (g *waiting) await(ctx context.Context, list []*waiter) (*waiter, error) {
+	done := make(chan result, len(list))
+	for _, w := range list {
+		w.done = done
+	}
+	ws := g.addCall(ctx, list)
+	defer g.removeCall(ws, list)
 	recheck := time.NewTicker(recheckEvery)
 	defer recheck.Stop()
+	pending := slices.Clone(list)
 	for ctx.Err() == nil {
 		select {
-		case err := <-w.done:
-			return err
+		case r := <-done:
+			pending = slices.DeleteFunc(pending, func(w *waiter) bool { return w == r.waiter })
+			if r.err != nil || len(pending) == 0 {
+				return r.waiter, r.err
+			}
 		case <-recheck.C:
-			if g.isAwaitedRemoved(ctx, w) && len(w.done) == 0 {
-				return errRemoved
+			if g.isAwaitedRemoved(ctx, pending) && len(done) == 0 {
+				return nil, errRemoved
 			}
 		case <-ctx.Done():
 		}
 	}
-	s, isRunning := g.tracker.Status(), g.tracker.Snapshot().IsRunning
+	var err error
+	for _, w := range pending {
+		err = g.explain(ctx, ws, w)
+		if !errors.Is(err, errkind.ErrHeld) { // ErrHeld would tell the caller that nothing else is missing
+			break
+		}
+	}
+	return nil, err
+}
+
+// explain returns the error of a context that is done, with the reason why a waiter has no result.
+func (g *waiting) explain(ctx context.Context, ws *waiters, w *waiter) error {
+	s, isRunning := w.runner.Tracker.Status(), w.runner.Tracker.Snapshot().IsRunning
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
@@ -129,8 +159,8 @@ func (g *waiting) await(ctx context.Context, w *waiter) error {
 		return fmt.Errorf("%w; %s", ctx.Err(), s.Problem)
 	case !isRunning:
 		return fmt.Errorf("%w; the listener is not running in this process", ctx.Err())
-	case g.cfg.IsPartition() && s.State == progress.Waiting:
-		return fmt.Errorf("%w; partition %d is paused or belongs to another instance", ctx.Err(), g.cfg.Partition())
+	case w.runner.Settings.IsPartition() && s.State == progress.Waiting:
+		return fmt.Errorf("%w; partition %d is paused or belongs to another instance", ctx.Err(), w.runner.Settings.Partition())
 	}
 	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q%s", ctx.Err(), s.State, s.Checkpoint, g.indexHint(&s))
 }
@@ -148,12 +178,13 @@ func (g *waiting) indexHint(s *progress.Status) string {
 	}
 }
 
-func (g *waiting) addWaiter(ctx context.Context, w *waiter) *waiters {
+func (g *waiting) addCall(ctx context.Context, list []*waiter) *waiters {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	ws := g.waiters
 	if ws == nil {
 		ws = &waiters{ended: make(chan struct{}), wake: make(chan struct{}, 1), pending: make(map[*waiter]struct{})}
+		ws.wakeAfter = make(map[observe.Runner]eventstore.Checkpoint)
 		ctx, ws.stop = context.WithCancel(bookkeeping.Mark(context.WithoutCancel(ctx))) // it also serves later calls
 		g.waiters = ws
 		go g.serveWaiters(ctx, ws)
@@ -161,13 +192,17 @@ func (g *waiting) addWaiter(ctx context.Context, w *waiter) *waiters {
 		ws.signal()
 	}
 	ws.calls++
-	ws.pending[w] = struct{}{}
+	for _, w := range list {
+		ws.pending[w] = struct{}{}
+	}
 	return ws
 }
 
-func (g *waiting) removeWaiter(ws *waiters, w *waiter) {
+func (g *waiting) removeCall(ws *waiters, list []*waiter) {
 	g.mu.Lock()
-	delete(ws.pending, w)
+	for _, w := range list {
+		delete(ws.pending, w)
+	}
 	ws.calls--
 	isLast := ws.calls == 0
 	if isLast {
@@ -187,19 +222,31 @@ func (g *waiting) serveWaiters(ctx context.Context, ws *waiters) {
 	for ctx.Err() == nil {
 		g.mu.Lock()
 		list := slices.Collect(maps.Keys(ws.pending))
-		ws.wakeAfter = eventstore.End
+		clear(ws.wakeAfter)
 		g.mu.Unlock()
-		before := g.tracker.Snapshot().At.Checkpoint
+		byRunner := make(map[observe.Runner][]*waiter)
+		for _, w := range list {
+			byRunner[w.runner] = append(byRunner[w.runner], w)
+		}
+		before := make(map[observe.Runner]eventstore.Checkpoint)
+		for r := range byRunner {
+			before[r] = r.Tracker.Snapshot().At.Checkpoint
+		}
 
-		var at eventstore.Checkpoint
+		var isComplete bool
 		err := invoke.Handler(func() (err error) { // no caller could recover from a panic of the store in this goroutine
-			at, err = g.look(ctx, list)
+			isComplete, err = g.look(ctx, list, byRunner)
 			return err
 		})
-		g.finishWaiters(ws, list, at, err)
-		now := g.tracker.Snapshot().At.Checkpoint
-		if now != before { // it has moved while wakeAfter was End
-			g.wake(now, false)
+		if !isComplete {
+			setCheckpoint(list, eventstore.Start)
+		}
+		for r, own := range byRunner {
+			g.finishWaiters(ws, r, own, err)
+			now := r.Tracker.Snapshot().At.Checkpoint
+			if now != before[r] { // it has moved while wakeAfter was empty
+				g.wake(r, now, false)
+			}
 		}
 
 		timer := time.NewTimer(polls.NextBackOff())
@@ -213,38 +260,53 @@ func (g *waiting) serveWaiters(ctx context.Context, ws *waiters) {
 	}
 }
 
-// look returns the checkpoint before which all events are handled, and searches the events that are not found yet.
-func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoint, error) {
-	if len(list) == 0 {
-		return eventstore.Start, nil
+func setCheckpoint(list []*waiter, at eventstore.Checkpoint) {
+	for _, w := range list {
+		w.at = at
 	}
-	position, err := g.view.Locate(ctx, g.runner)
+}
+
+// look tells the waiters the checkpoints of their runners, and searches the events that are not found yet. Unless it is complete, no
+// wait may end because of those checkpoints, since the event may be held.
+func (g *waiting) look(ctx context.Context, list []*waiter, byRunner map[observe.Runner][]*waiter) (isComplete bool, _ error) {
+	runners := slices.Collect(maps.Keys(byRunner))
+	positions, err := g.view.Locate(ctx, runners)
 	if err != nil {
-		return eventstore.Start, err
+		return false, err
 	}
-	at := position.At.Checkpoint
-	if at.IsEnd() { // the listener has not begun yet
-		at = eventstore.Start
+	isMarkRead := make(map[history.Mark]bool)
+	for i, r := range runners {
+		at := positions[i].At.Checkpoint
+		if at.IsEnd() { // the listener has not begun yet
+			at = eventstore.Start
+		}
+		_, isPosition := at.Position()
+		if !at.IsStart() && isPosition != (g.cfg.Stream == eventstore.AllStreams) {
+			return false, fmt.Errorf("%w: the checkpoint %q does not belong to the stream %q", eventstore.ErrArgument, at, g.cfg.Stream)
+		}
+		setCheckpoint(byRunner[r], at)
+		if !positions[i].DoubtfulMark.IsZero() {
+			isMarkRead[positions[i].DoubtfulMark] = false
+		}
 	}
-	_, isPosition := at.Position()
-	if !at.IsStart() && isPosition != (g.cfg.Stream == eventstore.AllStreams) {
-		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q does not belong to the stream %q", eventstore.ErrArgument, at, g.cfg.Stream)
+	searchErr := findPlaces(ctx, g.cfg, list, isMarkRead)
+	recallDoubtful(list)
+	var unchecked []*waiter
+	for i, r := range runners {
+		unchecked = append(unchecked, g.notePassed(byRunner[r], positions[i].DoubtfulMark)...)
 	}
-	searchErr := findPlaces(ctx, g.cfg, list, at)
-	g.recallDoubtful(list)
-	historyErr := g.checkWithinStream(ctx, list, at, position.DoubtfulMark)
-	err = noteHeld(ctx, list, at, &position)
-	if err != nil {
-		return eventstore.Start, err
-	}
-	return at, cmp.Or(searchErr, historyErr)
+	historyErr := g.checkWithinStream(ctx, unchecked, isMarkRead)
+	err = observe.InEach(ctx, len(runners), func(ctx context.Context, i int) error {
+		return noteHeld(ctx, byRunner[runners[i]], &positions[i])
+	})
+	return err == nil, cmp.Or(err, searchErr, historyErr)
 }
 
 // noteHeld tells the waiters whose events the checkpoint has passed whether they are held. All of them share one read of the list.
-func noteHeld(ctx context.Context, list []*waiter, at eventstore.Checkpoint, position *observe.Position) error {
+func noteHeld(ctx context.Context, list []*waiter, position *observe.Position) error {
 	var set *held.Set
 	for _, w := range list {
-		if !w.isOver(at) {
+		if !w.isOver() {
 			continue
 		}
 		if set == nil {
@@ -262,9 +324,9 @@ func noteHeld(ctx context.Context, list []*waiter, at eventstore.Checkpoint, pos
 	return nil
 }
 
-// finishWaiters gives their results to the waiters that have one after a look.
-func (g *waiting) finishWaiters(ws *waiters, list []*waiter, at eventstore.Checkpoint, err error) {
-	now := g.tracker.Snapshot()
+// finishWaiters gives their results to the waiters of a runner that have one after a look.
+func (g *waiting) finishWaiters(ws *waiters, r observe.Runner, list []*waiter, err error) {
+	now := r.Tracker.Snapshot()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	ws.lastErr = err
@@ -278,89 +340,31 @@ func (g *waiting) finishWaiters(ws *waiters, list []*waiter, at eventstore.Check
 			final = fmt.Errorf("the listener has failed: %w", now.RunErr)
 		}
 		if isBeyondEnd { // the checkpoint says nothing about the events that the stream has now
-			at = eventstore.Start
+			setCheckpoint(list, eventstore.Start)
 		}
 	}
+	ws.wakeAfter[r] = eventstore.End
 	for _, w := range list {
 		w.awaited = g.awaitedBy(w)
-		isOver := w.isOver(at)
+		isOver := w.isOver()
 		if err == nil {
 			w.reason = nil
 		}
 		switch {
 		case isOver && w.held == nil:
-			w.done <- nil
+			w.done <- result{w, nil}
 			delete(ws.pending, w)
 		case final != nil:
-			w.done <- final
+			w.done <- result{w, final}
 			delete(ws.pending, w)
 		case isOver: // a retry releases the event without moving the checkpoint, which the next poll notices
 			w.reason = w.held
 			w.awaited = recordRef{}
 		case !w.doubtUntil.IsZero() && !time.Now().Before(w.doubtUntil):
-			w.done <- errDoubtful
+			w.done <- result{w, errDoubtful}
 			delete(ws.pending, w)
-		case ordering.After(ws.wakeAfter, w.place):
-			ws.wakeAfter = w.place
+		case ordering.After(ws.wakeAfter[r], w.place):
+			ws.wakeAfter[r] = w.place
 		}
 	}
-}
-
-// checkWithinStream looks whether the checkpoints that have passed the events of waiters belong to the history of the
-// server. After the restore of a backup, a checkpoint is also after new events that the listener has never handled. at is
-// the checkpoint now.
-func (g *waiting) checkWithinStream(ctx context.Context, list []*waiter, at eventstore.Checkpoint, mark history.Mark) error {
-	doubtful := make(map[history.Mark][]*waiter)
-	for _, w := range list {
-		if !w.isPassedBy(at) {
-			continue
-		}
-		// It keeps the first checkpoint, because a follower of a cluster may never reach the newest one.
-		if w.passedBy.IsStart() || !ordering.After(at, w.passedBy) {
-			w.passedBy, w.mark = at, mark
-		}
-		if at == g.cfg.From { // which may be beyond the end
-			w.end = at
-		}
-		if !w.isOver(at) || !w.mark.IsZero() {
-			w.end = eventstore.Start // the wait is not over before the check
-			doubtful[w.mark] = append(doubtful[w.mark], w)
-		}
-	}
-	for mark, list := range doubtful {
-		err := g.checkWaiters(ctx, list, at, mark)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checkWaiters is checkWithinStream for waiters that have this mark.
-func (g *waiting) checkWaiters(ctx context.Context, list []*waiter, at eventstore.Checkpoint, mark history.Mark) error {
-	const advice = "if the database was restored, correct the read model and the checkpoint"
-	stream, end := g.cfg.History(g.cfg.Stream), eventstore.Start
-	verdict, err := stream.Check(ctx, mark)
-	switch verdict {
-	case history.Changed:
-		for _, w := range list {
-			w.passedBy = eventstore.Start // a corrected checkpoint gets its own check
-		}
-		return fmt.Errorf("%w; %s", err, advice)
-	case history.Same:
-		end = eventstore.End
-	case history.Gone:
-		end, err = stream.End(ctx, at)
-	case history.Unknown, history.Unreached:
-	}
-	if err != nil {
-		return fmt.Errorf("check the checkpoint: %w", err)
-	}
-	for _, w := range list {
-		w.end = end
-	}
-	if slices.ContainsFunc(list, func(w *waiter) bool { return !w.isOver(at) }) {
-		return fmt.Errorf("%w: it is %q; %s", subscription.ErrBeyondEnd, at, advice)
-	}
-	return nil
 }

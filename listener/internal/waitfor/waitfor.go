@@ -8,7 +8,8 @@
 //  3. It waits until the event is not held.
 //  4. It checks that the event was not given up on, and that the runner remembers it or the server still has it.
 //
-// It only observes. All calls for one runner share one goroutine, and so their requests.
+// It only observes. A call waits for one partition or for all. It takes steps 2 and 3 for each of them, but searches and checks only
+// once. All calls that wait for the same partitions share one goroutine, and so their requests.
 package waitfor
 
 import (
@@ -26,7 +27,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/observe"
-	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/recent"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/skipped"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
@@ -35,30 +36,37 @@ import (
 
 // Waits answers the calls of one listener. It is safe for concurrent use.
 type Waits struct {
-	cfg     *settings.Settings
-	runners []*waiting
+	cfg        *settings.Settings
+	all        *waiting   // for all runners
+	partitions []*waiting // for one partition each
 }
 
 // New takes over Tracker.OnUpdate of each runner that handles events.
 func New(v *observe.View) *Waits {
-	w := &Waits{cfg: v.Head().Settings}
+	cfg := v.Head().Settings
+	newWaiting := func(runners ...observe.Runner) *waiting {
+		return &waiting{cfg: cfg, view: v, runners: runners, failures: skipped.NewLog(cfg)}
+	}
+	w := &Waits{cfg: cfg, all: newWaiting(v.Runners()...)}
 	for _, r := range v.Runners() {
-		g := &waiting{cfg: r.Settings, view: v, runner: r, tracker: r.Tracker, failures: skipped.NewLog(r.Settings)}
-		r.Tracker.OnUpdate(g.wake)
-		w.runners = append(w.runners, g)
+		own := newWaiting(r)
+		w.partitions = append(w.partitions, own)
+		r.Tracker.OnUpdate(func(at eventstore.Checkpoint, isNewState bool) {
+			own.wake(r, at, isNewState)
+			w.all.wake(r, at, isNewState)
+		})
 	}
 	return w
 }
 
-// waiting has the calls that wait for one runner.
+// waiting has the calls that wait for the same runners.
 type waiting struct {
-	cfg      *settings.Settings
+	cfg      *settings.Settings // of the whole listener
 	view     *observe.View
-	runner   observe.Runner
-	tracker  *progress.Tracker
+	runners  []observe.Runner
 	failures *skipped.Log
 
-	mu      sync.Mutex // wake locks it during an update, so the tracker must not be called while it is locked
+	mu      sync.Mutex // wake locks it during an update, so no tracker may be called while it is locked
 	waiters *waiters   // nil when nobody is in WaitFor
 }
 
@@ -69,16 +77,20 @@ func (w *Waits) WaitFor(ctx context.Context, stream string, number int64) error 
 		return err
 	}
 	name := eventinfo.Name{Stream: stream, Number: number}
-	if w.cfg.Partitions > 0 && w.cfg.HasDefaultKey {
-		isLink, err := w.runners[w.cfg.PartitionOf(settings.StoredKey(stream))].waitForEvent(ctx, name)
-		if err != nil || !isLink {
+	for {
+		template, err := w.all.newWaiter(ctx, name)
+		if err != nil {
+			return err
+		}
+		g := w.all
+		if w.cfg.Partitions > 0 && w.cfg.HasDefaultKey && !template.isLink {
+			g = w.partitions[w.cfg.PartitionOf(settings.StoredKey(stream))]
+		}
+		err = g.waitForEvent(ctx, template)
+		if !errors.Is(err, errRemoved) {
 			return err
 		}
 	}
-	return observe.InEach(ctx, len(w.runners), func(ctx context.Context, i int) error {
-		_, err := w.runners[i].waitForEvent(ctx, name)
-		return err
-	})
 }
 
 func (w *Waits) checkArguments(stream string, number int64) error {
@@ -118,41 +130,41 @@ func (w *Waits) checkFollows(stream string) error {
 	return err
 }
 
-func (g *waiting) waitForEvent(ctx context.Context, name eventinfo.Name) (isLink bool, _ error) {
-	for {
-		w, err := g.newWaiter(ctx, name)
-		if err != nil {
-			return false, err
+// waitForEvent waits with a copy of the template for each runner.
+func (g *waiting) waitForEvent(ctx context.Context, template *waiter) error {
+	list := make([]*waiter, len(g.runners))
+	for i, r := range g.runners {
+		w := *template
+		w.runner = r
+		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed { // the runner may have received it before
+			w.doubtUntil = w.doubtUntil.Add(doubtTimeout)
 		}
-		err = g.await(ctx, w)
-		switch {
-		case err == nil:
-			return w.isLink, g.confirm(ctx, w)
-		case errors.Is(err, errDoubtful):
-			err := g.checkNotGivenUp(ctx, w, false)
-			if errors.Is(err, errkind.ErrGivenUp) {
-				return false, err
-			}
-			return false, g.unconfirmed(w.removed)
-		case !errors.Is(err, errRemoved):
-			return false, err
-		}
+		list[i] = &w
 	}
+	last, err := g.await(ctx, list)
+	switch {
+	case err == nil:
+		return g.confirm(ctx, last)
+	case errors.Is(err, errDoubtful):
+		err := g.checkNotGivenUp(ctx, last, false)
+		if errors.Is(err, errkind.ErrGivenUp) {
+			return err
+		}
+		return g.unconfirmed(last.removed)
+	}
+	return err
 }
 
-// newWaiter reads an event, and checks that the listener gets it.
+// newWaiter reads an event, and checks that the listener gets it. The result has no runner yet.
 func (g *waiting) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
-	w := &waiter{event: name, done: make(chan error, 1)}
-	if name.Stream == g.cfg.Stream && !g.cfg.Picks() {
+	w := &waiter{event: name}
+	if name.Stream == g.cfg.Stream && !g.cfg.Picks() && g.cfg.Partitions == 0 {
 		w.record = eventstore.At(name.Number)
 		w.found(w.record, eventstore.After(name.Number))
 	}
 	written, err := g.readWritten(ctx, name)
 	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
 		w.removed, w.doubtUntil = err, time.Now()
-		if g.tracker.Snapshot().IsSubscribed { // the listener may have received it before
-			w.doubtUntil = w.doubtUntil.Add(doubtTimeout)
-		}
 		return w, nil
 	}
 	if err != nil {
@@ -176,7 +188,7 @@ func (g *waiting) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, 
 
 // confirm returns nil if the listener has handled an event that its checkpoint has passed.
 func (g *waiting) confirm(ctx context.Context, w *waiter) error {
-	e, isKnown := g.tracker.Recent().Recall(w.event, w.created)
+	e, isKnown := g.recall(w.event, w.created)
 	if isKnown && w.created.IsZero() {
 		w.created = e.Created
 	}
@@ -186,6 +198,17 @@ func (g *waiting) confirm(ctx context.Context, w *waiter) error {
 		return err
 	}
 	return g.checkNotRemoved(ctx, w)
+}
+
+// recall returns what the runner that has got an event remembers of it.
+func (g *waiting) recall(name eventinfo.Name, created time.Time) (_ recent.Event, isKnown bool) {
+	for _, r := range g.runners {
+		e, isKnown := r.Tracker.Recent().Recall(name, created)
+		if isKnown {
+			return e, true
+		}
+	}
+	return recent.Event{}, false
 }
 
 // readWritten reads an event that was written. If it was removed since, the error is errDeleted. A follower of a cluster
@@ -202,7 +225,7 @@ func (g *waiting) readWritten(ctx context.Context, name eventinfo.Name) (*events
 			return &page.Events[0], nil
 		case page.Last >= name.Number:
 			// After an append to a deleted stream, the server needs a moment to restore the stream.
-			_, isKnown := g.tracker.Recent().Recall(name, time.Time{})
+			_, isKnown := g.recall(name, time.Time{})
 			if err == nil || isKnown || time.Since(began) >= restoreTimeout {
 				return nil, errDeleted
 			}
