@@ -76,16 +76,21 @@ func (m *people) damaged() (streams []string) {
 	return streams
 }
 
-// verifyAndRepair is one job. It reads from a follower, which may be cut off from its leader for a while.
+// verifyAndRepair is one job. It reads from a follower, which is either cut off from its leader for a while, or shows events in
+// their streams before it shows them in $all.
 func (m *people) verifyAndRepair() error {
 	follower := m.srv.Followers()[0]
-	process := newMortalProcess(m.srv.ClientOf(m.t, follower, eventstore.WithRequireLeader(false)), nil)
+	client := m.srv.ClientOf(m.t, follower, eventstore.WithRequireLeader(false), eventstore.WithDialer(m.dialLateLog))
+	process := newMortalProcess(client, nil)
 	if m.random.IntN(2) == 0 {
 		m.srv.Partition(follower)
 		healing := time.AfterFunc(time.Duration(m.random.IntN(30))*time.Second, m.srv.Heal)
 		defer m.srv.Ready()
 		defer m.srv.Heal()
 		defer healing.Stop()
+	} else {
+		m.isLogLate.Store(true)
+		defer m.isLogLate.Store(false)
 	}
 	l := m.newListenerOn(unluckyStore{m.db, m, process}, m.current, process)
 

@@ -71,6 +71,10 @@ type people struct {
 	current, previous *release
 	pods              []*pod
 
+	lateLog   *lateLog
+	isLogLate atomic.Bool
+	shownAt   atomic.Int64 // when $all shows the newest event, in Unix nanoseconds
+
 	mu      sync.Mutex
 	written [peopleKeys]int
 }
@@ -89,7 +93,7 @@ func playPeople(t *testing.T, seed uint64, bug plantedBug) (err error) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &people{
 			t: t, srv: eventstoretest.Cluster(t, 3, eventstoretest.InMemory()), db: newLeasedTxStore(), bug: bug,
-			random: rand.New(rand.NewPCG(seed, 3)),
+			random: rand.New(rand.NewPCG(seed, 3)), lateLog: &lateLog{t: t},
 		}
 		m.current = &release{kind: []string{"NewTx", "plain", "NewTxBatch"}[seed%3], cfg: listener.Config{
 			Name: "l", Stream: eventstore.AllStreams, Where: eventstore.Category("order"), OnFailure: listener.RetryThenHold(2),
@@ -307,7 +311,7 @@ func (m *people) keepWriting(seed uint64) (stop func()) {
 			if random.IntN(10) == 0 {
 				stream = "order-noise"
 			}
-			writeTypes(m.t, client, stream, fmt.Sprint(failsUntil.Unix()))
+			m.writeOrder(client, stream, fmt.Sprint(failsUntil.Unix()))
 			m.mu.Lock()
 			if stream != "order-noise" {
 				m.written[key]++

@@ -59,7 +59,8 @@ type Difference struct {
 //   - makes the handler or a function of Rows fail or panic. There is no second attempt.
 //
 // Any other error is the last item. Verify first tries again for 10 s if the database fails, if the node that serves the reads has not
-// reached the checkpoint, or if the listener is more than 100,000 events behind. It waits for an event store that is down until ctx ends.
+// reached the checkpoint or shows an event in its stream but not yet in $all, or if the listener is more than 100,000 events behind.
+// It waits for an event store that is down until ctx ends.
 //
 // With [RetryThenSkip] or [RetryThenPark] it must read from the leader of a cluster, so a client that is connected to a follower moves
 // there. It sees only the records of the present Config.OnFailure, so replay those of an earlier one first.
@@ -69,7 +70,11 @@ type Difference struct {
 // The listener, or the stream's partition, waits while a stream has the lock. Only events that are new by then are read in that time.
 // That takes about ten round trips, so run the job close to both servers. After a second the handler's context is canceled, and it gets
 // no further event. PostgreSQL also ends the transaction if the handler ignores that, or if the process freezes or dies. To find all
-// streams, Verify reads the log once and remembers their names, which takes 100 MiB for a million names with a UUID.
+// streams, Verify first reads the log once and remembers their names, which takes 135 MiB for a million names with a UUID.
+//
+// If you name the streams and their events have no positions, Verify and Repair search $all backward for the last event of each,
+// before they take the lock. Any write to the server ends that search. On a server without writes, a call can read the log back to
+// the oldest of those events, so pass all streams to one call.
 func Verify[T any](ctx context.Context, l *Listener, rows Rows[T], streams ...string) iter.Seq2[Difference, error] {
 	return func(yield func(Difference, error) bool) {
 		model, err := modelOf(ctx, l, rows, "Verify")

@@ -43,6 +43,10 @@ func (j *job[T]) rebuild(ctx context.Context, stream string) (Difference, error)
 		if err != nil {
 			return err
 		}
+		err = s.checkVisible(ctx, &events, j.streams)
+		if err != nil {
+			return err
+		}
 		err = s.prepareLock(ctx)
 		if err != nil {
 			return err

@@ -5,6 +5,7 @@
 //
 //   - It never changes the stored state, and needs no lease.
 //   - Everything that one transaction relies on was read through one connection, from a node that has reached the checkpoint.
+//   - An event counts as applied only if $all is known to show it.
 //   - A stream has the lock for at most a second.
 package repair
 
@@ -59,6 +60,7 @@ func Unsupported(cfg *settings.Settings) string {
 type job[T any] struct {
 	Model[T]
 	commits bool
+	streams *streamList
 	survey  *survey // nil before the first attempt, and after one that has failed
 }
 
@@ -72,7 +74,7 @@ func isRefusal(err error) bool { return errors.As(err, new(refusal)) && !errkind
 
 // Repair implements listener.Repair.
 func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
-	j := &job[T]{Model: m, commits: true}
+	j := &job[T]{Model: m, commits: true, streams: newStreamList(streams)}
 	var errs []error
 	for i, stream := range streams {
 		_, err := j.rebuild(ctx, stream)

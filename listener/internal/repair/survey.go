@@ -40,6 +40,7 @@ type survey struct {
 	endOptions []eventstore.ReadOption
 	end        eventstore.Checkpoint // of the log, up to which tail and skipped are complete
 	endReadAt  time.Time
+	searchedTo eventstore.Checkpoint // where findInLog continues; Start once it has read the whole log
 }
 
 // part is a checkpoint that can be locked.
@@ -59,6 +60,7 @@ func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.S
 
 func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keeper) (*survey, error) {
 	s := &survey{cfg: cfg, keeper: keeper, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg)}
+	s.searchedTo = eventstore.End
 	s.endOptions = []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()}
 	// The record of a skipped event comes later in the log than the event, so a follower can have reached the checkpoint and still lack it.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds

@@ -16,7 +16,7 @@ const maxTail = 100_000
 var errFarBehind = fmt.Errorf("the listener is more than %d events behind; let it catch up first", maxTail)
 
 // tail knows where in the log the events are that follow the checkpoints of a survey. A checkpoint is a position, but many servers
-// do not tell the positions when a stream is read. Any event that the tail lacks is before the checkpoint.
+// do not tell the positions when a stream is read. An event that $all shows and the tail lacks is before the checkpoint.
 type tail struct {
 	cfg     *settings.Settings
 	partOf  func(stream string) *part
@@ -77,7 +77,13 @@ func (t *tail) add(e *eventstore.ResolvedEvent) error {
 	return nil
 }
 
-// countPassed returns how many events of a stream are before a checkpoint. extend must have been called since they were read.
+// has reports whether the tail has an event, or a later one of its stream.
+func (t *tail) has(e *eventstore.Event) bool {
+	places := t.places[e.Stream]
+	return len(places) > 0 && places[len(places)-1].number >= e.Number
+}
+
+// countPassed returns how many events of a stream are before a checkpoint. extend must have been called since $all shows them.
 func (t *tail) countPassed(events *streamEvents, at eventstore.Checkpoint) (int64, error) {
 	if ordering.After(at, t.reached) { // or it is after the last event, which the next survey finds out from its mark
 		return 0, errNodeLags

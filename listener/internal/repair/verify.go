@@ -3,9 +3,7 @@ package repair
 import (
 	"context"
 	"fmt"
-	"iter"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -18,25 +16,30 @@ const logEvery = 10 * time.Second
 // verification is the state of one loop over the result of Verify.
 type verification[T any] struct {
 	job[T]
-	listedTo, end               eventstore.Checkpoint // of the search for streams; both are Start if they were named
-	streams, different, refused int
-	named                       int
+	checked, different, refused int
 	loggedAt                    time.Time
 }
 
 // Verify implements listener.Verify.
 func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(Difference, error) bool) {
-	v := &verification[T]{job: job[T]{Model: m}, named: len(named), loggedAt: time.Now()}
-	for stream, err := range v.list(ctx, named) {
-		var rows Difference
-		if err == nil {
-			rows, err = v.rebuild(ctx, stream)
-		}
-		if err != nil && !isRefusal(err) {
-			yield(Difference{}, fmt.Errorf("listener %q: verify: stopped after %d streams: %w", m.Settings.Name, v.streams, err))
+	v := &verification[T]{job: job[T]{Model: m, streams: newStreamList(named)}, loggedAt: time.Now()}
+	stop := func(err error) {
+		yield(Difference{}, fmt.Errorf("listener %q: verify: stopped after %d streams: %w", m.Settings.Name, v.checked, err))
+	}
+	if len(named) == 0 {
+		err := v.listStreams(ctx)
+		if err != nil {
+			stop(err)
 			return
 		}
-		v.streams++
+	}
+	for _, stream := range v.streams.names {
+		rows, err := v.rebuild(ctx, stream)
+		if err != nil && !isRefusal(err) {
+			stop(err)
+			return
+		}
+		v.checked++
 		goesOn := true
 		switch {
 		case err != nil:
@@ -49,33 +52,19 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 		if !goesOn {
 			return
 		}
-		v.logProgress(ctx)
+		if v.isLogDue() {
+			v.loggedAt = time.Now()
+			v.logger().InfoContext(ctx, "a listener is verifying its rows", slog.Int("percent", 100*v.checked/len(v.streams.names)))
+		}
 	}
 	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
 
-// list returns the named streams, or else each stream of the category that has an event in the log.
-func (v *verification[T]) list(ctx context.Context, named []string) iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		for _, stream := range named {
-			if !yield(stream, nil) {
-				return
-			}
-		}
-		if len(named) > 0 {
-			return
-		}
-		err := v.searchLog(ctx, func(stream string) bool { return yield(stream, nil) })
-		if err != nil {
-			yield("", err)
-		}
-	}
-}
-
-// searchLog calls found once for each stream, until that returns false. It leaves out the streams that are newer than the call.
-func (v *verification[T]) searchLog(ctx context.Context, found func(stream string) bool) error {
+// listStreams adds each stream of the category that has an event in the log, except those that are newer than the call. It ends before
+// the first stream is checked, so that the last event of each has been seen in $all, and findInLog need not read the log a second time.
+func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
-	seen := make(map[string]struct{})
+	var listedTo, end eventstore.Checkpoint
 	for {
 		var first *survey // at the beginning of this read
 		err := v.withSurvey(ctx, func(s *survey) error {
@@ -85,23 +74,22 @@ func (v *verification[T]) searchLog(ctx context.Context, found func(stream strin
 		if err != nil {
 			return err
 		}
-		if v.end.IsStart() {
-			v.end = first.end
+		if end.IsStart() {
+			end = first.end
 		}
-		for e, err := range cfg.Client.ReadAll(ctx, v.listedTo, cfg.PageOptions()...) {
-			if err != nil || ordering.After(e.Checkpoint(), v.end) {
+		for e, err := range cfg.Client.ReadAll(ctx, listedTo, cfg.PageOptions()...) {
+			if err != nil || ordering.After(e.Checkpoint(), end) {
 				return err
 			}
-			v.listedTo = e.Checkpoint()
-			v.logProgress(ctx)
-			_, isSeen := seen[e.Original().Stream]
-			if isSeen {
-				continue
+			listedTo = e.Checkpoint()
+			if !v.streams.has(e.Original().Stream) {
+				v.streams.add(e.Original().Stream)
 			}
-			stream := strings.Clone(e.Original().Stream)
-			seen[stream] = struct{}{}
-			if !found(stream) {
-				return nil
+			v.streams.note(&e)
+			if v.isLogDue() {
+				v.loggedAt = time.Now()
+				cfg.Logger.InfoContext(ctx, "a listener is listing the streams to verify", slog.String("listener", cfg.Name),
+					slog.Int("percent", percentOfLog(listedTo, end)))
 			}
 		}
 		if first.checkConnection() == nil { // otherwise the read may have ended early, on a node that lags
@@ -110,25 +98,16 @@ func (v *verification[T]) searchLog(ctx context.Context, found func(stream strin
 	}
 }
 
-// logProgress logs how far the job is, if that is due.
-func (v *verification[T]) logProgress(ctx context.Context) {
-	if time.Since(v.loggedAt) >= logEvery {
-		v.logger().InfoContext(ctx, "a listener is verifying its rows", slog.Int("percent", v.percent()))
-		v.loggedAt = time.Now()
-	}
-}
+func (v *verification[T]) isLogDue() bool { return time.Since(v.loggedAt) >= logEvery }
 
-func (v *verification[T]) percent() int {
-	if v.named > 0 {
-		return 100 * v.streams / v.named
-	}
-	at, _ := v.listedTo.Position()
-	end, _ := v.end.Position()
-	return int(100 * at.Commit / max(end.Commit, 1))
+func percentOfLog(at, end eventstore.Checkpoint) int {
+	part, _ := at.Position()
+	whole, _ := end.Position()
+	return int(100 * part.Commit / max(whole.Commit, 1))
 }
 
 // logger returns a logger that adds the counts so far.
 func (v *verification[T]) logger() *slog.Logger {
 	return v.Settings.Logger.With(slog.String("listener", v.Settings.Name),
-		slog.Int("streams", v.streams), slog.Int("different", v.different), slog.Int("refused", v.refused))
+		slog.Int("streams", v.checked), slog.Int("different", v.different), slog.Int("refused", v.refused))
 }

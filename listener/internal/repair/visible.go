@@ -1,0 +1,88 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+)
+
+// A server shows a write in its stream a moment before it shows it in $all. In that moment the tail lacks the new events, so they look
+// as if they were before the checkpoint: a repair would apply them, and the listener would apply them again. So a stream gets the lock
+// only once $all is known to show the events that were read from it.
+
+// firstSearch is the number of events in the first page that is searched for a stream.
+const firstSearch = 32
+
+// checkVisible returns an error unless $all shows the events of a stream that Config.Where matches.
+func (s *survey) checkVisible(ctx context.Context, events *streamEvents, streams *streamList) error {
+	for i := range slices.Backward(events.events) {
+		if filters.Matches(s.cfg.Filter, &events.events[i]) {
+			return s.findInLog(ctx, &events.events[i], streams)
+		}
+	}
+	return nil
+}
+
+// findInLog searches $all backward for an event that was read from its stream. All streams of a survey continue the same search.
+//
+// A server completes one write before it shows any part of the next. So if the end of $all moves between two reads that both follow
+// the read of the stream, then $all shows the event, and the search can stop. Only a log that stands still is searched far.
+func (s *survey) findInLog(ctx context.Context, e *eventstore.ResolvedEvent, streams *streamList) error {
+	if s.isVisible(e, streams) {
+		return nil
+	}
+	err := s.readNew(ctx)
+	if err != nil {
+		return err
+	}
+	firstEnd, size := s.end, firstSearch
+	for !s.isVisible(e, streams) && !ordering.After(s.end, firstEnd) {
+		if s.searchedTo.IsStart() {
+			return fmt.Errorf("the server shows the event %d@%s in its stream, but not yet in %s; try again later",
+				e.Original().Number, e.Original().Stream, eventstore.AllStreams)
+		}
+		size, err = s.searchPage(ctx, size, streams)
+		if err != nil {
+			return err
+		}
+		err = s.readNew(ctx)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isVisible reports whether the reads so far prove that $all shows an event. It compares positions with the end of the log, because
+// the list of streams may have got them from another node.
+func (s *survey) isVisible(e *eventstore.ResolvedEvent, streams *streamList) bool {
+	o := e.Original()
+	commit, isKnown := streams.commitOf(o)
+	if e.Position.Commit > 0 { // newer servers tell it over gRPC
+		commit, isKnown = e.Position.Commit, true
+	}
+	end, hasEnd := s.end.Position()
+	isBeforeEnd := isKnown && hasEnd && commit <= end.Commit
+	return isBeforeEnd || s.tail.has(o)
+}
+
+// searchPage reads one page and returns the size of the next. It uses no filter, because a filtered read goes on until it finds an
+// event, and would not notice meanwhile that the end of the log has moved.
+func (s *survey) searchPage(ctx context.Context, size int, streams *streamList) (int, error) {
+	page, err := s.cfg.Client.ReadPage(ctx, eventstore.AllStreams, s.searchedTo, size, s.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
+	if err != nil {
+		return 0, err
+	}
+	for i := range page.Events {
+		streams.note(&page.Events[i])
+	}
+	if page.End || page.Next == s.searchedTo { // a reply that makes no progress would be repeated forever
+		page.Next = eventstore.Start
+	}
+	s.searchedTo = page.Next
+	return page.NextCount, nil
+}
