@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -84,10 +85,15 @@ func (p *Position) Held(ctx context.Context) (*held.Set, error) {
 
 // Locate returns the position of each runner, from memory while it is subscribed in this process, and otherwise from the store.
 func (v *View) Locate(ctx context.Context, runners []Runner) ([]Position, error) {
+	loadWhole := v.keeper.LoadWhole // for a runner that stops during this call
+	needsStore := slices.ContainsFunc(runners, func(r Runner) bool { return !r.Tracker.Snapshot().IsSubscribed })
+	if needsStore {
+		whole, err := loadWhole(ctx)
+		loadWhole = func(context.Context) (states.Own, error) { return whole, err }
+	}
 	positions := make([]Position, len(runners))
-	loadWhole := sync.OnceValues(func() (states.Own, error) { return v.keeper.LoadWhole(ctx) })
 	err := InEach(ctx, len(runners), func(ctx context.Context, i int) (err error) {
-		positions[i], err = v.locate(ctx, runners[i], true, func(context.Context) (states.Own, error) { return loadWhole() })
+		positions[i], err = v.locate(ctx, runners[i], true, loadWhole)
 		return err
 	})
 	return positions, err
