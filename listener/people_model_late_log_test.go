@@ -13,11 +13,12 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/messages"
 )
 
 // logDelay is how much later than its stream $all shows an event, while people.isLogLate is set.
-const logDelay = eventEvery * 2 / 3
+const logDelay = eventEvery * 9 / 10
 
 // writeOrder appends one event.
 func (m *people) writeOrder(client *eventstore.Client, stream, eventType string) {
@@ -25,15 +26,41 @@ func (m *people) writeOrder(client *eventstore.Client, stream, eventType string)
 	if isLate {
 		m.shownAt.Store(time.Now().Add(logDelay).UnixNano())
 	}
-	written, err := client.AppendOne(m.t.Context(), stream, eventstore.Any, eventstore.EventData{Type: eventType})
-	assert.NoError(m.t, err)
-	if isLate {
-		m.lateLog.hide(written.Position, logDelay)
+	writeTypes(m.t, client, stream, eventType)
+	if !isLate {
+		return
+	}
+	for e, err := range client.ReadAll(m.t.Context(), eventstore.End, eventstore.Backward()) {
+		if assert.NoError(m.t, err) && e.Original().Stream == stream {
+			m.lateLog.hide(e.Position, logDelay)
+			return
+		}
 	}
 }
 
-// awaitLog keeps a pod from applying an event before $all shows it.
-func (m *people) awaitLog() { time.Sleep(time.Until(time.Unix(0, m.shownAt.Load()))) }
+// lateStore keeps a pod from applying an event before $all shows it.
+type lateStore struct {
+	*leasedTxStore
+	model *people
+}
+
+func (s lateStore) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
+	lease, err := s.leasedTxStore.Acquire(ctx, name, owner, ttl)
+	if err != nil {
+		return nil, err
+	}
+	return lateLease{lease, s.model}, nil
+}
+
+type lateLease struct {
+	listener.Lease
+	model *people
+}
+
+func (l lateLease) InTx(ctx context.Context, name string, do txFunc) error {
+	time.Sleep(time.Until(time.Unix(0, l.model.shownAt.Load())))
+	return l.Lease.(listener.TxStore[*txData]).InTx(ctx, name, do)
+}
 
 // dialLateLog returns a connection that applies m.lateLog, because a cluster has no proxy that could intercept requests.
 // It understands only the TCP protocol. Over gRPC, the tests of eachLateWrite cover the delay.

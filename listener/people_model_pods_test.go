@@ -96,7 +96,7 @@ func (m *people) newProcess() *mortalProcess {
 func (m *people) job() *listener.Listener { return m.newListener(m.current, m.newProcess(), true) }
 
 func (m *people) newListener(r *release, process *mortalProcess, isJob bool) *listener.Listener {
-	var base listener.Store = beforeLock{m.db, m.awaitLog}
+	var base listener.Store = lateStore{m.db, m}
 	if !r.isTx() {
 		base = listener.StreamStore(process.client, "checkpoint-")
 	}

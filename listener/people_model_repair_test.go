@@ -91,6 +91,13 @@ func (m *people) verifyAndRepair() error {
 	} else {
 		m.isLogLate.Store(true)
 		defer m.isLogLate.Store(false)
+		time.Sleep(eventEvery + eventEvery/30) // until after the next write
+		// Without faults no time passes, so this job meets the stream with the late event.
+		for d, err := range listener.Verify(m.t.Context(), m.newListenerOn(m.db, m.current, process), orderRows) {
+			if err == nil && !strings.HasPrefix(d.Stored, damage) {
+				return namesRightRow(d)
+			}
+		}
 	}
 	l := m.newListenerOn(unluckyStore{m.db, m, process}, m.current, process)
 
@@ -106,7 +113,7 @@ func (m *people) verifyAndRepair() error {
 		case err != nil:
 			return err
 		case !slices.Contains(damagedBefore, d.Stream):
-			return fmt.Errorf("Verify names the row of %s, which is right: %q against %q", d.Stream, d.Stored, d.Rebuilt)
+			return namesRightRow(d)
 		default:
 			different = append(different, d.Stream)
 		}
@@ -123,6 +130,10 @@ func (m *people) verifyAndRepair() error {
 	err := listener.Repair(m.t.Context(), l, orderRows, different...)
 	m.logf("Repair of %v: %v", different, err)
 	return nil // a row that has become wrong shows in the next Verify, or at the end
+}
+
+func namesRightRow(d listener.Difference) error {
+	return fmt.Errorf("Verify names the row of %s, which is right: %q against %q", d.Stream, d.Stored, d.Rebuilt)
 }
 
 // unluckyStore can have a fault at each transaction of a job.

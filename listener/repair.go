@@ -70,7 +70,7 @@ type Difference struct {
 // The listener, or the stream's partition, waits while a stream has the lock. Only events that are new by then are read in that time.
 // That takes about ten round trips, so run the job close to both servers. After a second the handler's context is canceled, and it gets
 // no further event. PostgreSQL also ends the transaction if the handler ignores that, or if the process freezes or dies. To find all
-// streams, Verify first reads the log once and remembers their names, which takes 135 MiB for a million names with a UUID.
+// streams, Verify first reads the log once and remembers their names, which takes 130 MiB for a million names with a UUID.
 //
 // If you name the streams and their events have no positions, Verify and Repair search $all backward for the last event of each,
 // before they take the lock. Any write to the server ends that search. On a server without writes, a call can read the log back to
