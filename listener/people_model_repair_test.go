@@ -76,16 +76,28 @@ func (m *people) damaged() (streams []string) {
 	return streams
 }
 
-// verifyAndRepair is one job. It reads from a follower, which may be cut off from its leader for a while.
+// verifyAndRepair is one job. It reads from a follower, which is either cut off from its leader for a while, or shows events in
+// their streams before it shows them in $all.
 func (m *people) verifyAndRepair() error {
 	follower := m.srv.Followers()[0]
-	process := newMortalProcess(m.srv.ClientOf(m.t, follower, eventstore.WithRequireLeader(false)), nil)
+	client := m.srv.ClientOf(m.t, follower, eventstore.WithRequireLeader(false), eventstore.WithDialer(m.dialLateLog))
+	process := newMortalProcess(client, nil)
 	if m.random.IntN(2) == 0 {
 		m.srv.Partition(follower)
 		healing := time.AfterFunc(time.Duration(m.random.IntN(30))*time.Second, m.srv.Heal)
 		defer m.srv.Ready()
 		defer m.srv.Heal()
 		defer healing.Stop()
+	} else {
+		m.isLogLate.Store(true)
+		defer m.isLogLate.Store(false)
+		time.Sleep(eventEvery + eventEvery/30) // until after the next write
+		// Without faults no time passes, so this job meets the stream with the late event.
+		for d, err := range listener.Verify(m.t.Context(), m.newListenerOn(m.db, m.current, process), orderRows) {
+			if err == nil && !strings.HasPrefix(d.Stored, damage) {
+				return namesRightRow(d)
+			}
+		}
 	}
 	l := m.newListenerOn(unluckyStore{m.db, m, process}, m.current, process)
 
@@ -101,7 +113,7 @@ func (m *people) verifyAndRepair() error {
 		case err != nil:
 			return err
 		case !slices.Contains(damagedBefore, d.Stream):
-			return fmt.Errorf("Verify names the row of %s, which is right: %q against %q", d.Stream, d.Stored, d.Rebuilt)
+			return namesRightRow(d)
 		default:
 			different = append(different, d.Stream)
 		}
@@ -118,6 +130,10 @@ func (m *people) verifyAndRepair() error {
 	err := listener.Repair(m.t.Context(), l, orderRows, different...)
 	m.logf("Repair of %v: %v", different, err)
 	return nil // a row that has become wrong shows in the next Verify, or at the end
+}
+
+func namesRightRow(d listener.Difference) error {
+	return fmt.Errorf("Verify names the row of %s, which is right: %q against %q", d.Stream, d.Stored, d.Rebuilt)
 }
 
 // unluckyStore can have a fault at each transaction of a job.

@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -82,9 +83,20 @@ func (p *Position) Held(ctx context.Context) (*held.Set, error) {
 	return p.log.Named(ctx, p.ref)
 }
 
-// Locate returns the position of a runner, from memory while it is subscribed in this process, and otherwise from the store.
-func (v *View) Locate(ctx context.Context, r Runner) (Position, error) {
-	return v.locate(ctx, r, true, v.keeper.LoadWhole)
+// Locate returns the position of each runner, from memory while it is subscribed in this process, and otherwise from the store.
+func (v *View) Locate(ctx context.Context, runners []Runner) ([]Position, error) {
+	loadWhole := v.keeper.LoadWhole // for a runner that stops during this call
+	needsStore := slices.ContainsFunc(runners, func(r Runner) bool { return !r.Tracker.Snapshot().IsSubscribed })
+	if needsStore {
+		whole, err := loadWhole(ctx)
+		loadWhole = func(context.Context) (states.Own, error) { return whole, err }
+	}
+	positions := make([]Position, len(runners))
+	err := InEach(ctx, len(runners), func(ctx context.Context, i int) (err error) {
+		positions[i], err = v.locate(ctx, runners[i], true, loadWhole)
+		return err
+	})
+	return positions, err
 }
 
 // locate lets its caller load the state of the whole listener once for all partitions.
