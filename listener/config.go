@@ -231,7 +231,7 @@ func (cfg Config) settings(c *eventstore.Client, isTx bool) *settings.Settings {
 		HasDefaultSaveEvery: cfg.SaveEvery == 0,
 		HasDefaultKey:       cfg.Key == nil,
 
-		Acquire:        acquireFrom(cfg.Store),
+		Acquire:        acquireFrom(cfg.Store, isTx),
 		Subscribe:      subscribeThrough(c, cfg.Fanout),
 		HandlerError:   newHandlerError,
 		BeyondEndError: newBeyondEndError,

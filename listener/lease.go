@@ -6,6 +6,7 @@ import (
 
 	"github.com/goeventstore/eventstore/listener/internal/lease"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/txcontext"
 )
 
 // Leaser is a [Store] that grants leases. A lease is the exclusive permission to run the listener with a given name, so you
@@ -85,12 +86,12 @@ func ReportLeaseOwner(ctx context.Context, owner string, until time.Time) {
 func MayReclaimLease(ctx context.Context) bool { return lease.MayReclaim(ctx) }
 
 // acquireFrom returns Settings.Acquire.
-func acquireFrom(store Store) func(ctx context.Context, name, owner string, ttl time.Duration) (settings.Lease, error) {
+func acquireFrom(store Store, isTx bool) func(ctx context.Context, name, owner string, ttl time.Duration) (settings.Lease, error) {
 	leaser, hasLeases := store.(Leaser)
 	if !hasLeases {
 		return nil
 	}
 	return func(ctx context.Context, name, owner string, ttl time.Duration) (settings.Lease, error) {
-		return leaser.Acquire(ctx, name, owner, ttl)
+		return leaser.Acquire(txcontext.With(ctx, txcontext.Listener{HasTransactions: isTx}), name, owner, ttl)
 	}
 }

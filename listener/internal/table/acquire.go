@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
+	"github.com/goeventstore/eventstore/listener/internal/txcontext"
 )
 
 // Acquire implements listener.Leaser.
@@ -106,7 +107,7 @@ func (s *Store[T]) tryAcquire(ctx context.Context, owner string, ttl time.Durati
 		if !r.isAvailable(ctx, owner) && !r.hasLeaseOf(seen) {
 			return nil
 		}
-		server, err := s.server(ctx, tx)
+		server, err := s.serverToWatch(ctx, tx)
 		if err != nil {
 			return err
 		}
@@ -124,6 +125,16 @@ func (s *Store[T]) tryAcquire(ctx context.Context, owner string, ttl time.Durati
 		return nil, nil //nolint:nilnil // the caller tries again
 	}
 	return nil, s.wrap(ctx, seen.name, err)
+}
+
+// serverToWatch returns what a new lease needs to notice that the database has lost commits, or "" if it need not notice. A
+// listener with transactions loses its rows only together with their checkpoint. It is spared the query, which reads a statistic:
+// up to PostgreSQL 14 that waits for 10 s if the collector is overloaded, and no instance would get the lease in time.
+func (s *Store[T]) serverToWatch(ctx context.Context, tx T) (string, error) {
+	if txcontext.From(ctx).HasTransactions {
+		return "", nil
+	}
+	return s.server(ctx, tx)
 }
 
 var storedOwner = regexp.MustCompile(`(?s)^(.*) \(lease of ([^ ()]+)\)$`)

@@ -37,7 +37,7 @@ type lease[T any] struct {
 	terms
 	store   *Store[T]
 	name    string
-	server  string       // that has granted it
+	server  string       // that has granted it, or ""; see Store.serverToWatch
 	openTxs atomic.Int32 // calls of InTx that have locked the row
 }
 
@@ -79,6 +79,17 @@ func (l *lease[T]) Load(ctx context.Context, name string) (eventstore.Checkpoint
 var errOtherServer = fmt.Errorf("%w: the database has crashed, or was restarted or replaced, "+
 	"and may have lost what the handler has written since the last save", listener.ErrFenced)
 
+func (l *lease[T]) checkServer(ctx context.Context, tx T) error {
+	if l.server == "" {
+		return nil
+	}
+	server, err := l.store.server(ctx, tx)
+	if err == nil && server != l.server {
+		return errOtherServer
+	}
+	return err
+}
+
 // Save ends the lease if the database may have lost commits, so that the listener continues at the stored checkpoint.
 // A crash or a failover loses the newest rows first, and they are after that checkpoint.
 func (l *lease[T]) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
@@ -86,12 +97,8 @@ func (l *lease[T]) Save(ctx context.Context, name string, at eventstore.Checkpoi
 		return err
 	}
 	err := l.change(ctx, func(ctx context.Context, tx T, r *row) error {
-		server, err := l.store.server(ctx, tx)
-		if err != nil {
+		if err := l.checkServer(ctx, tx); err != nil {
 			return err
-		}
-		if server != l.server {
-			return errOtherServer
 		}
 		return l.store.saveWithID(ctx, tx, r, at, l.terms)
 	})
