@@ -8,6 +8,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 
@@ -179,10 +180,28 @@ func (t *transaction) close(ctx context.Context, err error) {
 		_ = t.Rollback()
 	}
 	if t.isReset || sqlerr.IsMisplaced(err) || sqlerr.MayBeOutdated(err) || sqlerr.IsReadOnly(err) {
-		_ = t.conn.Raw(func(any) error { return driver.ErrBadConn })
+		_ = t.conn.Raw(func(conn any) error {
+			closePgx(ctx, conn)
+			return driver.ErrBadConn
+		})
 	}
 	t.setBusyTimeout(ctx, t.timeout)
 	_ = t.conn.Close()
+}
+
+// closePgx closes the *pgx.Conn in a driver's connection, if there is one. A database from stdlib.OpenDBFromPool would only
+// return it to the pool of pgx, where the next transaction or the application would get it again.
+func closePgx(ctx context.Context, conn any) {
+	getter := reflect.ValueOf(conn).MethodByName("Conn") // an interface would have to import the type of its result
+	if !getter.IsValid() || getter.Type().String() != "func() *pgx.Conn" {
+		return
+	}
+	inner, ok := getter.Call(nil)[0].Interface().(interface {
+		Close(ctx context.Context) error
+	})
+	if ok {
+		_ = inner.Close(ctx)
+	}
 }
 
 // commit commits the transaction. SQLite first waits until nobody reads, unless the database has a write-ahead log.

@@ -274,3 +274,23 @@ func TestAMigrationKeepsTheStatementsOfADatabase(t *testing.T) {
 
 	require.NoError(t, errorOf(db.ExecContext(t.Context(), "add", 1)))
 }
+
+// Such a database does not close a connection, but returns it to the pool of pgx.
+func TestADatabaseOnAPoolOfPgxClosesItsOutdatedConnections(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, viaSQL)
+	f.exec(`ALTER TABLE effects ADD COLUMN more INT`)
+	db := stdlib.OpenDBFromPool(database{source: f.source + " pool_max_conns=1"}.pool(t))
+	defer func() { require.NoError(t, db.Close()) }()
+	store, err := sqlstore.New(t.Context(), db, sqlstore.Postgres, "checkpoints")
+	require.NoError(t, err)
+	update := func(tx *sql.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		return at, errorOf(tx.ExecContext(t.Context(), `UPDATE effects SET more = $1`, int64(1<<40)))
+	}
+	require.NoError(t, errorOf(db.ExecContext(t.Context(), addEffect, 1)))
+	require.ErrorContains(t, store.InTx(t.Context(), checkpoint, update), "encode")
+	require.NoError(t, errorOf(db.ExecContext(t.Context(), addEffect, 2)), "the application's statement still works")
+
+	f.exec(`ALTER TABLE effects ALTER more TYPE BIGINT`)
+	require.NoError(t, store.InTx(t.Context(), checkpoint, update))
+}
