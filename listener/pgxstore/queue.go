@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 )
 
 // A chunk is full with this many statements or bytes.
@@ -27,6 +30,9 @@ const chunksAhead = 3
 
 // maxStatements is how many different statements a transaction prepares, and a store remembers, before it starts over.
 const maxStatements = 1000
+
+// maxArguments is how many arguments the protocol of PostgreSQL can carry for one statement.
+const maxArguments = math.MaxUint16
 
 // queue sends the statements of a transaction through a pipeline. It encodes each one at once into a chunk. When the chunk
 // is full, it sends it and then reads the results of an earlier one. So the database always has work while the handler
@@ -69,6 +75,9 @@ func (q *queue) add(text string, args []any) {
 	switch {
 	case err != nil:
 		q.fail(err)
+	case len(args) > maxArguments: // pgx would notice that only when it sends the chunk, and close the connection
+		q.fail(fmt.Errorf("a queued statement has %d arguments, but PostgreSQL allows only %d parameters: "+
+			"split it, pass arrays, or use CopyFrom", len(args), maxArguments))
 	case q.isBusy():
 		q.fail(q.delay(text, args))
 	default:
@@ -128,10 +137,12 @@ func (q *queue) delay(text string, args []any) error {
 	return nil
 }
 
+// addDelayed appends the delayed statements. That calls methods of their arguments, possibly after the handler has returned,
+// where the listener would not recover from a panic.
 func (q *queue) addDelayed() {
 	for _, add := range q.delayed {
 		if q.err == nil {
-			q.fail(add())
+			q.fail(invoke.Handler(add))
 		}
 	}
 	q.delayed = nil

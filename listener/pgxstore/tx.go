@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/listener/internal/table"
 )
@@ -26,7 +27,7 @@ var _ pgx.Tx = (*Tx)(nil)
 // The arguments are values or [pgx.NamedArgs], which Queue encodes as pgx does by default. It stores the values that they
 // have during the call, so you may reuse a buffer. A store's first use of a statement with arguments takes one round trip,
 // to learn their types, and so does the first after a migration has changed them. A pgx tracer does not see queued
-// statements. For COPY, use [Tx.CopyFrom].
+// statements. A statement can have 65,535 arguments, with less than 1 GiB together. For COPY, use [Tx.CopyFrom].
 //
 // That round trip has to wait while rows of a query are open, so Queue copies the arguments. If one is a map or has nested
 // pointers or slices, the transaction is instead rolled back after the statement's first use, and the handler is called
@@ -66,17 +67,44 @@ func (tx *Tx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	return tx.queue.conn.SendBatch(ctx, b)
 }
 
-// CopyFrom is [pgx.Conn.CopyFrom] in the transaction. If rows fails, CopyFrom returns that error.
+// CopyFrom is [pgx.Conn.CopyFrom] in the transaction. If rows fails or panics, CopyFrom returns that as its error. But pgx
+// encodes the values in a goroutine of its own, so a panic in a value's method, such as Value or MarshalJSON, ends the process.
 func (tx *Tx) CopyFrom(ctx context.Context, into pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
 	if err := tx.queue.flush(); err != nil {
 		return 0, err
 	}
+	rows = &recoveringRows{rows: rows}
 	copied, err := tx.queue.conn.CopyFrom(ctx, into, columns, rows)
 	if sqlerr.IsAbortedCopy(err) {
 		err = cmp.Or(rows.Err(), err) // the server's error has only its text, and would hide listener.ErrStoreUnavailable
 	}
 	return copied, err
 }
+
+// recoveringRows turns a panic of its rows into their error. pgx reads them in a goroutine of its own, where one bad event would
+// otherwise end the process.
+type recoveringRows struct {
+	rows pgx.CopyFromSource
+	err  error
+}
+
+func (r *recoveringRows) Next() (hasRow bool) {
+	r.err = invoke.Handler(func() error {
+		hasRow = r.rows.Next()
+		return nil
+	})
+	return hasRow
+}
+
+func (r *recoveringRows) Values() (values []any, _ error) {
+	r.err = invoke.Handler(func() (err error) {
+		values, err = r.rows.Values()
+		return err
+	})
+	return values, r.err
+}
+
+func (r *recoveringRows) Err() error { return cmp.Or(r.err, invoke.Handler(r.rows.Err)) }
 
 // Prepare is [pgx.Conn.Prepare] in the transaction. Queue does not accept the name.
 func (tx *Tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {

@@ -52,6 +52,7 @@
 // save after either, or after a restart, gives up the lease, and the listener continues at the stored checkpoint. So does
 // the first after pg_stat_reset_shared, because the store recognizes a crash by the reset of the server's statistics. It
 // cannot if EXECUTE on pg_stat_get_bgwriter_stat_reset_time was revoked. Rows in an UNLOGGED table are lost for good.
+// A listener with transactions needs none of this, and does not read the statistics.
 //
 // After a migration has changed the type of a column, restart the process. The statements that pgx has prepared keep the
 // old type, and can store 2.75 as 2 without an error.
@@ -66,6 +67,10 @@
 //
 // A row that a security policy refuses has the code of a denied permission. It counts against its event only under
 // [listener.RetryThenHold], because a wrong policy refuses every row.
+//
+// A statement that the driver refuses, for example for having too many parameters, counts against its event. With database/sql
+// there are two exceptions, which stop the listener at that event: pgx reports a statement of 1 GiB or more as a lost connection,
+// and a transaction can never end after the Value method of a query's argument has panicked. Package pgxstore has neither.
 //
 // # PgBouncer
 //

@@ -85,6 +85,16 @@ func IsMisplaced(err error) bool {
 // IsEncoding reports whether pgx could not encode an argument of a statement, or a value for COPY.
 func IsEncoding(err error) bool { return Mentions(err, "failed to encode args", "unable to encode ") }
 
+// IsUnsendable reports whether pgx has refused to send a statement, because its arguments are wrong or exceed a limit of the
+// protocol. If other messages were waiting to be sent with it, as in a batch, pgx also closes the connection.
+func IsUnsendable(err error) bool {
+	return IsEncoding(err) || Mentions(err,
+		"mismatched param and argument count",
+		"write failed: too many parameter",
+		"write failed: message body too large",
+	)
+}
+
 // MayBeOutdated reports whether a statement may have failed only because it was prepared before a migration changed its
 // columns.
 func MayBeOutdated(err error) bool {

@@ -38,15 +38,16 @@ func explain(ctx context.Context, err error, isCommitting bool) error {
 // isExcused reports whether an error can hit a good event although an empty transaction works, because it passes quickly
 // or concerns only the tables of the read model. When in doubt the listener waits, since a skipped event is wrong data.
 func isExcused(ctx context.Context, err error) bool {
-	if errors.Is(err, sqltx.ErrConnectionLost) || errors.Is(err, sqltx.ErrCommitLost) {
-		return !isOwnTimeout(ctx, err)
-	}
 	switch {
 	case errors.Is(err, sqltx.ErrNoConnection):
 		return true
+	case sqlerr.IsUnsendable(err): // the driver may have closed the connection, but would do so at each attempt of this event
+		return false
+	case errors.Is(err, sqltx.ErrConnectionLost), errors.Is(err, sqltx.ErrCommitLost):
+		return !isOwnTimeout(ctx, err)
 	case isState(err, "08P01"): // on a live connection, a zero byte in a statement
 		return false
-	case sqlerr.IsEncoding(err), sqlerr.IsAbortedCopy(err):
+	case sqlerr.IsAbortedCopy(err):
 		return false
 	case sqlerr.IsRefusedByPolicy(err):
 		// The event may have a wrong value, or a wrong policy refuses every row. Holding the event loses nothing in either
