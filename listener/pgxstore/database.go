@@ -15,9 +15,12 @@ import (
 
 // database is the driver of package table for pgx.
 type database struct {
-	pool  *pgxpool.Pool
-	types parameterTypes
+	pool    *pgxpool.Pool
+	canCopy bool // the store can make a private pool with the same configuration
+	types   parameterTypes
 }
+
+func newDatabase(pool *pgxpool.Pool) *database { return &database{pool: pool, canCopy: canCopy(pool)} }
 
 func (*database) IsSQLite() bool { return false }
 
@@ -40,7 +43,7 @@ func (*database) QueryRow(_ context.Context, tx *Tx, query string, args []any, i
 // Do runs a transaction. The application may share the pool, so Do changes no connection for others, and closes only
 // those that have proved useless.
 func (d *database) Do(ctx context.Context, f func(*Tx) error) error {
-	err := d.run(ctx, d.pool, f)
+	err := d.run(ctx, pooled{d.pool}, f)
 	switch {
 	case sqlerr.IsMisplaced(err), sqlerr.MayBeOutdated(err):
 		d.types.forget()
@@ -61,6 +64,9 @@ func (d *database) Do(ctx context.Context, f func(*Tx) error) error {
 
 // runOnNewConnection runs a transaction on a connection that is set up like those of the pool, and closed afterwards.
 func (d *database) runOnNewConnection(ctx context.Context, f func(*Tx) error) error {
+	if !d.canCopy {
+		return d.run(ctx, fresh{d.pool}, f)
+	}
 	config := d.pool.Config()
 	config.MinConns, config.MinIdleConns, config.MaxConns = 0, 0, 1
 	private, err := pgxpool.NewWithConfig(ctx, config)
@@ -68,7 +74,7 @@ func (d *database) runOnNewConnection(ctx context.Context, f func(*Tx) error) er
 		return fmt.Errorf("%w: %w", sqltx.ErrNoConnection, err)
 	}
 	defer private.Close()
-	return d.run(ctx, private, f)
+	return d.run(ctx, pooled{private}, f)
 }
 
 // withoutPoolersStatements returns f for a new connection. If that leads to a pooler, which has a process ID of its own,
@@ -100,27 +106,18 @@ func (d *database) closeSilent(ctx context.Context) {
 	idle := d.pool.AcquireAllIdle(limited)
 	_ = parallel.Each(ctx, len(idle), idle, func(_ context.Context, conn *pgxpool.Conn) error {
 		_ = conn.Ping(limited) // pgx closes the connection if the time runs out
-		release(conn)
+		release(d.pool, conn)
 		return nil
 	})
-}
-
-// release returns a connection to its pool, or removes it from there if it is closed.
-func release(conn *pgxpool.Conn) {
-	if conn.Conn().IsClosed() {
-		conn.Hijack() // otherwise it keeps its place in the pool while pgx waits for the server to close it
-		return
-	}
-	conn.Release()
 }
 
 // maxRuns is how often a transaction runs at most because it has read arguments too late.
 const maxRuns = 10
 
 // run runs a transaction, again if it has read arguments too late; see queue.delay.
-func (d *database) run(ctx context.Context, pool *pgxpool.Pool, f func(*Tx) error) (err error) {
+func (d *database) run(ctx context.Context, from connections, f func(*Tx) error) (err error) {
 	for range maxRuns {
-		err = d.once(ctx, pool, f)
+		err = d.once(ctx, from, f)
 		if !errors.Is(err, errReadLate) {
 			break
 		}
@@ -129,8 +126,8 @@ func (d *database) run(ctx context.Context, pool *pgxpool.Pool, f func(*Tx) erro
 }
 
 // once runs a transaction. BEGIN travels with the first statement, and COMMIT with the last.
-func (d *database) once(ctx context.Context, pool *pgxpool.Pool, f func(*Tx) error) (err error) {
-	conn, err := pool.Acquire(ctx)
+func (d *database) once(ctx context.Context, from connections, f func(*Tx) error) (err error) {
+	conn, err := from.acquire(ctx)
 	if err != nil {
 		return fmt.Errorf("%w: %w", sqltx.ErrNoConnection, err)
 	}
@@ -145,7 +142,7 @@ func (d *database) once(ctx context.Context, pool *pgxpool.Pool, f func(*Tx) err
 		if isLost || sqlerr.MayBeOutdated(err) { // its prepared statements would fail the next transaction too
 			_ = q.conn.Close(ctx)
 		}
-		release(conn)
+		from.release(ctx, conn)
 		if isLost && err != nil {
 			err = fmt.Errorf("%w: %w", sqltx.ErrConnectionLost, err)
 		}

@@ -62,7 +62,7 @@ func newDatabase(t *testing.T) *database {
 	postgres.Need(t)
 	require.NoError(t, startShared())
 	schema := fmt.Sprint("test", schemas.Add(1))
-	d := &database{t: t, source: shared.Source("postgres") + " search_path=" + schema}
+	d := &database{t: t, source: shared.Source("postgres") + " options=-csearch_path=" + schema}
 	d.pool = openPool(t, d.source)
 	d.exec(`CREATE SCHEMA ` + schema)
 	d.exec(`CREATE TABLE effects (seq BIGSERIAL PRIMARY KEY, n BIGINT NOT NULL CHECK (n >= 0), note TEXT UNIQUE)`)

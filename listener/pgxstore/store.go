@@ -23,6 +23,11 @@
 // they are. It repeats a transaction with outdated statements, or one that has reached a read-only server, on a new
 // connection outside the pool. If that one can write, as after a switchover, the store resets the pool.
 //
+// The store cannot copy the configuration of a pool from pgxpool.New2, so such a pool has to open that connection itself. Its
+// idle connections are unavailable meanwhile, for at most a second, and one is closed if there is no room. If all connections
+// are in use, the store waits for its turn, and closes each one that it gets with older prepared statements, at worst all of
+// them. This happens after a migration, and at each attempt of an event with a value that does not fit its column.
+//
 // # Migrations
 //
 // Queue notices when a column gets another type. The prepared statements of pgx and of PgBouncer do not, and can round a
@@ -67,7 +72,7 @@ func CreateTable(ctx context.Context, pool *pgxpool.Pool, table string) error {
 	if pool == nil {
 		return errNoPool
 	}
-	if err := tables.Create(ctx, &database{pool: pool}, table); err != nil {
+	if err := tables.Create(ctx, newDatabase(pool), table); err != nil {
 		return fmt.Errorf("pgxstore: %w", err)
 	}
 	return nil
@@ -80,7 +85,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, table string) (*Store, error) 
 	if pool == nil {
 		return nil, errNoPool
 	}
-	opened, err := tables.Open(ctx, &database{pool: pool}, table)
+	opened, err := tables.Open(ctx, newDatabase(pool), table)
 	if err != nil {
 		return nil, fmt.Errorf("pgxstore: %w", err)
 	}
