@@ -17,20 +17,18 @@ const leftOut = " [see the log for the value]"
 // beforeValue matches the words after which a message quotes a value.
 var beforeValue = regexp.MustCompile(strings.Join([]string{
 	`failed to encode args\[\d+\]`, `unable to encode`, `can't scan into dest\[\d+\]`, // pgx
-	`converting driver\.Value type`,       // database/sql
-	`parsing time`, `trying to unmarshal`, // encoding/json
+	`converting driver\.Value type`,                                                               // database/sql
+	`parsing time`, `trying to unmarshal`, `invalid number literal`, `json\.Number: cannot parse`, // encoding/json
+	`cannot unmarshal`, // from Go 1.27 on, even the path of the field has values: the keys of maps
+	`json: (cannot|unable to) (marshal|unmarshal|handle)`, `jsontext:`, // encoding/json/v2, which chooses its verb at random
 	`in tsquery`, `in tsvector`, // PostgreSQL counts these as syntax errors
 }, "|"))
-
-// jsonNumber matches a number that does not fit into its field, in a message of encoding/json.
-var jsonNumber = regexp.MustCompile(`(cannot unmarshal number) \S+ into Go `)
 
 // Error returns the text of err without the messages that are known to quote values: PostgreSQL's data exceptions, the
 // encoding and scanning errors of its drivers, and some errors of encoding/json. It drops everything after such a message too, because a value can
 // contain any character, so that its end cannot be found. What a handler has written before it stays.
 func Error(err error) string {
 	text := withoutDataException(err)
-	text = jsonNumber.ReplaceAllString(text, "$1 into Go ")
 	found := beforeValue.FindStringIndex(text)
 	if found == nil {
 		return text

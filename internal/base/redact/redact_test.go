@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/big"
 	"testing"
 	"time"
 
@@ -43,7 +44,6 @@ func TestQuotedValuesAreLeftOut(t *testing.T) {
 	var event struct {
 		Born time.Time
 		Age  int8
-		Size int `json:",string"`
 	}
 	decode := func(data string) error { return json.Unmarshal([]byte(data), &event) }
 	for name, c := range map[string]struct {
@@ -65,8 +65,11 @@ func TestQuotedValuesAreLeftOut(t *testing.T) {
 		"an argument":         {errors.New(`add: failed to encode args[2]: unable to encode "Jürgen" into binary format`), "add: failed to encode args[2]" + end},
 		"COPY":                {errors.New(`ERROR: COPY from stdin failed: unable to encode "Jürgen"`), "ERROR: COPY from stdin failed: unable to encode" + end},
 		"a time":              {fmt.Errorf("decode: %w", decode(`{"Born": "23.07.1984"}`)), "decode: parsing time" + end},
-		"a number":            {decode(`{"Age": 1984}`), "json: cannot unmarshal number into Go struct field .Age of type int8"},
-		"a quoted number":     {decode(`{"Size": "Jürgen"}`), "json: invalid use of ,string struct tag, trying to unmarshal" + end},
+		"a number":            {decode(`{"Age": 1984}`), "json: cannot unmarshal" + end},
+		"a quoted number":     {errors.New(`json: invalid use of ,string struct tag, trying to unmarshal "Jürgen" into int`), "json: invalid use of ,string struct tag, trying to unmarshal" + end},
+		"json/v2":             {errors.New(`json: unable to unmarshal JSON number 1984 into Go int8`), "json: unable to unmarshal" + end},
+		"json/v2, encoding":   {errors.New(`json: cannot marshal from Go float64 within "/Jürgen"`), "json: cannot marshal" + end},
+		"jsontext":            {errors.New(`jsontext: duplicate object member name "Jürgen"`), "jsontext:" + end},
 
 		"another class":       {duplicate, duplicate.Error()},
 		"the handler's words": {reworded{"the date is wrong", english}, "the date is wrong"},
@@ -76,4 +79,29 @@ func TestQuotedValuesAreLeftOut(t *testing.T) {
 			require.Equal(t, c.want, redact.Error(errors.New(c.want)), "a stored text can be stored again")
 		})
 	}
+}
+
+// The words of these errors, and which of them quote the value, depend on the version of Go.
+func TestErrorsOfJSONQuoteNoValues(t *testing.T) {
+	var event struct {
+		Size   int    `json:",string"`
+		Name   string `json:",string"`
+		Agreed bool   `json:",string"`
+		Number json.Number
+		Large  big.Int
+		ByName map[string]int
+		ByID   map[int8]int
+		Photos map[string][]byte
+	}
+	for _, data := range []string{
+		`{"Size": "x 1984"}`, `{"Size": "1 1984"}`, `{"Name": "1984"}`, `{"Agreed": "1984"}`, `{"Number": "x1984"}`, `{"Large": "x1984"}`,
+		`{"ByName": {"1984": true}}`, `{"ByID": {"x 1984": 1}}`, `{"Photos": {"1984": "?"}}`, `{"ByName": {"1984": ?}}`,
+	} {
+		err := json.Unmarshal([]byte(data), &event)
+		require.Error(t, err, data)
+		require.NotContains(t, redact.Error(err), "1984")
+	}
+	_, err := json.Marshal(json.Number("x1984"))
+	require.ErrorContains(t, err, "1984")
+	require.NotContains(t, redact.Error(err), "1984")
 }
