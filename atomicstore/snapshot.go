@@ -43,8 +43,16 @@ type snapshotVersion struct {
 }
 
 func versionOf[S, E any](events *typed.Registry[E]) snapshotVersion {
-	state := crc32.ChecksumIEEE([]byte(jsonshape.Describe(reflect.TypeFor[S]())))
-	return snapshotVersion{fmt.Sprintf("%08x", state), events.Checksum()}
+	return snapshotVersion{checksum(jsonshape.Describe(reflect.TypeFor[S]())), events.Checksum()}
+}
+
+func checksum(description string) string {
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(description)))
+}
+
+// hasStateType reports whether a snapshot was made from a state of type S, also by an earlier release on Go 1.27.
+func (s *scopes[E, S]) hasStateType(v snapshotVersion) bool {
+	return v.State == s.version.State || v.State == checksum(jsonshape.WithV2Names(jsonshape.Describe(reflect.TypeFor[S]())))
 }
 
 func (s *scopes[E, S]) snapshotStream(scope string) string { return s.snapshots + "-" + scope }
@@ -73,7 +81,9 @@ func (s *scopes[E, S]) loadSnapshot(ctx context.Context, scope string) (found fo
 	var last snapshot
 	err = stored.Event.Decode(&last)
 	isOld := last.Version == snapshotVersion{}
-	if found.isPersonal = isOld && s.isPersonal; found.isPersonal || !isOld && last.Version.State != s.version.State {
+	found.isPersonal = isOld && s.isPersonal
+	isOtherType := !isOld && !s.hasStateType(last.Version)
+	if found.isPersonal || isOtherType {
 		return found, nil
 	}
 	var state S

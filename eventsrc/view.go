@@ -89,6 +89,8 @@ type View[E, A any] struct {
 	// snapshots of earlier releases. It also has a checksum of the names of the event types and of the package of the value:
 	// during an update, an old program may skip new event types. snapshotVersion adds the checksum of the registry.
 	version, oldVersion, snapshotVersion string
+	// formerVersion is version as earlier releases computed it on Go 1.27.
+	formerVersion string
 	isPersonal                           bool // the view has snapshots, and events can have personal data
 }
 
@@ -101,8 +103,9 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	invalid := func(format string, args ...any) {
 		panic(fmt.Sprintf("eventsrc: a view of %q: %s", stream.category, fmt.Sprintf(format, args...)))
 	}
+	typePath, typeName := jsonshape.DeclaredAs(reflect.TypeFor[A]())
 	if cfg.Name == "" {
-		cfg.Name = reflect.TypeFor[A]().Name()
+		cfg.Name = typeName
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = defaultLogger(stream.storage, cfg.Snapshots)
@@ -130,7 +133,7 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	v := &View[E, A]{stream: stream, cfg: cfg, decode: quickjson.For[A]()}
 	v.cache = engine.Cache[*entry[A]]{MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(*entry[A]) int { return 1 }}
 	if cfg.Snapshots != nil {
-		shape, err := jsonshape.Of(reflect.TypeFor[A]())
+		shape, formerShape, err := jsonshape.Of(reflect.TypeFor[A]())
 		if err != nil {
 			invalid("a snapshot cannot store the value: %v", err)
 		}
@@ -138,7 +141,8 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 			invalid("snapshots need a Name without \"-\", got %q for %v: set ViewConfig.Name", cfg.Name, reflect.TypeFor[A]())
 		}
 		v.version = fmt.Sprintf("%d.%s", cfg.Version, shape)
-		types := append(stream.events.Names(), reflect.TypeFor[A]().PkgPath())
+		v.formerVersion = fmt.Sprintf("%d.%s", cfg.Version, formerShape)
+		types := append(stream.events.Names(), typePath)
 		v.oldVersion = fmt.Sprintf("%s.%08x", v.version, crc32.ChecksumIEEE([]byte(strings.Join(types, "\n"))))
 		v.snapshotVersion, v.isPersonal = v.oldVersion+"."+stream.events.Checksum(), stream.events.IsPersonal()
 	}

@@ -209,7 +209,10 @@ func (v *View[E, A]) stored(ctx context.Context, key string, until int64, why pu
 		for s, err := range v.ofKind(ctx, limit, kindSnapshot, key) {
 			isOld := s.Version == v.oldVersion && !v.isPersonal
 			isOther := s.Version != v.snapshotVersion && strings.HasPrefix(s.Version, v.oldVersion+".")
-			switch hasChanged = hasChanged || isOther; {
+			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
+			isDoubtful := isOld || isOther || isFormer
+			hasChanged = hasChanged || isOther
+			switch {
 			case err != nil:
 				if !yield(nil, err) {
 					return
@@ -219,7 +222,7 @@ func (v *View[E, A]) stored(ctx context.Context, key string, until int64, why pu
 				if !yield(v.restore(key, s)) {
 					return
 				}
-			case why == toReplaceEvents && (isOld || isOther):
+			case why == toReplaceEvents && isDoubtful:
 				doubtful = append(doubtful, s)
 			}
 		}
@@ -334,7 +337,7 @@ func (v *View[E, A]) restore(key string, s Snapshot) (*entry[A], error) {
 }
 
 func (v *View[E, A]) decodeValue(version string, data json.RawMessage) (value A, err error) {
-	if version == v.version || strings.HasPrefix(version, v.version+".") {
+	if strings.HasPrefix(version+".", v.version+".") || strings.HasPrefix(version+".", v.formerVersion+".") {
 		return v.decode(data)
 	}
 	number, _, _ := strings.Cut(version, ".")

@@ -17,7 +17,7 @@ func (r *Registry[E]) Checksum() string {
 	_, _ = fmt.Fprintln(sum, r.other, r.keys != nil)
 	for _, name := range r.Names() {
 		t := r.byName[name]
-		_, _ = fmt.Fprintln(sum, name, t.name, t.isJSON, t.goType, jsonshape.Describe(t.goType))
+		_, _ = fmt.Fprintln(sum, name, t.name, t.isJSON, jsonshape.Name(t.goType), jsonshape.Describe(t.goType))
 	}
 	return fmt.Sprintf("%016x", sum.Sum64())
 }

@@ -153,7 +153,7 @@ func checkKeys(v any, fields []personalField, all map[string]json.RawMessage) er
 	var names []string
 	for _, f := range fields {
 		if value, err := event.FieldByIndexErr(f.index); err == nil && !value.IsZero() {
-			doubtful = doubtful || f.embedded || all[f.key] == nil
+			doubtful = doubtful || !f.hasOwnKey || all[f.key] == nil
 			names = append(names, f.name)
 		}
 	}
@@ -167,7 +167,8 @@ func checkKeys(v any, fields []personalField, all map[string]json.RawMessage) er
 		return nil
 	}
 	return fmt.Errorf("the personal data of %s would be stored in plaintext under another JSON key: name the embedded field, "+
-		"and make MarshalJSON write each personal field only under its own JSON key, even when it is zero", strings.Join(names, " or "))
+		"remove the option embed, and make MarshalJSON or MarshalJSONTo write each personal field only under its own JSON key, even when it is zero",
+		strings.Join(names, " or "))
 }
 
 // without returns a copy of v in which a field is zero.

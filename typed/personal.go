@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -23,7 +24,7 @@ type personalField struct {
 	name, key, person string
 	ownPerson         string // like person, but in the struct that declares the field. An outer field can have the same name
 	index             []int  // as for reflect.Value.FieldByIndex
-	embedded          bool
+	hasOwnKey         bool   // otherwise its content may be spread over other keys
 }
 
 // secret takes the place of an encrypted value in the JSON of an event. It names the person, so that the value can be
@@ -75,7 +76,7 @@ func personalFields(t reflect.Type) (fields []personalField) {
 					wrong(f, fmt.Sprintf("is %q: it must name another field that appears in the JSON and identifies the person", of))
 				}
 				next, _ := in.FieldByName(of)
-				fields = append(fields, personalField{f.Name, jsonKey(f), jsonKey(person), jsonKey(next), index, f.Anonymous})
+				fields = append(fields, personalField{f.Name, jsonKey(f), jsonKey(person), jsonKey(next), index, jsonshape.HasOwnKey(f)})
 			}
 			embedded := f.Anonymous && f.Tag.Get("json") == "" && isStruct(f.Type) // its fields are in the same JSON object
 			visit(elementOf(f.Type), index, nested || !embedded)

@@ -147,7 +147,6 @@ func TestAnEventThatWouldLoseContentIsRefused(t *testing.T) {
 		{refusal(url.URL{User: url.User("ann")}), "F.User.username" + lost},
 		{refusal("a\xff"), "F" + lost + "it is not valid UTF-8"},
 		{refusal(map[string]int{"a\xff": 1}), "its key is not valid UTF-8"},
-		{refusal(map[string]big.Int{"a": *big.NewInt(5)}), "F" + lost},
 		{refusal(map[string]cents{"a": 500}), "use a pointer"},
 		{refusal[any](*big.NewInt(5)), "use a pointer"},
 		{refusal(time.Now().In(time.FixedZone("LMT", 1172))), "use UTC"},
@@ -155,6 +154,8 @@ func TestAnEventThatWouldLoseContentIsRefused(t *testing.T) {
 	} {
 		require.ErrorContains(t, c.err, c.want)
 	}
+	// From Go 1.27 on, the decoder keeps an entry that it cannot read, so the error names the place inside of it.
+	require.Regexp(t, `the field F(\[\]\.abs)?`+lost, refusal(map[string]big.Int{"a": *big.NewInt(5)}))
 }
 
 func TestHarmlessDifferencesAreAccepted(t *testing.T) {

@@ -79,7 +79,7 @@ func Field(v reflect.Value, i int) reflect.Value {
 	return reflect.NewAt(f.Type(), unsafe.Pointer(f.UnsafeAddr())).Elem() //nolint:gosec // the type is that of the field
 }
 
-// EncodesItself reports whether a type or its pointer has the method MarshalJSON or MarshalText.
+// EncodesItself reports whether a type or its pointer has a method that encoding/json calls to encode it, such as MarshalJSON.
 func EncodesItself(t reflect.Type) bool { return traitsOf(t).encodes }
 
 // traits are the facts about a type that take long to find out.
@@ -102,11 +102,11 @@ func traitsOf(t reflect.Type) *traits {
 	}
 	pointer := reflect.PointerTo(t)
 	tr := &traits{
-		encodes: pointer.Implements(jsonMarshaler) || pointer.Implements(textMarshaler),
-		decodes: pointer.Implements(jsonUnmarshaler) || pointer.Implements(textUnmarshaler),
+		encodes: hasMethods(t) && marshals(pointer),
+		decodes: hasMethods(t) && unmarshals(pointer),
 		bare:    t.Kind() == reflect.Struct && t.Implements(reflect.TypeFor[interface{ bare() }]()),
 	}
-	tr.needsPointer = tr.encodes && !t.Implements(jsonMarshaler) && !t.Implements(textMarshaler)
+	tr.needsPointer = tr.encodes && !marshals(t)
 	_, omits := pointer.MethodByName("IsZero") // for the option omitzero
 	tr.plain = !tr.encodes && !tr.decodes && !omits
 	if t.Kind() == reflect.Struct {
@@ -123,7 +123,7 @@ func traitsOf(t reflect.Type) *traits {
 			if key == "" {
 				key = f.Name
 			}
-			if f.Anonymous || keys[key] || strings.Trim(key, keyCharacters) != "" {
+			if !HasOwnKey(f) || keys[key] {
 				tr.plain = false
 			}
 			keys[key] = true
@@ -132,8 +132,6 @@ func traitsOf(t reflect.Type) *traits {
 	knownTraits.Store(t, tr)
 	return tr
 }
-
-const keyCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-$@."
 
 func isLock(t reflect.Type) bool {
 	return t == reflect.TypeFor[sync.Mutex]() || t == reflect.TypeFor[sync.RWMutex]() || t == reflect.TypeFor[sync.Once]()
@@ -176,7 +174,7 @@ func isPlain(v reflect.Value, depth int) bool {
 		}
 	case reflect.Map:
 		for entries := v.MapRange(); entries.Next(); {
-			if t.Key() == timeType || !isPlain(entries.Key(), depth) || !isPlain(entries.Value(), depth) {
+			if !isStringOrInteger(t.Key()) || !isPlain(entries.Key(), depth) || !isPlain(entries.Value(), depth) {
 				return false
 			}
 		}

@@ -2,7 +2,6 @@ package jsonshape
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"math"
 	"reflect"
@@ -80,7 +79,7 @@ func (c compared) find(a, b reflect.Value) *difference {
 func (c compared) findBehind(a, b reflect.Value) *difference {
 	isDigits := a.Kind() == reflect.Slice && a.Type().PkgPath() == "math/big" // zero has no digits, either nil or empty
 	switch {
-	case a.IsNil() && !b.IsNil() && a.Type() == reflect.TypeFor[json.RawMessage]():
+	case a.IsNil() && !b.IsNil() && a.Type() == rawMessageType:
 		return &difference{problem: "is nil but decodes as the literal null: add omitempty"}
 	case a.IsNil() != b.IsNil() && !isDigits:
 		return &difference{problem: "changes between nil and non-nil when it is stored: remove omitempty, or use nil for an empty value"}
@@ -135,7 +134,9 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 // WasExact reports whether JSON data is certain to decode to the value that it was encoded from. It is for data that
 // was stored without calling Exact, so it can judge only by the type. The type must pass Check.
 func WasExact(t reflect.Type, data []byte) bool {
-	return !bytes.Contains(data, []byte(`\ufffd`)) && isAlwaysExact(t, make(map[reflect.Type]bool)) // JSON writes that for bytes that are not UTF-8
+	// JSON replaces bytes that are not UTF-8 with this character. From Go 1.27 on, it does not escape it.
+	isReplaced := bytes.Contains(data, []byte(`\ufffd`)) || bytes.Contains(data, []byte("\ufffd"))
+	return !isReplaced && isAlwaysExact(t, make(map[reflect.Type]bool))
 }
 
 func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
@@ -143,7 +144,7 @@ func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 		return true
 	}
 	seen[t] = true
-	if hasMethods(t) || t == reflect.TypeFor[json.Number]() {
+	if hasMethods(t) || t == numberType {
 		return false
 	}
 	switch t.Kind() {
@@ -152,7 +153,8 @@ func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 			f := t.Field(i)
 			_, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 			isKept := options == "" || options == "omitempty" && f.Type.Kind() != reflect.Map && f.Type.Kind() != reflect.Slice
-			if !isKept || f.Anonymous && f.Type.Kind() == reflect.Pointer || !isAlwaysExact(f.Type, seen) {
+			embedsPointer := f.Anonymous && f.Type.Kind() == reflect.Pointer
+			if !isKept || embedsPointer || isMovedByV2(f) || !isAlwaysExact(f.Type, seen) {
 				return false
 			}
 		}
@@ -169,11 +171,6 @@ func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 	}
 }
 
-func hasMethods(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(jsonMarshaler) || p.Implements(jsonUnmarshaler) || p.Implements(textMarshaler) || p.Implements(textUnmarshaler)
-}
-
 // Describe returns a string that lists the exported fields of a type, recursively, with their tags.
 func Describe(t reflect.Type) string {
 	var text strings.Builder
@@ -187,13 +184,13 @@ func Describe(t reflect.Type) string {
 		seen[t] = len(seen)
 		fmt.Fprintf(&text, "(%s", t.Kind())
 		if hasMethods(t) {
-			fmt.Fprintf(&text, " %s", t)
+			fmt.Fprintf(&text, " %s", Name(t))
 		}
 		switch t.Kind() {
 		case reflect.Struct:
 			for i := range t.NumField() {
 				if f := t.Field(i); f.IsExported() || f.Anonymous {
-					fmt.Fprintf(&text, " %s %t `%s`", f.Name, f.Anonymous, f.Tag)
+					fmt.Fprintf(&text, " %s %t `%s`%s", f.Name, f.Anonymous, f.Tag, tagVersion(f))
 					add(f.Type)
 				}
 			}

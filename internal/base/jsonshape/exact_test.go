@@ -59,6 +59,7 @@ func TestWasExact(t *testing.T) {
 	}
 	require.True(t, WasExact(reflect.TypeFor[plain](), []byte(`{"name":"Ann"}`)))
 	require.False(t, WasExact(reflect.TypeFor[plain](), []byte(`{"name":"\ufffd"}`)))
+	require.False(t, WasExact(reflect.TypeFor[plain](), []byte("{\"name\":\"\ufffd\"}")), "as Go 1.27 writes it")
 	for _, v := range []any{[]time.Time{}, map[string]any{}, new(*int), struct {
 		Items []int `json:",omitempty"`
 	}{}} {

@@ -3,8 +3,6 @@
 package jsonshape
 
 import (
-	"encoding"
-	"encoding/json"
 	"fmt"
 	"hash/fnv"
 	"io"
@@ -14,13 +12,21 @@ import (
 
 // Of returns a checksum of the fields that encoding/json stores of a type. It changes with the type. Of returns an error
 // if a value can lose something when it is encoded and decoded again.
-func Of(t reflect.Type) (string, error) {
-	sum := fnv.New32a()
-	s := shape{out: sum, open: make(map[reflect.Type]bool)}
+//
+// former is the checksum that earlier releases computed on Go 1.27; see [WithV2Names].
+func Of(t reflect.Type) (sum, former string, err error) {
+	var text strings.Builder
+	s := shape{out: &text, open: make(map[reflect.Type]bool)}
 	if err := s.add(t, t.String(), true); err != nil {
-		return "", err
+		return "", "", err
 	}
-	return fmt.Sprintf("%08x", sum.Sum32()), nil
+	return checksum(text.String()), checksum(WithV2Names(text.String())), nil
+}
+
+func checksum(text string) string {
+	sum := fnv.New32a()
+	_, _ = io.WriteString(sum, text)
+	return fmt.Sprintf("%08x", sum.Sum32())
 }
 
 // Check returns an error if JSON does not store everything of a value. Interfaces are allowed: a value in them may have
@@ -43,11 +49,11 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 		return err
 	}
 	if own, err := checkMethods(t, path, addressable); own || err != nil {
-		_, _ = fmt.Fprintf(s.out, "(%s)", t)
+		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 		return err
 	}
 	if s.open[t] {
-		_, _ = fmt.Fprintf(s.out, "(%s)", t)
+		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 		return nil
 	}
 	_, _ = fmt.Fprintf(s.out, "(%s", t.Kind())
@@ -89,7 +95,7 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 		if tag == "-" || !f.IsExported() && !embedded {
 			return fmt.Errorf("JSON does not contain the field %s.%s: export it, or give %v the methods MarshalJSON and UnmarshalJSON", path, f.Name, t)
 		}
-		_, _ = fmt.Fprintf(s.out, "%s %q", f.Name, tag)
+		_, _ = fmt.Fprintf(s.out, "%s %q%s", f.Name, tag, tagVersion(f))
 		if own, _ := checkMethods(f.Type, path, true); embedded && !own {
 			if err := s.addFields(f.Type, path+"."+f.Name, addressable, names); err != nil {
 				return err
@@ -111,23 +117,21 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 }
 
 func (s shape) addKey(t reflect.Type, path string) error {
-	switch t.Kind() {
-	case reflect.String, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
-		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64, reflect.Uintptr:
-	default:
-		if !t.Implements(textMarshaler) {
-			return fmt.Errorf("JSON cannot store the keys of %s, which have type %v: use strings or integers", path, t)
-		}
+	if !isStringOrInteger(t) && !marshalsText(t) {
+		return fmt.Errorf("JSON cannot store the keys of %s, which have type %v: use strings or integers", path, t)
 	}
 	return s.add(t, path+" key", false)
 }
 
-var (
-	jsonMarshaler   = reflect.TypeFor[json.Marshaler]()
-	jsonUnmarshaler = reflect.TypeFor[json.Unmarshaler]()
-	textMarshaler   = reflect.TypeFor[encoding.TextMarshaler]()
-	textUnmarshaler = reflect.TypeFor[encoding.TextUnmarshaler]()
-)
+func isStringOrInteger(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.String, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
+		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64, reflect.Uintptr:
+		return true
+	default:
+		return false
+	}
+}
 
 // checkEmbedded finds a struct that embeds a type with methods for JSON. The struct has these methods too, and they leave
 // out its other fields.
@@ -137,7 +141,7 @@ func checkEmbedded(t reflect.Type, path string) error {
 	}
 	for i := range t.NumField() {
 		f := t.Field(i)
-		if pointer := reflect.PointerTo(f.Type); f.Anonymous && (pointer.Implements(jsonMarshaler) || pointer.Implements(textMarshaler)) {
+		if f.Anonymous && marshals(reflect.PointerTo(f.Type)) {
 			return fmt.Errorf("JSON may store only the embedded %v of %s: give the field a name", f.Type, path)
 		}
 	}
@@ -146,16 +150,19 @@ func checkEmbedded(t reflect.Type, path string) error {
 
 // checkMethods reports whether a type has methods that encode it as JSON. They need a counterpart that decodes it.
 func checkMethods(t reflect.Type, path string, addressable bool) (own bool, err error) {
+	if !hasMethods(t) {
+		return false, nil
+	}
 	pointer := reflect.PointerTo(t)
 	for _, m := range []struct {
-		encode, decode reflect.Type
-		missing        string
-	}{{jsonMarshaler, jsonUnmarshaler, "UnmarshalJSON"}, {textMarshaler, textUnmarshaler, "UnmarshalText"}} {
+		encodes, decodes func(reflect.Type) bool
+		missing          string
+	}{{marshalsJSON, unmarshalsJSON, "UnmarshalJSON"}, {marshalsText, unmarshalsText, "UnmarshalText"}} {
 		switch {
-		case t.Kind() == reflect.Interface || !pointer.Implements(m.encode):
-		case !addressable && !t.Implements(m.encode):
+		case !m.encodes(pointer):
+		case !addressable && !m.encodes(t):
 			return true, fmt.Errorf("JSON cannot store %s: in a map, use the type *%v", path, t)
-		case !pointer.Implements(m.decode) && !t.Implements(m.decode):
+		case !m.decodes(pointer):
 			return true, fmt.Errorf("JSON cannot read back %s: give %v the method %s", path, t, m.missing)
 		default:
 			return true, nil

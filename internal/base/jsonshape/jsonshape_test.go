@@ -36,7 +36,7 @@ func (oneWay) MarshalText() ([]byte, error) { return nil, nil }
 
 func TestOf(t *testing.T) {
 	for _, v := range []any{5, "", fine{}, &fine{}, map[string]*fine{}, []byte{}, list{}} {
-		_, err := Of(reflect.TypeOf(v))
+		_, _, err := Of(reflect.TypeOf(v))
 		require.NoError(t, err, "%T", v)
 	}
 	for text, v := range map[string]any{
@@ -59,7 +59,7 @@ func TestOf(t *testing.T) {
 		"which is the interface interface {}": map[string]any{},
 		"which has type func()":               struct{ F func() }{},
 	} {
-		_, err := Of(reflect.TypeOf(v))
+		_, _, err := Of(reflect.TypeOf(v))
 		require.ErrorContains(t, err, text)
 	}
 	require.NoError(t, Check(reflect.TypeFor[map[string]any]()))
@@ -75,7 +75,7 @@ func TestChecksums(t *testing.T) {
 			Cents int64
 		}{},
 	} {
-		got, err := Of(reflect.TypeOf(v))
+		got, _, err := Of(reflect.TypeOf(v))
 		require.NoError(t, err)
 		require.Equal(t, sum, got)
 	}

@@ -291,6 +291,11 @@ func (c *comparison) lostEntry(a, b reflect.Value, at place) *LossError {
 
 // keyOf returns what identifies the key of a map in JSON.
 func keyOf(key reflect.Value) any {
+	if m, ok := key.Interface().(encoding.TextAppender); ok && isV2 && !key.IsZero() {
+		if text, err := m.AppendText(nil); err == nil {
+			return string(text)
+		}
+	}
 	if m, ok := key.Interface().(encoding.TextMarshaler); ok && !key.IsZero() {
 		if text, err := m.MarshalText(); err == nil {
 			return string(text)

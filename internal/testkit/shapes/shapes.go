@@ -63,7 +63,7 @@ var (
 	common     = typesOf("", "", 0, int8(0), uint64(0), 0.0, false, []byte{}, time.Time{}, time.Second)
 	unusual    = append(typesOf(big.Int{}, &big.Int{}, netip.Addr{}, json.RawMessage{}, Code{}, Stamped{}, hidden{}),
 		reflect.TypeFor[any](), reflect.TypeFor[any]())
-	tags = []string{"-", "same", "same", ",omitempty", ",omitzero", ",string", ",inline", ",unknown", ",format:hex", "'a b'", "-,"}
+	tags = []string{"-", "same", "same", ",omitempty", ",omitzero", ",string", ",inline", ",unknown", ",embed", "'a b'", "-,"}
 )
 
 func typesOf(values ...any) (types []reflect.Type) {

@@ -1,0 +1,118 @@
+package jsonshape
+
+import (
+	"encoding"
+	"encoding/json"
+	"reflect"
+	"regexp"
+	"strings"
+)
+
+// This file knows which methods and tags encoding/json honors. From Go 1.27 on, that package is built on encoding/json/v2,
+// and honors more of both.
+
+var (
+	rawMessageType = reflect.TypeFor[json.RawMessage]()
+	numberType     = reflect.TypeFor[json.Number]()
+
+	// isV2 says that encoding/json is built on v2. The version of Go does not tell, because GOEXPERIMENT can select either.
+	isV2 = rawMessageType.PkgPath() == jsontextPath
+)
+
+const jsontextPath = "encoding/json/jsontext"
+
+func marshalsJSON(t reflect.Type) bool {
+	return t.Implements(reflect.TypeFor[json.Marshaler]()) || takesJSONText(t.MethodByName("MarshalJSONTo"))
+}
+
+func unmarshalsJSON(t reflect.Type) bool {
+	return t.Implements(reflect.TypeFor[json.Unmarshaler]()) || takesJSONText(t.MethodByName("UnmarshalJSONFrom"))
+}
+
+func marshalsText(t reflect.Type) bool {
+	appends := isV2 && t.Implements(reflect.TypeFor[encoding.TextAppender]())
+	return appends || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}
+
+func unmarshalsText(t reflect.Type) bool {
+	return t.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+}
+
+func marshals(t reflect.Type) bool { return marshalsJSON(t) || marshalsText(t) }
+
+func unmarshals(t reflect.Type) bool { return unmarshalsJSON(t) || unmarshalsText(t) }
+
+// takesJSONText reports whether a method exists and takes an encoder or decoder of package jsontext, which we cannot import
+// before Go 1.27.
+func takesJSONText(m reflect.Method, exists bool) bool {
+	if !exists || m.Type.NumIn() == 0 {
+		return false
+	}
+	last := m.Type.In(m.Type.NumIn() - 1)
+	return last.Kind() == reflect.Pointer && last.Elem().PkgPath() == jsontextPath
+}
+
+// hasMethods reports whether a type or its pointer has a method that encodes or decodes it. Those of json.Number do not
+// count: it has them only from Go 1.27 on, although its JSON is the same, so they would change the checksums.
+func hasMethods(t reflect.Type) bool {
+	pointer := reflect.PointerTo(t)
+	hasAny := marshals(pointer) || unmarshals(pointer)
+	return hasAny && t != numberType
+}
+
+var plainTag = regexp.MustCompile(`^[\w$@.-]*(,omitempty|,omitzero|,string)*$`)
+
+// HasOwnKey reports whether a field is certain to be stored as one value, under the name in its tag or else its Go name.
+// Any option that we do not know makes this false, because a later Go may give it a meaning, as 1.27 did for embed.
+func HasOwnKey(f reflect.StructField) bool {
+	return !f.Anonymous && plainTag.MatchString(f.Tag.Get("json"))
+}
+
+var (
+	nameBeforeV2 = regexp.MustCompile(`^[\pL\p{Nd}!#$%&()*+./:;<=>?@\[\]^_{|}~ -]*(,|$)`)
+	embedOption  = regexp.MustCompile(`,embed\b`)
+)
+
+// isMovedByV2 reports whether this program may store a field under other keys than Go 1.26, which ignores the option embed
+// and names such as "€". Each would read the field in the other's snapshot as zero, so their checksums must differ.
+func isMovedByV2(f reflect.StructField) bool {
+	tag := f.Tag.Get("json")
+	isNew := embedOption.MatchString(tag) || !nameBeforeV2.MatchString(tag)
+	return isV2 && isNew
+}
+
+// tagVersion returns what a checksum has after the tag of a field.
+func tagVersion(f reflect.StructField) string {
+	if isMovedByV2(f) {
+		return "v2"
+	}
+	return ""
+}
+
+// rawMessageInV2 matches the name of json.RawMessage, which has the whole path of its package if it is a type argument.
+var rawMessageInV2 = regexp.MustCompile(`\b(?:(encoding/)json/)?jsontext\.Value\b`)
+
+// Name returns the name of a type for a checksum. Go 1.27 has made json.RawMessage an alias of jsontext.Value. Name keeps the
+// old name, because otherwise an upgrade of Go would invalidate the snapshots and epochs of all types that contain one.
+func Name(t reflect.Type) string { return withoutV2Names(t.String()) }
+
+// DeclaredAs returns t.PkgPath() and t.Name(), but keeps those of json.RawMessage, like [Name].
+func DeclaredAs(t reflect.Type) (path, name string) {
+	if t == rawMessageType {
+		return "encoding/json", "RawMessage"
+	}
+	return t.PkgPath(), withoutV2Names(t.Name())
+}
+
+func withoutV2Names(name string) string {
+	if !isV2 {
+		return name
+	}
+	return rawMessageInV2.ReplaceAllString(name, "${1}json.RawMessage")
+}
+
+// WithV2Names converts the description of a type into the one that releases without Name computed on Go 1.27. A snapshot with
+// its checksum must stay readable, because the events may have been deleted.
+func WithV2Names(description string) string {
+	return strings.NewReplacer("encoding/json.RawMessage", jsontextPath+".Value", "json.RawMessage", "jsontext.Value").Replace(description)
+}
