@@ -16,13 +16,21 @@ jobs:
   fast-lane:
     runs-on: ubuntu-24.04
     timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        include: # the two newest releases of Go
+          - go: "1.26"
+            steps: "" # all
+          - go: "1.27"
+            steps: setup tests race external programs # the other steps check the source, so once is enough
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the step api compares with the released commits
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: ${{ matrix.go }}
           cache-dependency-path: "**/go.sum"
       - run: sudo apt-get update && sudo apt-get install -y postgresql
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.steps }}

@@ -18,7 +18,7 @@ jobs:
           fetch-depth: 0 # the public modules require earlier commits, and a test installs them
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.26" # the step newest downloads the newest release
           cache-dependency-path: "**/go.sum"
       - run: sudo apt-get update && sudo apt-get install -y postgresql redis-server
       - run: sudo apt-get install -y python3-venv python3-wheel python3-grpcio python3-protobuf python3-pytest mypy protobuf-compiler
@@ -41,5 +41,5 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: .ci/real-server ${{ matrix.profile }}
