@@ -91,7 +91,7 @@ type View[E, A any] struct {
 	version, oldVersion, snapshotVersion string
 	// formerVersion is version as earlier releases computed it on Go 1.27.
 	formerVersion string
-	isPersonal                           bool // the view has snapshots, and events can have personal data
+	isPersonal    bool // the view has snapshots, and events can have personal data
 }
 
 // NewView returns a view of a stream. It panics if the configuration is invalid, for example if it has Snapshots and
