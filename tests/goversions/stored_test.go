@@ -51,8 +51,13 @@ type content struct {
 }
 
 var sample = content{
-	odd + "\x00\b\x7f", json.RawMessage(`{"a":1.50}`), "1e3", []float64{1e21, 1e-7, 0.1}, 1 << 60, []byte{0xff}, [2]byte{1, 2},
-	time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC), time.Second, big.NewInt(5), map[netip.Addr]int{netip.IPv6Loopback(): 1},
+	odd + "\x00\b\x7f", json.RawMessage(`{"a":1.50}`), "1e3",
+	[]float64{1e21, 1e-7, 0.1},
+	1 << 60,
+	[]byte{0xff},
+	[2]byte{1, 2},
+	time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC), time.Second, big.NewInt(5),
+	map[netip.Addr]int{netip.IPv6Loopback(): 1},
 }
 
 type (
