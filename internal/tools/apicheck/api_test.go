@@ -23,23 +23,34 @@ var released = []string{"7a220db", "08dd3ff", "e639e7a", "c3d9a2b7", "2c300d75",
 const root = "../../.."
 
 func TestExportedNames(t *testing.T) {
-	paths, err := publicPackages(os.DirFS(root))
-	require.NoError(t, err)
-	outside := dependencies(t, paths...)
-	current := newTree(os.DirFS(root), outside)
+	current := workingTree(t)
 	now := load(t, current, os.DirFS(root))
 	require.NoError(t, errors.Join(current.errs...))
 	for _, commit := range released {
-		archive, err := run(t, "git", "archive", "--format=zip", "-0", commit, "*.go")
-		require.NoError(t, err, "the check needs the released commit %s; in a shallow clone, run: git fetch --unshallow", commit)
-		files, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
-		require.NoError(t, err)
+		files := sourcesOf(t, commit)
 		// The commit may import what is no longer a dependency. If its API has such a type, that is reported as a change.
-		before := load(t, newTree(files, outside), files)
+		before := load(t, newTree(files, current.outside), files)
 		for _, message := range breaking(before, now) {
 			t.Errorf("a program that was written against %s breaks: %s", commit, message)
 		}
 	}
+}
+
+func workingTree(t *testing.T) *tree {
+	t.Helper()
+	paths, err := publicPackages(os.DirFS(root))
+	require.NoError(t, err)
+	return newTree(os.DirFS(root), dependencies(t, paths...))
+}
+
+// sourcesOf returns the Go files of a commit.
+func sourcesOf(t *testing.T, commit string) fs.FS {
+	t.Helper()
+	archive, err := run(t, "git", "archive", "--format=zip", "-0", commit, "*.go")
+	require.NoError(t, err, "the check needs the released commit %s; in a shallow clone, run: git fetch --unshallow", commit)
+	files, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
+	require.NoError(t, err)
+	return files
 }
 
 // breaking returns the incompatible changes.

@@ -3,5 +3,6 @@
 //
 //	go test -C internal/tools -count=1 ./apicheck
 //
-// It compiles nothing of the repository, but reads the declarations in the source files.
+// It also checks that the released versions of listener/pgxstore and plugin/otel compile with the root module of the working
+// tree. It builds nothing of the repository, but runs the type checker on the source files.
 package apicheck

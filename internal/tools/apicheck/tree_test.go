@@ -42,12 +42,14 @@ func isSource(name string) bool {
 	return strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go")
 }
 
-// tree imports packages from their source files, without the bodies of functions.
+// tree imports packages from their source files.
 type tree struct {
-	folder  func(importPath string) (fs.FS, error)
-	outside *tree // has the packages of other projects; nil in that tree itself
-	known   map[string]*types.Package
-	errs    []error
+	folder       func(importPath string) (fs.FS, error)
+	prefix       string // the import path at or below which its own packages are
+	outside      *tree  // has all other packages; nil in the tree of the dependencies
+	checksBodies bool   // of functions; otherwise it reads only declarations
+	known        map[string]*types.Package
+	errs         []error
 }
 
 // newTree returns the tree of the repository at one commit.
@@ -55,14 +57,14 @@ func newTree(repository fs.FS, outside *tree) *tree {
 	folder := func(importPath string) (fs.FS, error) {
 		return fs.Sub(repository, path.Clean("."+strings.TrimPrefix(importPath, module)))
 	}
-	return &tree{folder: folder, outside: outside, known: map[string]*types.Package{}}
+	return &tree{folder: folder, prefix: module, outside: outside, known: map[string]*types.Package{}}
 }
 
 var positions = token.NewFileSet()
 
 // Import implements types.Importer. It collects the errors of the type checker in t.errs.
 func (t *tree) Import(importPath string) (*types.Package, error) {
-	isOwn := strings.HasPrefix(importPath+"/", module+"/")
+	isOwn := strings.HasPrefix(importPath+"/", t.prefix+"/")
 	if t.outside != nil && !isOwn {
 		return t.outside.Import(importPath)
 	}
@@ -77,7 +79,7 @@ func (t *tree) Import(importPath string) (*types.Package, error) {
 	if isOwn && strings.Contains(importPath, "/internal/") {
 		name = "internal/" + path.Base(importPath) // users cannot import it, so it may move
 	}
-	config := types.Config{Importer: t, IgnoreFuncBodies: true, Error: func(err error) { t.errs = append(t.errs, err) }}
+	config := types.Config{Importer: t, IgnoreFuncBodies: !t.checksBodies, Error: func(err error) { t.errs = append(t.errs, err) }}
 	t.known[importPath], _ = config.Check(name, positions, files, nil)
 	return t.known[importPath], nil
 }
