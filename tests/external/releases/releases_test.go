@@ -90,6 +90,7 @@ func checkOut(t *testing.T) string {
 	archive := filepath.Join(t.TempDir(), "release.tar")
 	command(t, root, "git", "archive", "--output", archive, lastRelease) // in a shallow clone, first run: git fetch --unshallow
 	command(t, dir, "tar", "--extract", "--file", archive)
+	require.NoError(t, os.RemoveAll(filepath.Join(dir, program))) // CopyFS does not overwrite the release's own version
 	require.NoError(t, os.CopyFS(filepath.Join(dir, program), os.DirFS(filepath.Join(root, program))))
 	return dir
 }
