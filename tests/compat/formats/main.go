@@ -13,7 +13,7 @@
 //	creation   the events and the receipt of an eventsrc.Transact that has only created a stream
 //
 // The samples boltmodels and streammodels have read models with held events, partitions, seats, an interrupted reset, void
-// records and reports. Package tests/internal/samples/models describes these states.
+// and removed records, notes of Config.Key and reports. Package tests/internal/samples/models describes these states.
 //
 // tests/external/sqlformats does the same for listener/sqlstore. A cluster has its logs in memory only.
 //

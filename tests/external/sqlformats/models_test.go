@@ -38,8 +38,11 @@ func TestReadModelsInPostgres(t *testing.T) {
 	t.Parallel()
 	server := postgres.Run(t)
 	var databases atomic.Int64
+	running := make(chan struct{}, maxSamples) // has an entry for each sample with open connections
 	load := func(t *testing.T, sample string) (db *sql.DB, url string) {
 		t.Helper()
+		running <- struct{}{}
+		t.Cleanup(func() { <-running })
 		first, err := sql.Open("pgx", server.URL("postgres"))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, first.Close()) }()
@@ -68,8 +71,11 @@ func TestReadModelsInPostgres(t *testing.T) {
 	})
 }
 
-// poolSize lets all samples run at once on a server with 100 connections.
-const poolSize = 5
+// These limits keep the samples that run at once within the 100 connections of the server.
+const (
+	maxSamples = 15
+	poolSize   = 5
+)
 
 func resumeModels(t *testing.T, open func(t *testing.T, sample string) models.Model) {
 	t.Helper()

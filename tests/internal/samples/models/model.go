@@ -28,7 +28,15 @@ type Model interface {
 
 var errBug = errors.New("this release has a bug")
 
-func nameOf(e *eventstore.Event) string { return fmt.Sprintf("%d@%s", e.Number, e.Stream) }
+// removedEvent is the name of any event that the server no longer has.
+const removedEvent = "removed"
+
+func nameOf(e *eventstore.Event) string {
+	if e == nil {
+		return removedEvent
+	}
+	return fmt.Sprintf("%d@%s", e.Number, e.Stream)
+}
 
 // Tx is a Model in a database with transactions of the type T.
 type Tx[T any] struct {

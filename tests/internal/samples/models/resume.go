@@ -64,14 +64,39 @@ func resumeHeld(first, second string) func(t *testing.T, s *service) {
 
 		require.NoError(t, s.start(ctx, s.model, first))
 		require.NoError(t, s.await(ctx, count(want), listener.ErrHeld))
+		awaitHeldKeys(t, s, 1)
 		require.NoError(t, s.stop())
 		require.Equal(t, want, applied(t, s), "no event may overtake a held one")
 		require.Equal(t, []string{first}, failures(t, s))
 
-		catchUp(t, s, 1)
+		require.NoError(t, s.appendRounds(ctx, 1))
+		require.NoError(t, s.start(ctx, s.model))
+		require.NoError(t, s.await(ctx, 0, nil))
+		awaitHeldKeys(t, s, 0)
+		require.NoError(t, s.stop())
 		require.Equal(t, written(t, s), applied(t, s))
 		require.Empty(t, failures(t, s))
 	}
+}
+
+// awaitHeldKeys waits until the records list this many keys. A listener records the release of a key only after it has committed
+// the events, so one that is stopped in between leaves the key in the list.
+func awaitHeldKeys(t *testing.T, s *service, want int) {
+	t.Helper()
+	ctx := patience(t)
+	require.NoError(t, until(ctx, func() error {
+		listed := 0
+		for _, err := range listener.Failures(ctx, s.client, listener.SkippedStream(name)) {
+			if err != nil {
+				return err
+			}
+			listed++
+		}
+		if listed != want {
+			return fmt.Errorf("%d keys are listed as held, want %d", listed, want)
+		}
+		return nil
+	}))
 }
 
 func resumeWithTwoInstances(t *testing.T, s *service) {
@@ -87,31 +112,67 @@ func resumeReset(t *testing.T, s *service) {
 	resumeWithTwoInstances(t, s)
 }
 
-// resumeVoid continues a sample with a void record of an event that is applied, and both a void and a valid record of another.
-func resumeVoid(t *testing.T, s *service) {
-	const skipped = "2@order-2"
+// resumeVoid continues a sample with this many records of skipped events, of which only the last one is not void.
+func resumeVoid(records int64) func(t *testing.T, s *service) {
+	return func(t *testing.T, s *service) {
+		const skipped = "2@order-2"
+		ctx := patience(t)
+		last, err := s.client.LastEvent(ctx, listener.SkippedStream(name))
+		require.NoError(t, err)
+		require.Equal(t, records-1, last.Link.Number)
+		require.Equal(t, []string{skipped}, failures(t, s))
+
+		catchUp(t, s, 1)
+		require.Equal(t, []string{skipped}, failures(t, s))
+		want := written(t, s)
+		want["order-2"] = slices.DeleteFunc(want["order-2"], func(event string) bool { return event == skipped })
+		require.Equal(t, want, applied(t, s))
+		l, err := s.observer()
+		require.NoError(t, err)
+		require.NoError(t, l.WaitFor(ctx, "order-1", 1))
+		require.ErrorIs(t, l.WaitFor(ctx, "order-2", 2), listener.ErrGivenUp)
+
+		replayed, err := l.ReplayFailed(ctx)
+		require.NoError(t, err)
+		require.Equal(t, 1, replayed)
+		want["order-2"] = append(want["order-2"], skipped)
+		require.Equal(t, want, applied(t, s))
+		require.Empty(t, failures(t, s))
+	}
+}
+
+// resumeRemoved continues a sample with the record of a skipped event that is truncated. The event comes back before the replay.
+func resumeRemoved(t *testing.T, s *service) {
 	ctx := patience(t)
-	records, err := s.client.LastEvent(ctx, listener.SkippedStream(name))
+	record, err := s.client.LastEvent(ctx, listener.SkippedStream(name))
 	require.NoError(t, err)
-	require.EqualValues(t, 2, records.Link.Number, "the sample has three records")
-	require.Equal(t, []string{skipped}, failures(t, s))
+	require.Equal(t, "$listener-removed", record.Original().Type)
 
 	catchUp(t, s, 1)
-	require.Equal(t, []string{skipped}, failures(t, s))
+	require.Equal(t, []string{removedEvent}, failures(t, s))
 	want := written(t, s)
-	want["order-2"] = slices.DeleteFunc(want["order-2"], func(event string) bool { return event == skipped })
 	require.Equal(t, want, applied(t, s))
-	l, err := s.observer()
-	require.NoError(t, err)
-	require.NoError(t, l.WaitFor(ctx, "order-1", 1))
-	require.ErrorIs(t, l.WaitFor(ctx, "order-2", 2), listener.ErrGivenUp)
 
-	replayed, err := l.ReplayFailed(ctx)
+	_, err = s.client.SetMetadata(ctx, "order-1", eventstore.Any, eventstore.StreamMetadata{})
 	require.NoError(t, err)
-	require.Equal(t, 1, replayed)
-	want["order-2"] = append(want["order-2"], skipped)
+	require.NoError(t, replay()(ctx, s))
+	want["order-1"] = append(want["order-1"], "0@order-1")
 	require.Equal(t, want, applied(t, s))
 	require.Empty(t, failures(t, s))
+}
+
+// refuseKey checks that a listener with the wrong Config.Key applies nothing, and then continues the sample with the right one.
+func refuseKey(wrong func(eventstore.ResolvedEvent) string, resume func(*testing.T, *service)) func(t *testing.T, s *service) {
+	return func(t *testing.T, s *service) {
+		before := applied(t, s)
+		cfg := s.cfg
+		cfg.Key = wrong
+		l, err := s.model.Listener(s.client, &cfg, nil)
+		require.NoError(t, err)
+		require.ErrorContains(t, l.Run(patience(t)), "Config.Key")
+		require.Equal(t, before, applied(t, s))
+		resume(t, s)
+	}
 }
 
 // resumeReports continues a sample whose last report is that of a killed instance. TestCommandLines in tests/compat shows the same

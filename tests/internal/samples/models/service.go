@@ -29,6 +29,7 @@ type service struct {
 	model   Model
 	cfg     listener.Config
 	running []instance
+	reopen  func(context.Context) (*service, error) // on the same log and database, after close
 }
 
 type instance struct {
@@ -49,6 +50,7 @@ func openService(ctx context.Context, dir string, cfg *listener.Config, model fu
 		return nil, errors.Join(err, srv.Close())
 	}
 	s := &service{server: srv, client: client, model: model(client), cfg: *cfg}
+	s.reopen = func(ctx context.Context) (*service, error) { return openService(ctx, dir, &s.cfg, model) }
 	s.cfg.Name = name
 	s.cfg.SaveAfter = 20 * time.Millisecond
 	s.cfg.Backoff = func() backoff.BackOff { return backoff.NewConstantBackOff(20 * time.Millisecond) }

@@ -30,6 +30,15 @@ func onAll(partitions int, policy listener.Policy) listener.Config {
 	return listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Partitions: partitions, OnFailure: policy}
 }
 
+// onAllWithKey is onAll with a Config.Key.
+func onAllWithKey(partitions int, policy listener.Policy) listener.Config {
+	cfg := onAll(partitions, policy)
+	cfg.Key = orderNumber
+	return cfg
+}
+
+func orderNumber(e eventstore.ResolvedEvent) string { return e.StreamKey() }
+
 // The listeners that are not just onAll.
 var (
 	holdingLinks = listener.Config{Stream: "$ce-order", OnFailure: listener.RetryThenHold(2)}
@@ -38,11 +47,15 @@ var (
 		Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Partitions: 4, OnFailure: listener.RetryThenHold(2),
 		Key: func(e eventstore.ResolvedEvent) string { return strings.Repeat("k", 200) + e.Event.Stream },
 	}
-	reporting = listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order").Or("refund"), Report: true}
+	reporting           = listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order").Or("refund"), Report: true}
+	reportingPartitions = listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Partitions: 4, Report: true}
 )
 
-// splitTag ends the checkpoint of a listener that has had one split.
+// splitTag is in the checkpoint of a listener that has had one split.
 const splitTag = ` with partitions 4 epochs 2-3 \(in use: do not clear\)`
+
+// keyNote matches the rest of that checkpoint. Releases before c9b1ce90 do not note whether the listener has a Config.Key.
+const keyNote = `(, default key|, own key)?$`
 
 // states has all states. A round of events has one for each of the 8 orders.
 var states = []state{
@@ -78,7 +91,7 @@ var states = []state{
 	},
 	{
 		name: "held-links", cfg: holdingLinks,
-		steps:  []step{rounds(5), start("3@order-1", "3@order-2"), await(36, listener.ErrHeld), stop, rounds(1)},
+		steps:  holdTwoKeys,
 		stored: map[string]string{name: `^after 39 held \d+$`},
 		resume: resumeHeld("3@order-1", "3@order-2"),
 	},
@@ -89,7 +102,7 @@ var states = []state{
 			partitions(0), rounds(4), start("3@order-1"), await(31, listener.ErrHeld), stop,
 			partitions(4), rounds(1), start("3@order-1", "4@order-4"), await(37, listener.ErrHeld), stop, rounds(1),
 		},
-		stored: map[string]string{name: splitTag + `$`, name + "/partition-2": ` held \d+ with epoch 3$`},
+		stored: map[string]string{name: splitTag + keyNote, name + "/partition-2": ` held \d+ with epoch 3$`},
 		resume: resumeHeld("3@order-1", "4@order-4"),
 	},
 	{
@@ -99,14 +112,14 @@ var states = []state{
 			partitions(0), rounds(2), start(), await(16, nil), stop,
 			partitions(4), rounds(3), start("3@order-1"), awaitApplied(36), stop, rounds(1),
 		},
-		stored: map[string]string{name: splitTag + `$`, name + "/partition-0": ` with epoch 3$`},
+		stored: map[string]string{name: splitTag + keyNote, name + "/partition-0": ` with epoch 3$`},
 		resume: resumeWithTwoInstances,
 	},
 	{
 		// The split is complete, but no partition has run yet.
 		name: "partitions-new", cfg: onAll(4, listener.RetryForever), needsTx: true,
 		steps:  []step{partitions(0), rounds(2), start(), await(16, nil), stop, partitions(4), rounds(1), startUntil(6)},
-		stored: map[string]string{name: splitTag + `$`, name + "/partition-0": ` with epoch 2$`},
+		stored: map[string]string{name: splitTag + keyNote, name + "/partition-0": ` with epoch 2$`},
 		resume: resumeWithTwoInstances,
 	},
 	{
@@ -127,14 +140,14 @@ var states = []state{
 		// The process of Reset has crashed in its last transaction.
 		name: "reset", cfg: onAll(4, listener.RetryForever), needsTx: true,
 		steps:  []step{rounds(3), start(), await(24, nil), stop, crashReset(11), rounds(1)},
-		stored: map[string]string{name: splitTag + `, reset 2$`, name + "/partition-3": ` with epoch 4$`},
+		stored: map[string]string{name: splitTag + `, reset 2` + keyNote, name + "/partition-3": ` with epoch 4$`},
 		resume: resumeReset,
 	},
 	{
 		// It has crashed after it had stopped two of the partitions.
 		name: "reset-half", cfg: onAll(4, listener.RetryForever), needsTx: true,
 		steps:  []step{rounds(3), start(), await(24, nil), stop, crashReset(4), rounds(1)},
-		stored: map[string]string{name: splitTag + `, reset 1$`, name + "/partition-1": ` with epoch 4$`, name + "/partition-2": ` with epoch 3$`},
+		stored: map[string]string{name: splitTag + `, reset 1` + keyNote, name + "/partition-1": ` with epoch 4$`, name + "/partition-2": ` with epoch 3$`},
 		resume: resumeReset,
 	},
 	{
@@ -148,12 +161,12 @@ var states = []state{
 		// Two events were skipped. A rebuild has made their records void, applied the first, and skipped the second again.
 		name: "void", cfg: onAll(0, listener.RetryThenSkip(2)), steps: skipAndRebuild,
 		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
-		resume: resumeVoid,
+		resume: resumeVoid(3),
 	},
 	{
 		name: "void-partitions", cfg: onAll(4, listener.RetryThenSkip(2)), steps: skipAndRebuild,
 		stored: map[string]string{name: ` with partitions 4 `},
-		resume: resumeVoid,
+		resume: resumeVoid(3),
 	},
 	{
 		// An instance was killed after it had reported that it is stuck.
@@ -162,7 +175,74 @@ var states = []state{
 		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
 		resume: resumeReports,
 	},
+
+	// The samples of the following states begin with c9b1ce90.
+	{
+		// The report also has the number of partitions.
+		name: "reports-partitions", cfg: reportingPartitions, needsTx: true,
+		steps:  []step{rounds(3), start("1@order-1"), awaitApplied(20), awaitReport(`"stuck":"1@order-1"`), awaitReport(`"partitions":4`)},
+		stored: map[string]string{name: splitTag + keyNote},
+		resume: resumeReports,
+	},
+	{
+		// The checkpoint notes whether the listener was split with a Config.Key.
+		name: "key-default-partitions", cfg: onAll(4, listener.RetryForever), steps: handleTwoRounds,
+		stored: map[string]string{name: splitTag + `, default key$`},
+		resume: refuseKey(orderNumber, resumeWithTwoInstances),
+	},
+	{
+		name: "key-own-partitions", cfg: onAllWithKey(4, listener.RetryForever), steps: handleTwoRounds,
+		stored: map[string]string{name: splitTag + `, own key$`},
+		resume: refuseKey(nil, resumeWithTwoInstances),
+	},
+	{
+		// Without partitions, only the records of the held events have that note.
+		name: "key-default-held", cfg: onAll(0, listener.RetryThenHold(2)), steps: holdTwoKeys,
+		stored: map[string]string{name: ` held \d+$`},
+		resume: refuseKey(orderNumber, resumeHeld("3@order-1", "3@order-2")),
+	},
+	{
+		name: "key-own-held", cfg: onAllWithKey(0, listener.RetryThenHold(2)), steps: holdTwoKeys,
+		stored: map[string]string{name: ` held \d+$`},
+		resume: refuseKey(nil, resumeHeld("3@order-1", "3@order-2")),
+	},
+	{
+		// A skipped event was truncated, and its replay has failed. So its new record is not a link.
+		name: "removed", cfg: onAll(0, listener.RetryThenSkip(2)),
+		steps:  []step{rounds(3), start("0@order-1"), await(23, nil), stop, truncate("order-1", 1), replay(removedEvent)},
+		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
+		resume: resumeRemoved,
+	},
+	{
+		// A record from another server seemed to be ahead of the checkpoint. The listener has found that its event is not, and has
+		// recorded it again before it made the first record void.
+		name: "void-moved", cfg: onAll(0, listener.RetryThenSkip(2)),
+		steps: []step{
+			onFailure(listener.RetryThenPark(2, "elsewhere")), rounds(3), start("2@order-2"), await(23, nil), stop, moveRecord("elsewhere"),
+			onFailure(listener.RetryThenSkip(2)), rounds(1), start(), await(31, nil), stop,
+		},
+		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
+		resume: resumeVoid(2),
+	},
+	{
+		// Each restart of the server has left an epoch record: before the checkpoint, after it, and at the end of the log.
+		name: "restarted", cfg: onAll(0, listener.RetryForever),
+		steps:  []step{rounds(1), restartServer, rounds(1), start(), await(16, nil), stop, restartServer, rounds(1), restartServer},
+		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// Two instances were killed after two minutes without the event store. The first seat also has the checksum of all seats.
+		name: "seats-strained", cfg: onAll(4, listener.RetryForever), needsTx: true, needsLeases: true,
+		steps:  []step{rounds(2), start(), start(), await(16, nil), awaitShares, stopServer, awaitSeats(`"strain":2`)},
+		stored: map[string]string{name + "/instance-0": `"strain":2,"view":"[0-9a-f]{16}"`, name + "/instance-1": `"strain":2`},
+		resume: resumeWithTwoInstances,
+	},
 }
+
+var handleTwoRounds = []step{rounds(2), start(), await(16, nil), stop, rounds(1)}
+
+var holdTwoKeys = []step{rounds(5), start("3@order-1", "3@order-2"), await(36, listener.ErrHeld), stop, rounds(1)}
 
 var skipAndRebuild = []step{
 	rounds(3), start("1@order-1", "2@order-2"), await(22, nil), stop,

@@ -2,11 +2,11 @@ package models
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -43,7 +43,7 @@ func Write(ctx context.Context, dir string, open func(context.Context) (Database
 
 //nolint:contextcheck // the server is closed also after ctx is done
 func (st *state) write(ctx context.Context, dir string, db Database) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 4*time.Minute) // an instance counts as strained only after two minutes
 	defer cancel()
 	err := os.Mkdir(dir, 0o750) // a sample that is there stays as it is
 	if err != nil {
@@ -118,6 +118,73 @@ func stop(_ context.Context, s *service) error { return s.stop() }
 
 func reset(ctx context.Context, s *service) error { return s.reset(ctx) }
 
+// stopServer cuts the running instances off from the event store.
+//
+//nolint:contextcheck // a server has no context
+func stopServer(_ context.Context, s *service) error { return s.server.Close() }
+
+//nolint:contextcheck // a server has no context
+func restartServer(ctx context.Context, s *service) error {
+	err := s.close()
+	if err != nil {
+		return err
+	}
+	restarted, err := s.reopen(ctx)
+	if err != nil {
+		return err
+	}
+	*s = *restarted
+	return nil
+}
+
+// onFailure sets Config.OnFailure for the instances that start later.
+func onFailure(policy listener.Policy) step {
+	return func(_ context.Context, s *service) error {
+		s.cfg.OnFailure = policy
+		return nil
+	}
+}
+
+func truncate(stream string, before int64) step {
+	return func(ctx context.Context, s *service) error { return s.client.TruncateBefore(ctx, stream, before) }
+}
+
+// replay calls ReplayFailed with a handler that fails for these events.
+func replay(failing ...string) step {
+	return func(ctx context.Context, s *service) error {
+		l, err := s.model.Listener(s.client, &s.cfg, failing)
+		if err != nil {
+			return err
+		}
+		_, err = l.ReplayFailed(ctx)
+		return err
+	}
+}
+
+// moveRecord copies the last record of a stream to the stream of skipped events. It gives the copy a position beyond the end of
+// the log, as if it came from a server with a longer one.
+func moveRecord(from string) step {
+	return func(ctx context.Context, s *service) error {
+		record, err := s.client.LastEvent(ctx, from)
+		if err != nil {
+			return err
+		}
+		var metadata map[string]any
+		err = json.Unmarshal(record.Link.Metadata, &metadata)
+		if err != nil {
+			return err
+		}
+		metadata["at"] = "after C:9000000/P:9000000"
+		moved := eventstore.EventData{Type: record.Link.Type, Data: record.Link.Data}
+		moved.Metadata, err = json.Marshal(metadata)
+		if err != nil {
+			return err
+		}
+		_, err = s.client.AppendOne(ctx, listener.SkippedStream(name), eventstore.NoStream, moved)
+		return err
+	}
+}
+
 func await(applied int, want error) step {
 	return func(ctx context.Context, s *service) error { return s.await(ctx, applied, want) }
 }
@@ -126,12 +193,13 @@ func awaitApplied(n int) step {
 	return func(ctx context.Context, s *service) error { return s.awaitApplied(ctx, n) }
 }
 
-// awaitHeld waits until the last record has this event as the first of its key.
+// awaitHeld waits until the last record has this event as the first of its key, together with its error.
 func awaitHeld(event string) step {
 	return func(ctx context.Context, s *service) error {
 		return until(ctx, func() error {
 			for f, err := range listener.Failures(ctx, s.client, listener.SkippedStream(name)) {
-				if err != nil || nameOf(f.Event.Event) == event {
+				hasFailed := nameOf(f.Event.Event) == event && f.Error != ""
+				if err != nil || hasFailed {
 					return err
 				}
 			}
@@ -141,20 +209,14 @@ func awaitHeld(event string) step {
 }
 
 // awaitShares waits until each of two instances has two partitions.
-func awaitShares(ctx context.Context, s *service) error {
-	hasTwo := regexp.MustCompile(`"partitions":\[\d,\d\]`)
-	return until(ctx, func() error {
-		for _, seat := range []string{name + "/instance-0", name + "/instance-1"} {
-			at, err := s.model.Checkpoints().Load(ctx, seat)
-			if err != nil {
-				return err
-			}
-			if !hasTwo.MatchString(at.String()) {
-				return fmt.Errorf("the seat %s is %q", seat, at)
-			}
-		}
-		return nil
-	})
+var awaitShares = awaitSeats(`"partitions":\[\d,\d\]`)
+
+// awaitSeats waits until the seats of two instances match a pattern.
+func awaitSeats(pattern string) step {
+	want := state{stored: map[string]string{name + "/instance-0": pattern, name + "/instance-1": pattern}}
+	return func(ctx context.Context, s *service) error {
+		return until(ctx, func() error { return want.checkStored(ctx, s.model) })
+	}
 }
 
 // awaitReport waits until the last report contains a string.
