@@ -183,7 +183,7 @@ func Describe(t reflect.Type) string {
 		}
 		seen[t] = len(seen)
 		fmt.Fprintf(&text, "(%s", t.Kind())
-		if hasMethods(t) {
+		if hasMethodsBeforeV2(t) { // the newer methods would change stored checksums
 			fmt.Fprintf(&text, " %s", Name(t))
 		}
 		switch t.Kind() {

@@ -48,10 +48,24 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	if err := checkEmbedded(t, path); err != nil {
 		return err
 	}
-	if own, err := checkMethods(t, path, addressable); own || err != nil {
-		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
+	own, err := checkMethods(t, path, addressable)
+	switch {
+	case err != nil:
 		return err
+	case !own:
+		return s.addContent(t, path, addressable)
+	case marshalsBeforeV2(reflect.PointerTo(t)):
+		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
+	default:
+		// Stored checksums describe a type with MarshalJSONTo or AppendText by its content, because releases up to c9b1ce90 did not
+		// know these methods. The method decides what is stored, so the content need not suit JSON.
+		_ = s.addContent(t, path, addressable)
 	}
+	return nil
+}
+
+// addContent adds the fields or elements of a type.
+func (s shape) addContent(t reflect.Type, path string, addressable bool) error {
 	if s.open[t] {
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 		return nil

@@ -60,6 +60,16 @@ func hasMethods(t reflect.Type) bool {
 	return hasAny && t != numberType
 }
 
+func marshalsBeforeV2(t reflect.Type) bool {
+	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}
+
+// hasMethodsBeforeV2 is hasMethods for the methods that every version of Go calls.
+func hasMethodsBeforeV2(t reflect.Type) bool {
+	pointer := reflect.PointerTo(t)
+	return marshalsBeforeV2(pointer) || pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) || unmarshalsText(pointer)
+}
+
 var plainTag = regexp.MustCompile(`^[\w$@.-]*(,omitempty|,omitzero|,string)*$`)
 
 // HasOwnKey reports whether a field is certain to be stored as one value, under the name in its tag or else its Go name.

@@ -51,3 +51,16 @@ func TestTheNameOfRawMessage(t *testing.T) {
 	_, name = DeclaredAs(reflect.TypeFor[generic[json.RawMessage]]())
 	require.Equal(t, "generic[encoding/json.RawMessage]", name)
 }
+
+type appending struct{ A int }
+
+func (appending) AppendText(b []byte) ([]byte, error) { return b, nil }
+func (*appending) UnmarshalText([]byte) error         { return nil }
+
+func TestAMethodThatEarlierReleasesIgnoredKeepsTheChecksum(t *testing.T) {
+	want, _, err := Of(reflect.TypeFor[struct{ A int }]())
+	require.NoError(t, err)
+	sum, _, err := Of(reflect.TypeFor[appending]())
+	require.NoError(t, err)
+	require.Equal(t, want, sum)
+}
