@@ -92,7 +92,8 @@ func (c *lateConn) Write(b []byte) (int, error) {
 		if err == nil {
 			out, err = messages.AppendFrame(out, f.ID, credentials, messages.Raw(f.Command, c.log.rewrite(f.Command, f.Body)))
 		}
-		if !assert.NoError(c.log.t, err) {
+		if err != nil {
+			c.log.t.Error(err)
 			return 0, err
 		}
 	}

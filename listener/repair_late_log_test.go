@@ -43,11 +43,14 @@ func (l *lateLog) rewrite(command messages.Command, body []byte) []byte {
 		return body
 	}
 	var read pb.ReadAllEvents
-	assert.NoError(l.t, proto.Unmarshal(body, &read))
+	err := proto.Unmarshal(body, &read)
+	if err != nil {
+		l.t.Error(err)
+	}
 	if read.GetCommitPosition() == -1 || read.GetCommitPosition() > l.end {
 		read.CommitPosition, read.PreparePosition = &l.end, &l.end
 	}
-	body, err := proto.Marshal(&read)
+	body, err = proto.Marshal(&read)
 	assert.NoError(l.t, err)
 	return body
 }

@@ -53,8 +53,8 @@ import (
 //   - An earlier event of the same write was removed before the listener read it. Only the named event is confirmed.
 //   - The event or its link was hidden when the listener passed it but is readable again, for example after Undelete.
 //   - Store.Save has moved the checkpoint past the event.
-//   - The store has lost the commit in a failover, or another process has called [Reset], and the listener has not noticed
-//     that yet. It usually does within a few seconds, and then handles the event again.
+//   - The store has lost the commit in a failover or a restore, or another process has called [Reset], and the listener has not
+//     noticed that yet. It usually does within a few seconds, and then handles the event again.
 //   - The event was skipped or parked, and the client reads from a follower that does not have the failure record yet.
 //   - The failure stream lost records, ReplayFailed ran, and the stream's metadata was then replaced or deleted. That erases
 //     the key "failuresLostUntil", in which ReplayFailed notes the loss.
