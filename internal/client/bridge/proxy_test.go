@@ -131,7 +131,13 @@ func TestAPermanentRefusalEndsOnlyItsCall(t *testing.T) {
 				testenv.FullLaneOnly(t)
 			}
 			forOperations(t, func(t *testing.T, p *grpcproxy.Proxy, do func() error) {
-				refuse(p, status, 1000)
+				// If a request's body arrives after its refusal, the proxy resets the call, and the bridge probes the node. A refused
+				// probe would make the next call wait, which TestARefusedProbeClearsNoDoubt covers.
+				p.OnCall(func(c *grpcproxy.Call) {
+					if c.Method != callGossip && c.Method != callFeatures {
+						c.End(status)
+					}
+				})
 				begun, err := time.Now(), do()
 				if want != nil {
 					require.ErrorIs(t, err, want)
