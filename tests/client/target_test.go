@@ -43,6 +43,7 @@ func TestParseTarget(t *testing.T) {
 		"ConnectTo=tcp://a;ValidateServer=true;TargetHost=b":                                                                                                  "tcp://a:1113",
 		"GossipSeeds=1.2.3.4:5, b:6;DefaultUserCredentials=u:p:q;NodePreference=Slave":                                                                        "gossip://u:xxxxx@1.2.3.4:5,b:6?preference=follower",
 		"GossipSeeds=https://a:1,https://b:2;UseSslConnection=true":                                                                                           "gossip://a:1,b:2?gossip=https&tls=true",
+		"ConnectTo=tcp://a;GossipTimeout=500":                                                                                                                 "tcp://a:1113",
 		"ClusterDns=a;ExternalGossipPort=30778;GossipTimeout=500":                                                                                             "discover://a:30778?gossipTimeout=500ms",
 		"ConnectTo=tcp://a;MaxRetries=-1;MaxConcurrentItems=9;RequireMaster=FALSE":                                                                            "tcp://a:1113?maxAttempts=0&maxInFlight=9&requireLeader=false",
 		"ConnectTo=tcp://a;MaxRetries=10;ReconnectionDelay=1000;OperationTimeout=2000":                                                                        "tcp://a:1113?maxAttempts=11&reconnectDelay=1s&timeout=2s",

@@ -163,6 +163,9 @@ func parseConnectionString(s string) (Target, error) {
 		delete(t.Settings, "tlsServerName")
 		delete(t.Settings, "tlsInsecureSkipVerify")
 	}
+	if t.isNode() { // the .NET client accepts the key for one node too
+		delete(t.Settings, "gossipTimeout")
+	}
 	if err := t.check(); err != nil {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
