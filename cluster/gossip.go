@@ -38,6 +38,9 @@ type Config struct {
 	LoadTLS func() *tls.Config
 	// Timeout is how long one node may take to reply. Other nodes are queried in the meantime. The default is 1 second.
 	Timeout time.Duration
+	// MaxTimeout, if it is longer than Timeout, is how long a DNS lookup or a node may take while no node has replied. It
+	// lets discovery succeed on a slow network, and unlike a long Timeout it does not delay a failover.
+	MaxTimeout time.Duration
 	// Translate, if set, maps an address that a node advertises to one that can be reached, for nodes behind NAT or in
 	// containers. If it returns an error, Gossip does not use the node, which lets you keep credentials away from
 	// unknown hosts.
@@ -65,11 +68,12 @@ type Gossip struct {
 	tcpNeedsOption atomic.Bool // see TCPNeedsOption
 	whole, ordered atomic.Bool // see WriteGuarantees
 
-	mu       sync.Mutex
-	known    []seed              // the members in the last document
-	current  string              // the last result of Resolve
-	failures map[string]failure  // by address
-	warned   map[string]struct{} // states with a warning
+	mu        sync.Mutex
+	known     []seed              // the members in the last document
+	instances instances           // of that document
+	current   string              // the last result of Resolve
+	failures  map[string]failure  // by address
+	warned    map[string]struct{} // states with a warning
 }
 
 // failure is the failed connection to an address. It counts until the given time.
@@ -201,51 +205,37 @@ func (g *Gossip) WriteGuarantees() (whole, ordered bool) { return g.whole.Load()
 
 // Members returns the members of the cluster, including dead ones, as reported by the first node that replies.
 func (g *Gossip) Members(ctx context.Context) (members []Member, err error) {
-	err = g.surveyNodes(ctx, func(m []Member) bool {
-		members = m
-		return true
-	})
-	if err == nil {
-		g.rememberMembers(members)
+	views, err := g.surveyNodes(ctx, func(view) bool { return true })
+	if err != nil {
+		return nil, err
 	}
-	return members, err
+	g.rememberMembers(views[0])
+	return views[0].members, nil
 }
 
 // findNode reads gossip documents until one has a healthy member of the preferred kind. Otherwise it returns the best
 // member of all documents. exclude returns why a member must not be picked, or "".
 func (g *Gossip) findNode(ctx context.Context, p Preference, exclude func(m Member, addr string) (why string)) (choice, error) {
-	var best choice
-	err := g.surveyNodes(ctx, func(members []Member) bool {
-		if c := g.chooseMember(members, p, exclude); best.members == nil || c.isBetterThan(&best) {
-			best = c
-		}
-		return best.addr != "" && best.rank == preferredRank && best.health == healthy
+	views, err := g.surveyNodes(ctx, func(v view) bool {
+		c := g.chooseMember(v.members, p, exclude)
+		return c.addr != "" && c.rank == preferredRank && c.health == healthy
 	})
 	if err != nil {
 		return choice{}, err
 	}
-	g.rememberMembers(best.members)
+	var best choice
+	var source view
+	for i, v := range views {
+		c := g.chooseMember(v.members, p, exclude)
+		if i == 0 || c.isBetterThan(&best) {
+			best, source = c, v
+		}
+	}
+	g.rememberMembers(source)
 	if best.addr == "" {
 		return choice{}, &NoNodeError{Members: best.members, why: best.why}
 	}
 	return best, nil
-}
-
-// rememberMembers stores the members as nodes to ask next time, without managers, since their addresses may be
-// placeholders.
-func (g *Gossip) rememberMembers(members []Member) {
-	var known []seed
-	for _, m := range members {
-		if m.HTTP == "" || m.State == "Manager" {
-			continue
-		}
-		if addr, err := g.translate(m.HTTP); err == nil {
-			known = append(known, seed{addr: m.HTTP, dial: addr})
-		}
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.known = known
 }
 
 // translate returns where to reach an advertised address, or why Config.Translate refuses it.

@@ -76,10 +76,11 @@ func (g *Gossip) fetchOverHTTP2(ctx context.Context, s seed, nc net.Conn) (view,
 	c.transport.Protocols.SetHTTP2(g.cfg.TLS != nil)
 	c.transport.Protocols.SetUnencryptedHTTP2(g.cfg.TLS == nil)
 	defer c.close()
-	members, err := g.callGossip(ctx, s, c)
+	overGRPC, err := g.callGossip(ctx, s, c)
 	if err != nil {
 		return view{}, err
 	}
+	members := overGRPC.members
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.Timeout/2)
 	defer cancel()
 	document, err := g.fetchDocument(ctx, s, c.do)
@@ -92,51 +93,54 @@ func (g *Gossip) fetchOverHTTP2(ctx context.Context, s seed, nc net.Conn) (view,
 		}
 	}
 	document.members = members
+	document.instances = overGRPC.instances
 	return document, nil
 }
 
-func (g *Gossip) callGossip(ctx context.Context, s seed, c http2Conn) ([]Member, error) {
+func (g *Gossip) callGossip(ctx context.Context, s seed, c http2Conn) (view, error) {
 	req, err := g.newRequest(ctx, s, http.MethodPost, url.URL{Path: rpc.MethodGossip}, bytes.NewReader(rpc.BeginMessage(nil))) // an empty message
 	if err != nil {
-		return nil, err
+		return view{}, err
 	}
 	req.Header.Set("Content-Type", rpc.ContentType)
 	req.Header.Set("Te", "trailers")
 	resp, err := c.do(req) //nolint:bodyclose // the body is in memory
 	if err != nil {
-		return nil, err
+		return view{}, err
 	}
 	switch status := rpc.FinalStatus(resp); {
 	case status == nil:
-		return nil, fmt.Errorf("%s without a gRPC status", resp.Status)
+		return view{}, fmt.Errorf("%s without a gRPC status", resp.Status)
 	case status.Code != rpc.OK:
-		return nil, status
+		return view{}, status
 	}
 	return parseGRPC(resp.Body)
 }
 
 // parseGRPC returns the members in the reply to a gossip call.
-func parseGRPC(body io.Reader) ([]Member, error) {
+func parseGRPC(body io.Reader) (view, error) {
 	size, err := rpc.ReadHead(body, new([rpc.HeadSize]byte))
 	if err != nil {
-		return nil, fmt.Errorf("the reply has no message: %w", err)
+		return view{}, fmt.Errorf("the reply has no message: %w", err)
 	}
 	b, err := io.ReadAll(body)
 	if err != nil || int64(len(b)) != size {
-		return nil, fmt.Errorf("the reply has %d bytes, but its header announces %d", len(b), size)
+		return view{}, fmt.Errorf("the reply has %d bytes, but its header announces %d", len(b), size)
 	}
 	var gossip rpcpb.Gossip
 	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, &gossip); err != nil {
-		return nil, fmt.Errorf("the reply is not gossip: %w", err)
+		return view{}, fmt.Errorf("the reply is not gossip: %w", err)
 	}
 	if err := checkCount(len(gossip.GetMembers())); err != nil {
-		return nil, err
+		return view{}, err
 	}
 	members := make([]Member, len(gossip.GetMembers()))
+	ids := make(instances)
 	for i, m := range gossip.GetMembers() {
 		members[i] = Member{State: m.GetState().String(), Alive: m.GetAlive(), HTTP: address(m.GetHttp().GetHost(), int(m.GetHttp().GetPort()))}
+		ids.add(members[i].HTTP, rpc.ParseUUID(m.GetInstance()))
 	}
-	return members, nil
+	return view{members: members, instances: ids}, nil
 }
 
 // http2Conn makes requests on one connection. It never cancels a request, and closes the connection instead. net/http

@@ -19,14 +19,13 @@ import (
 // view is what a node says about its cluster.
 type view struct {
 	members        []Member
+	instances      instances
 	writes         guarantees
 	tcpNeedsOption bool
 }
 
 // askNode reads the gossip of one node.
 func (g *Gossip) askNode(ctx context.Context, s seed) reply {
-	ctx, cancel := context.WithTimeout(ctx, g.cfg.Timeout)
-	defer cancel()
 	fetch := g.fetchOverHTTP1
 	if g.cfg.GRPC {
 		fetch = g.fetchForGRPC
@@ -35,12 +34,7 @@ func (g *Gossip) askNode(ctx context.Context, s seed) reply {
 	if err != nil {
 		return reply{err: fmt.Errorf("gossip from %s over %s: %w", s.addr, g.scheme(), err)}
 	}
-	if !errors.Is(ctx.Err(), context.Canceled) { // otherwise another node has replied, and v may lack the versions
-		g.tcpNeedsOption.Store(v.tcpNeedsOption)
-		g.whole.Store(v.writes.whole)
-		g.ordered.Store(v.writes.ordered)
-	}
-	return reply{members: v.members}
+	return reply{view: v, from: s}
 }
 
 func (g *Gossip) scheme() string {
@@ -128,7 +122,11 @@ func (g *Gossip) fetchDocument(ctx context.Context, s seed, do func(*http.Reques
 		return view{}, err
 	}
 	members, writes, err := parse(b)
-	return view{members, writes, bytes.Contains(b, []byte(`"httpEndPointIp"`))}, err // servers before 20.6 do not have this key
+	if err != nil {
+		return view{}, err
+	}
+	tcpNeedsOption := bytes.Contains(b, []byte(`"httpEndPointIp"`)) // servers before 20.6 do not have this key
+	return view{members: members, instances: parseInstances(b), writes: writes, tcpNeedsOption: tcpNeedsOption}, nil
 }
 
 // readDocument reads a body of at most maxDocument bytes.

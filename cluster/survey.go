@@ -7,9 +7,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // seed is a node that can be asked for its gossip document.
@@ -21,91 +25,178 @@ type seed struct {
 
 // reply is the result of asking a node, or of a DNS lookup.
 type reply struct {
-	members []Member // not empty if a node has replied
-	seeds   []seed   // from a lookup. They can come with an error: the resolver of Go returns one for an invalid record
-	err     error
+	view // has members if a node has replied
+
+	from  seed   // that node
+	seeds []seed // from a lookup. They can come with an error: the resolver of Go returns one for an invalid record
+	err   error
 }
 
 // maxSeeds limits the number of nodes from one lookup.
 const maxSeeds = 256
 
-// surveyNodes asks nodes for their gossip documents. It starts with one node, and asks the next one when a node has
-// replied or failed, or after a part of the timeout. It calls use with the members in each document. It returns when
-// use returns true, when all nodes have replied or failed, or after the timeout. If there is no document at the
-// timeout, it waits for the first one.
-func (g *Gossip) surveyNodes(ctx context.Context, use func([]Member) (enough bool)) error {
-	surveyCtx, cancel := context.WithCancel(ctx)
-	replies, running := make(chan reply), 0 // each running goroutine sends one reply
+// surveyNodes returns the views of some nodes, or an error. It asks no further nodes once a view is enough.
+//
+// The requests of its survey may take Config.MaxTimeout. If one of them hangs, a node that has come up meanwhile would be found only
+// after that time. So quick surveys run beside the patient one, and the first that has a reply counts.
+func (g *Gossip) surveyNodes(ctx context.Context, isEnough func(view) bool) ([]view, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var quick sync.WaitGroup
+	var quickViews []view
+	if g.cfg.MaxTimeout > g.cfg.Timeout {
+		quick.Go(func() {
+			defer cancel()
+			quickViews = g.repeatSurvey(ctx, isEnough)
+		})
+	}
+	views, err := g.newSurvey(max(g.cfg.Timeout, g.cfg.MaxTimeout)).run(ctx, isEnough)
+	cancel()
+	quick.Wait()
+	views = append(views, quickViews...)
+	if len(views) == 0 {
+		return nil, err
+	}
+	last := views[len(views)-1]
+	g.tcpNeedsOption.Store(last.tcpNeedsOption)
+	g.whole.Store(last.writes.whole)
+	g.ordered.Store(last.writes.ordered)
+	return views, nil
+}
+
+// repeatSurvey begins a survey after each Config.Timeout, until one has a reply or ctx ends.
+func (g *Gossip) repeatSurvey(ctx context.Context, isEnough func(view) bool) (views []view) {
+	next := time.Now().Add(g.cfg.Timeout + g.cfg.Timeout/10) // by then, the patient survey has ended if it has a reply
+	for len(views) == 0 && pause.For(ctx, time.Until(next)) == nil {
+		next = time.Now().Add(g.cfg.Timeout)
+		views, _ = g.newSurvey(g.cfg.Timeout).run(ctx, isEnough) // the patient survey reports the failures
+	}
+	return views
+}
+
+// survey asks each node at most once.
+type survey struct {
+	g       *Gossip
+	limit   time.Duration // for each lookup and request
+	replies chan reply
+	running int // goroutines, each of which sends one reply
+
+	waiting []seed
+	asked   map[seed]bool // by requestKey
+	named   []string      // the addresses from the configuration and from DNS, as opposed to those that are only remembered
+
+	views    []view
+	failures []error
+	mayPass  bool // not all failures are refusals
+}
+
+func (g *Gossip) newSurvey(limit time.Duration) *survey {
+	return &survey{g: g, limit: limit, replies: make(chan reply), waiting: g.seeds(), asked: make(map[seed]bool), named: slices.Clone(g.cfg.Seeds)}
+}
+
+// run starts with one node, and asks the next one when a node has replied or failed, or after a part of Config.Timeout. It returns
+// when a view is enough, when all nodes have replied or failed, or when it has a view and no timeLeft.
+func (s *survey) run(ctx context.Context, isEnough func(view) bool) ([]view, error) {
+	requests, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
-		for ; running > 0; running-- {
-			<-replies
+		for ; s.running > 0; s.running-- {
+			<-s.replies
 		}
 	}()
-	seeds := g.seeds()
-	asked := make(map[seed]struct{})
-	lookUps := g.lookUps()
-	for _, lookUp := range lookUps {
-		running++
-		go func() { replies <- lookUp(surveyCtx) }()
+	for _, lookUp := range s.g.lookUps() {
+		s.start(requests, lookUp)
 	}
-	atOnce := make(chan time.Time)
-	close(atOnce)
-	var next <-chan time.Time = atOnce // ready when the next node is to be asked
-	overall := time.NewTimer(g.cfg.Timeout)
-	defer overall.Stop()
-	var failures []error
-	hasReply, timedOut, allRefused := false, false, true
-	for running > 0 || len(seeds) > 0 {
-		var nextStep <-chan time.Time
-		if len(seeds) > 0 {
-			nextStep = next
-		}
+	begun, timeout := time.Now(), s.g.cfg.Timeout
+	var end <-chan time.Time // nil until there is a view
+	for next := s.askNext(requests); s.running > 0; next = s.askNext(requests) {
 		select {
-		case <-nextStep:
-			s := seeds[0]
-			seeds = seeds[1:]
-			next = time.After(g.cfg.Timeout / time.Duration(max(10, len(asked)+len(seeds)+1)))
-			if _, twice := asked[g.requestKey(s)]; twice {
-				next = atOnce
-				continue
-			}
-			asked[g.requestKey(s)] = struct{}{}
-			running++
-			go func() { replies <- g.askNode(surveyCtx, s) }()
-			continue
-		case <-overall.C:
-			if timedOut = true; hasReply {
-				return nil
-			}
-			continue
-		case a := <-replies:
-			running--
-			seeds = append(seeds, shuffled(a.seeds)...)
+		case <-next:
+		case <-end:
+			return s.views, nil
+		case a := <-s.replies:
+			s.running--
+			isView := s.take(&a)
 			switch {
-			case a.err != nil:
-				// A lookup that has found nodes does not hide that all of them refuse.
-				allRefused = allRefused && (len(a.seeds) > 0 || errors.Is(a.err, ErrRefused))
-				failures = append(failures, a.err)
-			case len(a.members) > 0:
-				if hasReply = true; use(a.members) || timedOut {
-					return nil
-				}
+			case ctx.Err() != nil:
+				return nil, s.failure(ctx)
+			case isView && isEnough(a.view):
+				return s.views, nil
+			case isView && end == nil:
+				end = time.After(timeLeft(begun, timeout))
 			}
-			next = atOnce
-		}
-		if ctx.Err() != nil {
-			break
 		}
 	}
-	if hasReply && ctx.Err() == nil {
-		return nil
+	if len(s.views) == 0 {
+		return nil, s.failure(ctx)
 	}
-	err := errors.Join(failures...)
+	return s.views, nil
+}
+
+// timeLeft returns how long a survey waits for a better view than its first. If even the first was late, the network is slow, and the
+// other nodes get a whole timeout. Otherwise a node that has lost its cluster would decide whenever it was asked first.
+func timeLeft(begun time.Time, timeout time.Duration) time.Duration {
+	left := timeout - time.Since(begun)
+	if left <= 0 {
+		return timeout
+	}
+	return left
+}
+
+func (s *survey) start(ctx context.Context, request func(context.Context) reply) {
+	s.running++
+	go func() {
+		ctx, cancel := context.WithTimeout(ctx, s.limit)
+		defer cancel()
+		s.replies <- request(ctx)
+	}()
+}
+
+// askNext asks a node that was not asked yet, and returns when the one after it is due. It returns nil if there is none.
+func (s *survey) askNext(ctx context.Context) <-chan time.Time {
+	for len(s.waiting) > 0 {
+		node := s.waiting[0]
+		s.waiting = s.waiting[1:]
+		key := s.g.requestKey(node)
+		if !s.asked[key] {
+			s.asked[key] = true
+			s.start(ctx, func(ctx context.Context) reply { return s.g.askNode(ctx, node) })
+			return time.After(s.g.cfg.Timeout / time.Duration(max(10, len(s.asked)+len(s.waiting))))
+		}
+	}
+	return nil
+}
+
+// take notes a reply, and reports whether it is a view of the cluster.
+func (s *survey) take(a *reply) (isView bool) {
+	for _, found := range shuffled(a.seeds) {
+		s.waiting = append(s.waiting, found)
+		s.named = append(s.named, found.dial)
+	}
+	switch {
+	case a.err != nil:
+		// A lookup that has found nodes does not hide that all of them refuse.
+		isRefusal := len(a.seeds) > 0 || errors.Is(a.err, ErrRefused)
+		s.mayPass = s.mayPass || !isRefusal
+		s.failures = append(s.failures, a.err)
+	case len(a.members) == 0: // a lookup
+	case slices.Contains(s.named, a.from.dial), s.g.isSameCluster(a.from, a.view):
+		s.views = append(s.views, a.view)
+		return true
+	default:
+		s.mayPass = true
+		s.failures = append(s.failures, fmt.Errorf("gossip from %s: this former member may belong to another cluster now, "+
+			"so it is used only if the seeds or DNS name it", a.from.addr))
+		delete(s.asked, s.g.requestKey(a.from)) // a lookup may still do so
+	}
+	return false
+}
+
+func (s *survey) failure(ctx context.Context) error {
+	err := errors.Join(s.failures...)
 	if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		err = errors.Join(ctx.Err(), err)
 	}
-	if !allRefused || len(asked) == 0 || ctx.Err() != nil { // the next attempt may succeed
+	if s.mayPass || len(s.asked) == 0 || ctx.Err() != nil { // the next attempt may succeed
 		err = hideRefused{err}
 	}
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
@@ -158,8 +249,6 @@ func (g *Gossip) lookUps() (all []func(context.Context) reply) {
 	}
 	if !isService {
 		all = append(all, func(ctx context.Context) reply {
-			ctx, cancel := context.WithTimeout(ctx, g.cfg.Timeout)
-			defer cancel()
 			addrs, err := g.cfg.Lookup(ctx, g.dns)
 			var a reply
 			if err != nil {
@@ -174,8 +263,6 @@ func (g *Gossip) lookUps() (all []func(context.Context) reply) {
 	}
 	if g.cfg.LookupSRV != nil {
 		all = append(all, func(ctx context.Context) reply {
-			ctx, cancel := context.WithTimeout(ctx, g.cfg.Timeout)
-			defer cancel()
 			found, err := g.cfg.LookupSRV(ctx, records)
 			var a reply
 			if err != nil && (isService || len(found) > 0) { // most other names have no SRV records

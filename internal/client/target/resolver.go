@@ -17,6 +17,9 @@ func (t *Target) NewResolver(o *Options) (cluster.Resolver, error) {
 		Preference: o.Preference, GRPC: o.GRPC, Secure: o.TLS != nil, Timeout: o.GossipTimeout, Translate: o.Translate,
 		Dial: o.Dial, Lookup: o.Lookup, LookupSRV: o.LookupSRV, Logger: o.Logger,
 	}
+	if t.Settings["gossipTimeout"] == "" { // discovery then works on any network on which a single connection does
+		cfg.MaxTimeout = o.Timeout
+	}
 	if t.Scheme == "gossip" || strings.Contains(t.Addr, ",") {
 		cfg.Seeds = strings.Split(t.Addr, ",")
 	} else {

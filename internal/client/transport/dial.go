@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore/cluster"
@@ -71,42 +72,81 @@ func (t *Transport) reportFailure(addr string, connected bool) {
 	}
 }
 
+// dialResult is the end of one dial.
+type dialResult struct {
+	conn *conn.Conn
+	addr string
+	err  error
+}
+
 // dialMember dials a node of a cluster. findMember names the node, and was last called at askedAt. While the dial takes
-// its time, dialMember calls findMember again, once in each GossipTimeout. When that names another node, dialMember
-// gives up the first one and dials the other. So a node that accepts connections but hangs does not delay the client.
-// The returned address is the last one dialled.
+// its time, dialMember also dials each other node that findMember names, so a node that hangs does not delay the client. The
+// earlier dials go on, because on a slow network none would finish otherwise. It returns the first connection, or the error
+// of the newest dial, with its address.
 func (t *Transport) dialMember(
 	ctx context.Context, addr string, askedAt time.Time, findMember func(context.Context) (string, error),
 ) (*conn.Conn, string, error) {
-	for {
-		dialing, cancel := context.WithCancel(ctx)
-		replacement := make(chan string, 1) // gets at most one address, and is then closed
-		go func() {
-			defer close(replacement)
-			// Do not ask sooner than GossipTimeout after the last request, whose reply may have been outdated already.
-			for pause.For(dialing, time.Until(askedAt.Add(t.GossipTimeout))) == nil {
-				askedAt = time.Now()
-				t.reportFailure(addr, true) // otherwise outdated gossip could name this node again
-				if next, err := findMember(dialing); err == nil && next != addr {
-					replacement <- next
-					cancel()
-					return
-				}
-			}
-		}()
-		c, err := t.dialAdvertised(dialing, addr)
+	ctx, cancel := context.WithCancel(ctx)
+	var goroutines sync.WaitGroup
+	results, others := make(chan dialResult), make(chan string)
+	dialing := make(map[string]bool) // each sends one result
+	defer func() {
 		cancel()
-		next, found := <-replacement
-		if err == nil {
-			return c, addr, nil
+		for range dialing {
+			late := <-results
+			if late.err == nil {
+				late.conn.Close()
+			}
 		}
-		if ctx.Err() == nil {
-			t.reportFailure(addr, false)
+		goroutines.Wait()
+	}()
+	goroutines.Go(func() { t.nameOtherMembers(ctx, addr, askedAt, findMember, others) })
+	dial := func(addr string) {
+		if dialing[addr] {
+			return
 		}
-		if !found || ctx.Err() != nil {
-			return nil, addr, err
+		dialing[addr] = true
+		goroutines.Go(func() {
+			c, err := t.dialAdvertised(ctx, addr)
+			results <- dialResult{c, addr, err}
+		})
+	}
+	newest := addr
+	dial(newest)
+	for {
+		select {
+		case newest = <-others:
+			dial(newest)
+		case r := <-results:
+			delete(dialing, r.addr)
+			if r.err != nil && ctx.Err() == nil {
+				t.reportFailure(r.addr, false)
+			}
+			if r.err == nil || r.addr == newest {
+				return r.conn, r.addr, r.err
+			}
 		}
+	}
+}
+
+// nameOtherMembers calls findMember once in each GossipTimeout until ctx ends, and sends each change of its result.
+func (t *Transport) nameOtherMembers(
+	ctx context.Context, addr string, askedAt time.Time, findMember func(context.Context) (string, error), others chan<- string,
+) {
+	// Do not ask sooner than GossipTimeout after the last request, whose reply may have been outdated already.
+	for pause.For(ctx, time.Until(askedAt.Add(t.GossipTimeout))) == nil {
+		askedAt = time.Now()
+		t.reportFailure(addr, true) // otherwise outdated gossip could name this node again
+		next, err := findMember(ctx)
+		if err != nil || next == addr {
+			continue
+		}
+		t.reportFailure(addr, false)
 		addr = next
+		select {
+		case others <- next:
+		case <-ctx.Done():
+		}
 	}
 }
 

@@ -232,7 +232,7 @@ func (t *Transport) dialNamedMember(ctx context.Context, hintFailed <-chan struc
 		}
 		return addr, err
 	}
-	again := time.NewTicker(t.GossipTimeout) // each request to the cluster has ended by then
+	again := time.NewTicker(t.GossipTimeout)
 	defer again.Stop()
 	for {
 		askedAt := time.Now()
