@@ -26,14 +26,22 @@ var leaderCheck = messages.Request(&messages.EventRead{Stream: tcpext.LeaderQues
 
 // leaderChecks returns a channel for the times of leader checks, or nil if none are necessary.
 func (t *Transport) leaderChecks() <-chan time.Time {
-	if t.members == nil || t.Preference != cluster.Leader {
+	switch {
+	case t.members == nil:
 		return nil
+	case t.Preference != cluster.Leader:
+		return time.Tick(cutOffCheckInterval)
 	}
 	return time.Tick(t.LeaderCheckInterval)
 }
 
 // checkLeader asks the node of a connection whether it leads. It sends the reply to the supervisor as a hint.
+// For a client that does not prefer the leader, it is enough that the node follows one.
 func (t *Transport) checkLeader(c *conn.Conn) {
+	if t.Preference != cluster.Leader {
+		t.Workers.Go(func() { t.leaveIfCutOff(t.running, c) })
+		return
+	}
 	done := func(err error) {
 		if err == nil {
 			t.postHint(hint{leader: c})

@@ -1,0 +1,41 @@
+package transport
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// A node that has lost its cluster still answers heartbeats, reads and subscriptions, so its clients would wait for new events
+// forever. The leader check does not help a client that accepts a follower, because a real follower keeps naming its old leader.
+// Only the gossip of the other nodes shows the loss.
+
+const (
+	cutOffCheckInterval = 20 * time.Second
+	// cutOffConfirmation is how long a node must stay cut off. Each follower looks that way for a moment after an election, or
+	// when it has missed one round of gossip.
+	cutOffConfirmation = 5 * time.Second
+)
+
+// cutOffJudge is a resolver such as *cluster.Gossip.
+type cutOffJudge interface {
+	IsCutOff(ctx context.Context, addr string) bool
+}
+
+// leaveIfCutOff tells the supervisor to look for another node if that of the connection has lost its cluster.
+func (t *Transport) leaveIfCutOff(ctx context.Context, c *conn.Conn) {
+	gossip, canJudge := t.members.(cutOffJudge)
+	if !canJudge || !gossip.IsCutOff(ctx, c.Addr()) {
+		return
+	}
+	ended := pause.For(ctx, cutOffConfirmation)
+	if ended != nil || !gossip.IsCutOff(ctx, c.Addr()) || t.live.Load() != c {
+		return
+	}
+	t.Logger.LogAttrs(ctx, slog.LevelWarn, "the node has lost its cluster, so the client looks for another one", slog.String("addr", c.Addr()))
+	t.reportFailure(c.Addr(), false) // its own gossip may still recommend it
+	t.postHint(hint{})
+}
