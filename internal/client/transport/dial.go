@@ -30,7 +30,7 @@ func (t *Transport) dialNext(ctx context.Context) (*conn.Conn, string, error) {
 	if t.members != nil {
 		return t.dialMember(ctx, addr, askedAt, t.resolve)
 	}
-	c, err := t.dialAddr(ctx, addr, addr)
+	c, err := t.dialAddr(ctx, addr, addr).report()
 	return c, addr, err
 }
 
@@ -77,6 +77,16 @@ type dialResult struct {
 	conn *conn.Conn
 	addr string
 	err  error
+
+	callHook func() // tells Observer.Dialed; nil if there is nothing to tell
+}
+
+// report calls the hook, and returns the result. It is separate from the dial, so that concurrent dials do not make concurrent calls.
+func (r dialResult) report() (*conn.Conn, error) {
+	if r.callHook != nil {
+		r.callHook()
+	}
+	return r.conn, r.err
 }
 
 // dialMember dials a node of a cluster. findMember names the node, and was last called at askedAt. While the dial takes
@@ -94,8 +104,9 @@ func (t *Transport) dialMember(
 		cancel()
 		for range dialing {
 			late := <-results
-			if late.err == nil {
-				late.conn.Close()
+			c, err := late.report()
+			if err == nil {
+				c.Close()
 			}
 		}
 		goroutines.Wait()
@@ -106,10 +117,7 @@ func (t *Transport) dialMember(
 			return
 		}
 		dialing[addr] = true
-		goroutines.Go(func() {
-			c, err := t.dialAdvertised(ctx, addr)
-			results <- dialResult{c, addr, err}
-		})
+		goroutines.Go(func() { results <- t.dialAdvertised(ctx, addr) })
 	}
 	newest := addr
 	dial(newest)
@@ -119,11 +127,12 @@ func (t *Transport) dialMember(
 			dial(newest)
 		case r := <-results:
 			delete(dialing, r.addr)
-			if r.err != nil && ctx.Err() == nil {
+			c, err := r.report()
+			if err != nil && ctx.Err() == nil {
 				t.reportFailure(r.addr, false)
 			}
-			if r.err == nil || r.addr == newest {
-				return r.conn, r.addr, r.err
+			if err == nil || r.addr == newest {
+				return c, r.addr, err
 			}
 		}
 	}
@@ -151,23 +160,23 @@ func (t *Transport) nameOtherMembers(
 }
 
 // dialAdvertised dials an address that a node advertises, and calls Config.Translate before.
-func (t *Transport) dialAdvertised(ctx context.Context, addr string) (*conn.Conn, error) {
+func (t *Transport) dialAdvertised(ctx context.Context, addr string) dialResult {
 	if t.Translate == nil {
 		return t.dialAddr(ctx, addr, addr)
 	}
 	translated, err := t.Translate(addr)
 	if err != nil {
-		return nil, fmt.Errorf("%srefused by WithAddressTranslation: %w", addrtext.Connect(addr), err)
+		return dialResult{addr: addr, err: fmt.Errorf("%srefused by WithAddressTranslation: %w", addrtext.Connect(addr), err)}
 	}
-	c, err := t.dialAddr(ctx, addr, translated)
-	if err != nil && translated != addr {
-		err = fmt.Errorf("%w (translated to %s)", err, translated)
+	r := t.dialAddr(ctx, addr, translated)
+	if r.err != nil && translated != addr {
+		r.err = fmt.Errorf("%w (translated to %s)", r.err, translated)
 	}
-	return c, err
+	return r
 }
 
 // dialAddr connects to the node with the address addr, which is reached at the address to.
-func (t *Transport) dialAddr(ctx context.Context, addr, to string) (*conn.Conn, error) {
+func (t *Transport) dialAddr(ctx context.Context, addr, to string) dialResult {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) { return t.Dial(ctx, network, to) }
 	begun := time.Now()
 	cfg := conn.Config{
@@ -196,8 +205,10 @@ func (t *Transport) dialAddr(ctx context.Context, addr, to string) (*conn.Conn, 
 			c, err = nil, fmt.Errorf("%s%w", addrtext.Connect(addr), err)
 		}
 	}
+	r := dialResult{conn: c, addr: addr, err: err}
 	if t.Observer.Dialed != nil {
-		t.Workers.CallFrom(ctx, func() { t.Observer.Dialed(addr, time.Since(begun), err) })
+		took := time.Since(begun)
+		r.callHook = func() { t.Workers.CallFrom(ctx, func() { t.Observer.Dialed(addr, took, err) }) }
 	}
-	return c, err
+	return r
 }

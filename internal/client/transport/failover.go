@@ -144,7 +144,8 @@ func (t *Transport) dialHintOr(ctx context.Context, h hint, other func(ctx conte
 		var c *conn.Conn
 		if h.addr != "" {
 			var err error
-			if c, err = t.dialAdvertised(ctx, h.addr); err == nil {
+			c, err = t.dialAdvertised(ctx, h.addr).report()
+			if err == nil {
 				c = t.dropNonLeader(ctx, c, h)
 			} else if ctx.Err() == nil {
 				t.reportFailure(h.addr, false)
@@ -202,7 +203,7 @@ func (t *Transport) dialTarget(ctx context.Context, old *conn.Conn, h hint) *con
 	if err != nil || addr == h.addr && t.Translate == nil || addr == old.Addr() && !t.anotherMayLead(ctx, old, h) {
 		return nil
 	}
-	c, err := t.dialAddr(ctx, addr, addr)
+	c, err := t.dialAddr(ctx, addr, addr).report()
 	if err != nil {
 		return nil // the client keeps its connection
 	}

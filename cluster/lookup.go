@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+)
+
+// lookUps returns the DNS lookups to make. Over HTTPS, the certificate must be for the name that is looked up, and not
+// for the result, because DNS is not protected.
+func (g *Gossip) lookUps() (all []func(context.Context) reply) {
+	if g.dns == "" {
+		return nil
+	}
+	records, name, isService := "_eventstore._tcp."+g.dns, g.dns, strings.HasPrefix(g.dns, "_")
+	if isService {
+		records = g.dns
+		for strings.HasPrefix(name, "_") {
+			_, name, _ = strings.Cut(name, ".")
+		}
+	}
+	if !isService {
+		all = append(all, func(ctx context.Context) reply {
+			addrs, err := g.cfg.Lookup(ctx, g.dns)
+			var a reply
+			if err != nil {
+				a.err = fmt.Errorf("resolve %s: %w", g.dns, err)
+			}
+			for _, addr := range addrs {
+				addr = net.JoinHostPort(addr, g.port)
+				a.seeds = append(a.seeds, seed{addr: addr, dial: addr, name: name})
+			}
+			return a
+		})
+	}
+	if g.cfg.LookupSRV != nil {
+		all = append(all, func(ctx context.Context) reply {
+			found, err := g.cfg.LookupSRV(ctx, records)
+			var a reply
+			if err != nil && (isService || len(found) > 0) { // most other names have no SRV records
+				a.err = fmt.Errorf("resolve %s: %w", records, err)
+			}
+			for _, r := range found {
+				addr := net.JoinHostPort(strings.TrimSuffix(r.Target, "."), strconv.Itoa(int(r.Port)))
+				a.seeds = append(a.seeds, seed{addr: addr, dial: addr, name: name})
+			}
+			return a
+		})
+	}
+	return all
+}
