@@ -106,6 +106,22 @@ func WithAuthenticate() Option { return option(func(o *options) { o.Authenticate
 // WithoutAuthenticate overrides authenticate=true in the connection string.
 func WithoutAuthenticate() Option { return option(func(o *options) { o.Authenticate = false }) }
 
+// WithLazyConnect makes [Connect] return at once and connect in the background, so that a service can start while the
+// server is down. Until the first connection, the client behaves as in any later outage: its phase is [Reconnecting],
+// calls wait until their context is done or fail because of [WithFailFast], and subscriptions and listeners wait.
+// listener.ReadyHandler answers 503 until it has reached the server, because a read model may be only half built.
+//
+// Connect still fails at once for an invalid connection string or option, and refuses this option together with
+// [WithAuthenticate]. Any other failure, even a wrong port or certificate, is retried until the client is closed,
+// regardless of Connect's context. It appears in [Client.State], in the log, and in the errors of calls. Package admin
+// ignores the option. By default, Connect waits for the connection.
+func WithLazyConnect() Option { return lazyConnect{} }
+
+// lazyConnect is comparable, so that package admin can leave it out.
+type lazyConnect struct{}
+
+func (lazyConnect) apply(o *options) { o.LazyConnect = true }
+
 // WithTLS makes the client use TLS for its connection and HTTPS for gossip. It never falls back to an unencrypted
 // connection. The server name defaults to the host of the address, and the minimum version to TLS 1.2. WithTLS
 // overrides the TLS keys in the connection string, but not gossip=http. By default, gRPC uses TLS and TCP does not,
@@ -336,6 +352,9 @@ func (o *options) check() error {
 		return argument("WithPreference: unknown preference %d", o.Preference)
 	case o.Resolver == noResolver{}:
 		return argument("WithResolver: the resolver is nil")
+	case o.Authenticate && o.LazyConnect:
+		return argument("WithLazyConnect cannot be combined with WithAuthenticate or authenticate=true, which wait for the server: " +
+			"remove one of them; Client.Authenticate can verify the credentials later")
 	case o.Authenticate && o.Supply == nil && o.Token == nil && o.User == "" && o.Password == "":
 		return argument("WithAuthenticate needs credentials: use WithCredentials, or add them to the connection string")
 	case o.hooks.err != nil:

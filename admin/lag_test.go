@@ -209,6 +209,18 @@ func TestLagWithoutAConnection(t *testing.T) {
 	})
 }
 
+func TestAnAdminIgnoresLazyConnect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStage(t, server.Config{Dialect: server.Dialect2310()}, false)
+		s.create("jobs", "g")
+		a := s.adminOf("tcp://admin:changeit@127.0.0.1:1114", eventstore.WithLazyConnect())
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.ErrorContains(t, a.DiscardParkedUpTo(ctx, "jobs", "g", 1), "use a tcp:// or kurrentdb:// connection string")
+		require.NoError(t, ctx.Err())
+	})
+}
+
 // slowConn delays each write by a round trip.
 type slowConn struct{ net.Conn }
 

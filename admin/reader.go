@@ -56,7 +56,9 @@ func connector(text string, side target.HTTPSide, opts []eventstore.Option) func
 			return c, err
 		}
 		quiet := eventstore.WithLogger(slog.New(slog.DiscardHandler))
-		return eventstore.ConnectTarget(ctx, t, append(slices.Concat(opts, more), eventstore.WithDialer(dial), quiet)...)
+		// A lazy client would hide that the port cannot be reached, and its reads would wait for as long as the caller allows.
+		eager := slices.DeleteFunc(slices.Concat(opts, more), func(o eventstore.Option) bool { return o == eventstore.WithLazyConnect() })
+		return eventstore.ConnectTarget(ctx, t, append(eager, eventstore.WithDialer(dial), quiet)...)
 	}
 }
 

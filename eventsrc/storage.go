@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -64,12 +65,18 @@ func On(client *eventstore.Client, opts ...eventstore.CallOption) Storage {
 type clientStorage struct{ engine.Server }
 
 func (s clientStorage) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) ([]eventstore.WriteResult, error) {
-	switch session := s.Client.Transport(); {
+	session := s.Client.Transport()
+	switch {
 	case len(appends) > 0:
 		return s.Client.AppendStreams(ctx, appends, s.Calls)
 	case !session.Protocol().AppendStreams:
 		return nil, fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server running 25.1.1 or later, preferably 26.1", errors.ErrUnsupported)
-	case !session.AppendsToStreams():
+	case !session.HasConnected(): // the server's features are still unknown, so wait for it as any call does
+		if _, err := s.Client.Call(ctx, messages.Raw(messages.Ping, nil), s.Calls); err != nil {
+			return nil, err
+		}
+	}
+	if !session.AppendsToStreams() {
 		return nil, fmt.Errorf("%w on servers before 25.1.1: upgrade the server, preferably to 26.1", errors.ErrUnsupported)
 	}
 	return nil, nil

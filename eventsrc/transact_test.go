@@ -223,6 +223,23 @@ func TestTransactIsRefusedBeforeItsFunctionRuns(t *testing.T) {
 	})
 }
 
+func TestTransactOnALazyClientWaitsToLearnTheFeaturesOfTheServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		errHasRun := errors.New("it has run")
+		old, current := eventstoretest.Run(t, inDialect(server.Dialect2310())...), eventstoretest.Run(t, inDialect(server.Dialect261())...)
+		for srv, want := range map[*eventstoretest.Server]error{old: errors.ErrUnsupported, current: errHasRun} {
+			url := srv.GRPCURL()
+			srv.Refuse()
+			time.AfterFunc(time.Second, srv.Accept)
+			client, err := eventstore.Connect(t.Context(), url, eventstore.WithDialer(srv.Dial), eventstore.WithLazyConnect())
+			require.NoError(t, err)
+			_, err = eventsrc.Transact(t.Context(), eventsrc.On(client), func(*eventsrc.Tx) error { return errHasRun })
+			require.NoError(t, client.Close())
+			require.ErrorIs(t, err, want)
+		}
+	})
+}
+
 func TestMistakesWithTransact(t *testing.T) {
 	storage := eventsrc.Memory()
 	accounts, again, elsewhere := funded(t, storage, 1), funded(t, storage, 1), funded(t, eventsrc.Memory(), 1)

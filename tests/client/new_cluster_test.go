@@ -14,7 +14,7 @@ import (
 )
 
 // A new cluster has neither a leader nor users. A client that connects through gossip waits for both. A client of a
-// single node does so with WithAuthenticate.
+// single node does so with WithAuthenticate or WithLazyConnect.
 func TestConnectToANewEmbeddedCluster(t *testing.T) {
 	for name, tt := range map[string]struct {
 		target func(c *server.Cluster) string
@@ -22,6 +22,8 @@ func TestConnectToANewEmbeddedCluster(t *testing.T) {
 	}{
 		"gossip":                        {target: (*server.Cluster).URL},
 		"gossip, credentials checked":   {target: (*server.Cluster).URL, opts: []eventstore.Option{eventstore.WithAuthenticate()}},
+		"gossip, lazy":                  {target: (*server.Cluster).URL, opts: []eventstore.Option{eventstore.WithLazyConnect()}},
+		"one node, lazy":                {target: firstNode, opts: []eventstore.Option{eventstore.WithLazyConnect()}},
 		"one node, credentials checked": {target: firstNode, opts: []eventstore.Option{eventstore.WithAuthenticate()}},
 	} {
 		t.Run(name, func(t *testing.T) {

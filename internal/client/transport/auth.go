@@ -202,13 +202,15 @@ func (t *Transport) probeAuth(ctx context.Context, c *conn.Conn) error {
 				case leaderless: // go on, since another node would not know the users either
 				case notReady.Load(): // go on, since there is no other node
 				case rejected && (t.authRefused || time.Since(begun) >= min(usersLoadTime, t.Timeout)):
-					took := time.Since(begun).Round(probeInterval)
-					return fmt.Errorf("%s%w: the server rejected the credentials for %v", addrtext.Connect(c.Addr()), ErrNotAuthenticated, took)
+					return errRejectedSince(c, begun)
 				}
 				sendNext = true
 			case <-timeout.C:
 				if notReady.Load() || leaderless {
 					return errUsersNotLoaded(c)
+				}
+				if rejected { // Config.Timeout is shorter than usersLoadTime
+					return errRejectedSince(c, begun)
 				}
 				return fmt.Errorf("%s%w to a ping", addrtext.Connect(c.Addr()), conn.ErrTimeout)
 			case <-c.Done():
@@ -221,6 +223,26 @@ func (t *Transport) probeAuth(ctx context.Context, c *conn.Conn) error {
 			}
 		}
 	}
+}
+
+// probeInConnect probes a connection that Connect has made, and returns an error if Connect must not use it. hasWaited
+// says that an earlier attempt has failed, so the server may have just started.
+func (t *Transport) probeInConnect(ctx context.Context, c *conn.Conn, hasWaited bool) error {
+	needsReply := t.Authenticate || t.members != nil
+	if !needsReply && !hasWaited {
+		return nil
+	}
+	err := t.probeAuth(ctx, c)
+	t.authRefused = errors.Is(err, ErrNotAuthenticated)
+	ranOutOfTime := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, conn.ErrTimeout)
+	switch {
+	case t.authRefused && !t.Authenticate:
+		return nil // the first call returns it
+	case ranOutOfTime && !needsReply && c.Err() == nil:
+		// Otherwise a wrong password would fail Connect whenever the server comes up shortly before the deadline.
+		return nil
+	}
+	return err
 }
 
 // probeAfterReconnect probes a new connection. If the server is not ready, it closes the connection and returns the
@@ -248,6 +270,11 @@ func (t *Transport) findLeader(ctx context.Context) (addr string, leaderless boo
 	return addr, errors.As(err, &none) && !slices.ContainsFunc(none.Members, func(m cluster.Member) bool {
 		return m.Alive && (m.State == "Leader" || m.State == "Master")
 	})
+}
+
+func errRejectedSince(c *conn.Conn, begun time.Time) error {
+	took := time.Since(begun).Round(probeInterval)
+	return fmt.Errorf("%s%w: the server rejected the credentials for %v", addrtext.Connect(c.Addr()), ErrNotAuthenticated, took)
 }
 
 func errUsersNotLoaded(c *conn.Conn) error {

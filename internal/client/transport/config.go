@@ -34,6 +34,10 @@ type Config struct {
 	// Translate maps an address that a node advertises to the one to dial. It is optional.
 	Translate func(advertised string) (addr string, err error)
 
+	// HideAddr is optional. It returns a replacement for an error whose address may be part of a password, and nil for
+	// any other error.
+	HideAddr func(err error) error
+
 	Timeout           time.Duration // for one attempt of a call, and for connecting
 	HeartbeatInterval time.Duration
 	HeartbeatTimeout  time.Duration
@@ -45,6 +49,7 @@ type Config struct {
 	MaxWaiting        int   // calls that wait for a slot or a connection; -1 for any number
 	Batches           *bool // optional: nil lets describeServer decide
 	FailFast          bool
+	LazyConnect       bool
 	ReadOnly          bool
 	Authenticate      bool
 	Preference        cluster.Preference

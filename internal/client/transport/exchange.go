@@ -143,7 +143,7 @@ func (s *Session) open(ctx context.Context, r messages.Request, w Window) (*Exch
 	case t.ReadOnly && mayChange(r.Command()):
 		err = ErrReadOnly
 	default:
-		err = t.checkCallCredentials(ctx, credentials)
+		err = t.checkCallCredentials(ctx, t.credentialsFor(credentials))
 	}
 	if err != nil {
 		return nil, t.Errors.Failed(operation, Failure{Err: err})
@@ -154,7 +154,7 @@ func (s *Session) open(ctx context.Context, r messages.Request, w Window) (*Exch
 	for attempt := 1; ; attempt++ {
 		x, err := t.openOnce(ctx, r, w, credentials)
 		if err == nil && errors.Is(x.Err(), ErrNotAuthenticated) && !renewed {
-			if renewed, err = t.renewCredentials(ctx, credentials); err != nil {
+			if renewed, err = t.renewCredentials(ctx, x.credentials); err != nil {
 				return nil, t.Errors.Failed(operation, newFailure(x.Addr(), attempt, fmt.Errorf("%w: %w", x.Err(), err)))
 			}
 			if renewed {
@@ -231,6 +231,7 @@ func (t *Transport) openOnce(ctx context.Context, r messages.Request, w Window, 
 	if err != nil {
 		return nil, err
 	}
+	credentials = t.credentialsFor(credentials) // after the wait, because Config.Supply is called for each new connection
 	x := &Exchange{t: t, conn: c, ticket: c.NextTicket(), credentials: credentials, window: w, opened: time.Now(), arrived: make(chan struct{}, 1)}
 	x.renewable = t.Supply != nil && bytes.Equal(credentials, t.Credentials())
 	if err := c.Open(x.ticket, r, credentials, x); err != nil {

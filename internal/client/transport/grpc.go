@@ -43,7 +43,8 @@ func (t *Transport) bridgeDialer(dial dialFunc, to string, config *tls.Config) d
 // Protocol returns the properties of the protocol that the nodes speak.
 func (t *Transport) Protocol() *tcpext.Protocol { return tcpext.ProtocolOf(t.GRPC) }
 
-// AppendsToStreams reports whether the last node can append to several streams atomically, with checks.
+// AppendsToStreams reports whether the last node can append to several streams atomically, with checks. It is
+// false before the first connection.
 func (t *Transport) AppendsToStreams() bool { return t.hasSeveral.Load() }
 
 // token calls Config.Token for a bridge. The function may call Close, which must not wait for the bridge then.

@@ -33,7 +33,6 @@ func (s Session) Open(ctx context.Context, r messages.Request, w Window) (*Excha
 	if s.err != nil {
 		return nil, s.t.Errors.Failed("open "+r.Command().String(), Failure{Err: s.err})
 	}
-	s.credentials = s.t.credentialsFor(s.credentials)
 	return s.open(ctx, r, w)
 }
 
@@ -42,8 +41,12 @@ func (s Session) WithFilter(cannotFilter error, do func(serverFilters bool) erro
 	return s.t.WithFilter(cannotFilter, do)
 }
 
-// Connection returns a number that grows when the client loses its connection, and before it uses a new one.
+// Connection returns a number that grows when the client loses its connection, and before it uses a new one. It is 1
+// both before and during the first connection.
 func (s Session) Connection() int64 { return s.t.Connection() }
+
+// HasConnected is Transport.HasConnected.
+func (s Session) HasConnected() bool { return s.t.HasConnected() }
 
 // HasCredentialsOf reports whether both sessions override the credentials of their clients in the same way.
 func (s Session) HasCredentialsOf(other Session) bool {

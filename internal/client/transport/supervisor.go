@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -141,12 +142,17 @@ func (t *Transport) reconnect(ctx context.Context, waits backoff.BackOff) *conn.
 			err = t.probeAfterReconnect(ctx, c)
 		}
 		if err == nil {
-			t.reconnects.Add(1)
+			if t.HasConnected() {
+				t.reconnects.Add(1)
+			}
 			t.publish(c)
 			return c
 		}
 		if ctx.Err() != nil {
 			return nil
+		}
+		if t.HideAddr != nil && !t.HasConnected() {
+			err = cmp.Or(t.HideAddr(err), err)
 		}
 		t.markDisconnected(nil, err)
 		if t.pause(ctx, waits, begun) != nil {
@@ -173,7 +179,12 @@ func (t *Transport) publish(c *conn.Conn) {
 	default:
 	}
 	t.live.Store(nil) // a call that sees the new number must not use the previous connection
-	t.connection.Add(1)
+	// The first connection keeps the initial number. Otherwise work that began before it would see a reconnect, and
+	// would fail or start over although all its replies came from one server.
+	if t.HasConnected() {
+		t.connection.Add(1)
+	}
+	t.hasReached.Store(true)
 	t.queueDelayed()
 	for call := t.queue.first(); call != nil; call = t.queue.first() {
 		if !call.sendOn(c) {

@@ -47,6 +47,7 @@ type Transport struct {
 	greeting    int64              // bytes that the present connection received before its first call; for the supervisor only
 	reconnects  atomic.Int64
 	connection  atomic.Int64 // see Session.Connection
+	hasReached  atomic.Bool  // see HasConnected
 	hasCluster  atomic.Bool  // a reply has shown that the node belongs to a cluster
 	mayCut      atomic.Bool  // a gRPC node was older than 23.10; see describeServer
 	hasSeveral  atomic.Bool  // see AppendsToStreams
@@ -66,7 +67,7 @@ type Transport struct {
 type Phase int
 
 // The phases. A transport begins in the phase Connecting. Then Connected and Reconnecting alternate, until Close sets
-// Closed.
+// Closed. With Config.LazyConnect, Reconnecting comes first.
 const (
 	Connecting Phase = iota
 	Connected
@@ -100,18 +101,29 @@ func (s State) String() string {
 // connectTime is the timeout of Connect if its context has no deadline.
 const connectTime = 10 * time.Second
 
-// Connect returns a connected transport. It retries until ctx is done or an error is permanent.
+// errNotConnectedYet is State.Err of a lazy transport until its first attempt has ended.
+var errNotConnectedYet = errors.New("the first connection attempt has not finished")
+
+// Connect returns a connected transport. It retries until ctx is done or an error is permanent. With Config.LazyConnect,
+// it returns at once, and the transport is in the same state as after a lost connection.
 func Connect(ctx context.Context, cfg Config) (*Transport, error) {
 	t, err := newTransport(cfg)
 	if err != nil {
 		return nil, cfg.Errors.Failed("connect", Failure{Err: err})
 	}
-	first, err := t.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
 	supervised, stop := context.WithCancel(withWorker(ctx)) // ctx is for Connect only
 	t.stop, t.running = stop, supervised
+	if t.LazyConnect {
+		t.state = State{Phase: Reconnecting, Err: errNotConnectedYet}
+		t.streams.setDisconnected(true)
+		t.Workers.Go(func() { t.supervise(supervised, t.reconnect(supervised, t.Backoff())) })
+		return t, nil
+	}
+	first, err := t.connect(ctx)
+	if err != nil {
+		stop()
+		return nil, err
+	}
 	t.tookAppends.Store(first)
 	t.publish(first)
 	t.Workers.Go(func() { t.supervise(supervised, first) })
@@ -125,6 +137,7 @@ func newTransport(cfg Config) (*Transport, error) {
 		changed: make(chan struct{}),
 		delayed: make(map[*Call]*time.Timer),
 	}
+	t.connection.Store(1)
 	t.repeated.waiting = make(map[string][]*Write)
 	t.streams = &streams{t: t, queues: make(map[string]*streamQueue)}
 	t.members, _ = cfg.Resolver.(memberResolver)
@@ -156,11 +169,8 @@ func (t *Transport) connect(ctx context.Context) (*conn.Conn, error) {
 	var failures failures
 	for attempt := 1; ; attempt++ {
 		c, addr, err := t.dialNext(ctx)
-		if err == nil && (t.Authenticate || t.members != nil) {
-			err = t.probeAuth(ctx, c)
-			if t.authRefused = errors.Is(err, ErrNotAuthenticated); t.authRefused && !t.Authenticate {
-				err = nil // the first call returns it
-			}
+		if err == nil {
+			err = t.probeInConnect(ctx, c, attempt > 1)
 			if err != nil {
 				c.Close()
 				t.reportFailure(addr, false)
@@ -188,6 +198,10 @@ func (t *Transport) connect(ctx context.Context) (*conn.Conn, error) {
 		return nil, t.Errors.Failed("connect", Failure{Addr: t.Addr, Attempts: attempt, Err: failed})
 	}
 }
+
+// HasConnected reports whether the transport has ever had a connection. Until then, a lazy transport does not know the
+// features of the server, and may not have the credentials of Config.Supply.
+func (t *Transport) HasConnected() bool { return t.hasReached.Load() }
 
 // State returns the present state, and a channel that is closed when the state changes.
 func (t *Transport) State() (State, <-chan struct{}) {
@@ -253,7 +267,11 @@ func (t *Transport) logState(s State) {
 	if s.Phase == Reconnecting {
 		level = slog.LevelWarn
 	}
-	t.Logger.LogAttrs(t.running, level, "connection state", slog.String("target", t.Target), slog.String("state", s.String()))
+	attrs := []slog.Attr{slog.String("target", t.Target), slog.String("state", s.String())}
+	if !t.HasConnected() { // in a mistyped connection string, such as tcp://admin:1234, the address is the password
+		attrs = attrs[1:]
+	}
+	t.Logger.LogAttrs(t.running, level, "connection state", attrs...)
 }
 
 // errNoMoreWaits says that a backoff allows no further attempt.
