@@ -31,7 +31,7 @@ type Client struct {
 type Phase int
 
 // A client starts out Connecting, and [Connect] returns it once it is Connected. It then alternates between Connected
-// and Reconnecting until it is Closed.
+// and Reconnecting until it is Closed. With [WithLazyConnect], it is Reconnecting until its first connection.
 const (
 	Connecting   Phase = Phase(transport.Connecting)
 	Connected    Phase = Phase(transport.Connected)
@@ -59,17 +59,17 @@ func (s State) String() string {
 //
 // Connect retries until ctx is done, or for 10 seconds if ctx has no deadline, and then returns an error with the last
 // failure of each address. If retrying cannot help, for example because the port or the certificate is wrong, it fails
-// immediately with [ErrRefused].
+// immediately with [ErrRefused]. With [WithLazyConnect], it returns without waiting for a connection.
 //
 // Credentials are verified only if you pass [WithAuthenticate]. Otherwise, wrong credentials cause the first call to
 // fail with [ErrNotAuthenticated]. A server that has just started may not have loaded its users yet. Connect always
-// waits for that in a cluster, but for a single node only with WithAuthenticate.
+// waits for that in a cluster, and for a single node if its first attempt has failed or you pass WithAuthenticate.
 func Connect(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	t, err := ParseTarget(target)
 	if err != nil {
 		return nil, &OpError{Op: "connect", Err: err}
 	}
-	c, err := connect(ctx, t, opts)
+	c, err := connect(ctx, target, t, opts)
 	return c, hideUnknownHost(target, err)
 }
 
@@ -79,11 +79,11 @@ func ConnectTarget(ctx context.Context, t Target, opts ...Option) (*Client, erro
 	if err != nil {
 		return nil, &OpError{Op: "connect", Err: err}
 	}
-	c, err := connect(ctx, Target(valid), opts)
+	c, err := connect(ctx, valid.String(), Target(valid), opts)
 	return c, hideUnknownHost(valid.String(), err)
 }
 
-func connect(ctx context.Context, t Target, opts []Option) (*Client, error) {
+func connect(ctx context.Context, text string, t Target, opts []Option) (*Client, error) {
 	o, err := configure(t, opts)
 	if err == nil {
 		err = o.CheckLogin()
@@ -96,6 +96,7 @@ func connect(ctx context.Context, t Target, opts []Option) (*Client, error) {
 		c.anyNode = !*o.RequireLeader
 	}
 	o.FindStored = c.findStored
+	o.HideAddr = func(err error) error { return target.UnknownHost(text, err) }
 	begun := time.Now()
 	if c.transport, err = transport.Connect(ctx, o.Config); err != nil {
 		var failed *OpError
@@ -175,6 +176,12 @@ func (c *Client) Ping(ctx context.Context) error {
 // credentials.
 func (c *Client) Authenticate(ctx context.Context, opts ...CallOption) error {
 	o, err := c.callOptions(opts)
+	if err == nil && o.credentials == nil && c.transport.Supply != nil && !c.transport.HasConnected() {
+		// A lazy client gets its credentials while it connects, so wait for that as any call does.
+		if _, err := c.exec(ctx, "authenticate", transport.Probe{}, o); err != nil {
+			return err
+		}
+	}
 	if err == nil && o.credentials == nil && c.transport.Credentials() == nil && c.transport.Token == nil {
 		err = argument("no credentials to check: use WithCredentials for the client, or As for one call")
 	}
