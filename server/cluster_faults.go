@@ -2,6 +2,8 @@ package server
 
 import (
 	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/internal/base/testhook"
 )
 
 // GossipRewriter changes a node's response to GET /gossip. It receives the JSON document and returns the one to send,
@@ -73,6 +75,14 @@ func (c *Cluster) Partition(ids ...int) error {
 	}
 	w.Cut(ids...)
 	return nil
+}
+
+func init() {
+	testhook.KeepOldLeader = func(cluster any) {
+		c := cluster.(*Cluster)
+		c.lock().KeepOldLeader()
+		c.unlock()
+	}
 }
 
 // Heal removes all partitions.

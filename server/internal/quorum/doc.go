@@ -48,6 +48,7 @@
 //	any -> PreReplica -> CatchingUp (-> Clone) -> Slave  another node was elected
 //	Master -> Unknown                                    no majority for quorumGrace, a leader of a later epoch, or it resigns
 //	Slave -> Unknown                                     the leader is down, and there is no majority for quorumGrace
+//	Slave -> PreReplica                                  the same, after KeepOldLeader
 //
 // A Slave whose leader is down remains a Slave and keeps naming that leader until the next election is over. A Slave
 // can also miss an election while its old leader is still alive as a replica. The new leader then informs it after

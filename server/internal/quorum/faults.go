@@ -169,7 +169,11 @@ func (n *node) checkMajority() {
 	since := n.world.now
 	n.noMajoritySince = since
 	n.after(quorumGrace, func() {
-		if n.noMajoritySince.Equal(since) && (n.leads || n.leaderGone) {
+		switch {
+		case !n.noMajoritySince.Equal(since):
+		case n.leaderGone && n.world.keepOldLeader && !n.readOnly:
+			n.become(PreReplica)
+		case n.leads || n.leaderGone:
 			n.stepDown()
 		}
 	})

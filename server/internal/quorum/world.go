@@ -28,6 +28,7 @@ type World struct {
 	size           int // the number of voting nodes
 	nodes          []*node
 	onlyCommitted  bool // see PublishOnlyCommitted
+	keepOldLeader  bool // see KeepOldLeader
 	events         eventHeap
 	order          uint64
 	publishedAlone []*Entry // entries that were published without a majority
@@ -112,6 +113,10 @@ func New(size int, seed uint64, now time.Time, host Host) *World {
 // PublishOnlyCommitted makes leaders keep their uncommitted entries to themselves when they step down, as real servers do
 // from 20.6 on. By default they publish them, see Status.Exposed.
 func (w *World) PublishOnlyCommitted() { w.onlyCommitted = true }
+
+// KeepOldLeader makes a follower or clone that has lost its leader and the majority wait for that leader as a PreReplica,
+// as real servers do. By default it becomes Unknown. A read-only replica forgets its leader on real servers too.
+func (w *World) KeepOldLeader() { w.keepOldLeader = true }
 
 // Add adds a node, which is down, and returns its number. It does not vote: it is a clone or a read-only replica.
 func (w *World) Add(readOnly bool) int {
