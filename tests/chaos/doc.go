@@ -22,6 +22,9 @@
 //
 // The tests in proxy_test.go put a gRPC proxy in front of the server, which refuses, ends and silences calls at random.
 //
+// The tests in network_test.go run clients of each node preference over TCP and gRPC, while a node is cut off from its
+// peers, the network is slow, or an address passes to another cluster. The seed selects the dialect, times and speeds.
+//
 // Other tests need no seed, because they try all faults of a kind. TestCutEverywhere breaks the connection once at
 // each frame boundary and at three places inside each frame. TestAmbiguousAppends and TestAmbiguousChanges list the
 // faults that can hit a write, and the result that the caller must get. The package followers, in the directory below,
