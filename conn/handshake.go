@@ -84,7 +84,7 @@ func connect(ctx context.Context, cfg Config) (net.Conn, error) {
 	if err != nil || cfg.TLS == nil {
 		return nc, err
 	}
-	tc := tls.Client(nc, tlsConfig(cfg))
+	tc := tls.Client(&tlsSocket{Conn: nc}, tlsConfig(cfg))
 	if err := tc.HandshakeContext(ctx); err != nil {
 		_ = nc.Close()
 		return nil, tlsError(err, tlsConfig(cfg).ServerName)

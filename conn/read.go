@@ -19,7 +19,7 @@ const readBuffer = 128 << 10
 // and End for a lost connection, so each waiter gets its calls in order. The clock loop calls End after a timeout, when
 // it has removed the waiter from the table.
 func (c *Conn) readLoop() {
-	r := messages.NewReader(timedReader{c}, readBuffer)
+	r := messages.NewReader(newTimedReader(c), readBuffer)
 	var received batch
 	for {
 		received.n = 0
@@ -91,21 +91,6 @@ func readCause(err error) error {
 		return errors.New("closed by the client")
 	}
 	return withoutAddresses(err)
-}
-
-// timedReader reads the socket and notes when bytes arrived. Any byte shows that the server is alive, even without a
-// whole frame.
-type timedReader struct{ c *Conn }
-
-func (h timedReader) Read(b []byte) (int, error) {
-	h.c.readTurns.Add(1)
-	n, err := h.c.nc.Read(b)
-	h.c.readTurns.Add(1)
-	if n > 0 {
-		h.c.received.Add(int64(n))
-		h.c.lastRead.Store(int64(h.c.now()))
-	}
-	return n, err
 }
 
 // batchSize is the largest number of frames that are handled together, so that their waiters are found with one lock.
