@@ -116,6 +116,7 @@ func (r *networkRun) connectAll(role cluster.Preference) (node int) {
 	default:
 		node = r.nodes.Followers()[r.random.IntN(2)]
 	}
+	r.t.Logf("node %d has the role %v", node, role)
 	connect := func(p cluster.Preference) *networkClient {
 		isAllowed := p == role || p == cluster.Random
 		for attempt := 0; ; attempt++ {
@@ -144,6 +145,8 @@ func (r *networkRun) passAddresses(ids ...int) {
 		network.instead[fmt.Sprintf("127.0.0.1:11%d0", i)] = strings.TrimPrefix(r.nodes.Cluster.NodeURL(id), "tcp://")
 		network.instead[fmt.Sprintf("127.0.0.1:21%d0", i)] = r.httpAddr(id)
 	}
+	// Until our nodes notice the loss, their own gossip recommends these addresses, and clients trust it.
+	time.Sleep(time.Second)
 	cfg := server.Config{Dialect: r.dialect, TCP: "127.0.0.1:1100", HTTP: "127.0.0.1:2100"}
 	r.other = eventstoretest.Cluster(r.t, 3, eventstoretest.OnNetwork(network), eventstoretest.WithServer(cfg))
 	require.Equal(r.t, r.nodes.NodeURL(ids[0]), r.other.NodeURL(0))

@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/base/testhook"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
@@ -138,7 +139,11 @@ func TestNoClientOfAHealthyClusterChangesItsNode(t *testing.T) {
 		for _, p := range preferences {
 			clients = append(clients, r.connect(p))
 		}
-		time.Sleep(time.Hour)
+		idle := time.Hour
+		if overgrpc.Embedded() { // an hour takes three seconds
+			idle = testenv.ByLane(5*time.Minute, time.Hour)
+		}
+		time.Sleep(idle)
 		r.requireNoReconnect(clients)
 	})
 }
