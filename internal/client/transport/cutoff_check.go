@@ -3,8 +3,10 @@ package transport
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
+	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
@@ -23,6 +25,7 @@ const (
 // cutOffJudge is a resolver such as *cluster.Gossip.
 type cutOffJudge interface {
 	IsCutOff(ctx context.Context, addr string) bool
+	Members(ctx context.Context) ([]cluster.Member, error)
 }
 
 // leaveIfCutOff tells the supervisor to look for another node if that of the connection has lost its cluster.
@@ -38,4 +41,29 @@ func (t *Transport) leaveIfCutOff(ctx context.Context, c *conn.Conn) {
 	t.Logger.LogAttrs(ctx, slog.LevelWarn, "the node has lost its cluster, so the client looks for another one", slog.String("addr", c.Addr()))
 	t.reportFailure(c.Addr(), false) // its own gossip may still recommend it
 	t.postHint(hint{})
+}
+
+// dropFormerLeader closes a connection to the address in a redirect, and returns nil, if the cluster's member at that address is
+// dead. A follower that is cut off names its old leader long after that has gone, so the server that answers there now may lead
+// another cluster. c may be nil.
+func (t *Transport) dropFormerLeader(ctx context.Context, c *conn.Conn) *conn.Conn {
+	gossip, canJudge := t.members.(cutOffJudge)
+	if c == nil || !canJudge {
+		return c
+	}
+	limited, cancel := context.WithTimeout(ctx, t.GossipTimeout)
+	defer cancel()
+	members, _ := gossip.Members(limited) // without gossip, the redirect is the only way to the leader
+	isDead := slices.ContainsFunc(members, func(m cluster.Member) bool {
+		return !m.Alive && slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, c.Addr())
+	})
+	if isDead { // the reply may have come from that follower, which takes all others for dead
+		leader, _ := t.members.Leader(ctx)
+		isDead = leader != c.Addr()
+	}
+	if isDead || ctx.Err() != nil {
+		c.Close()
+		return nil
+	}
+	return c
 }

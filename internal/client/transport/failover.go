@@ -146,7 +146,7 @@ func (t *Transport) dialHintOr(ctx context.Context, h hint, other func(ctx conte
 			var err error
 			c, err = t.dialAdvertised(ctx, h.addr).report()
 			if err == nil {
-				c = t.dropNonLeader(ctx, c, h)
+				c = t.dropFormerLeader(ctx, t.dropNonLeader(ctx, c, h))
 			} else if ctx.Err() == nil {
 				t.reportFailure(h.addr, false)
 			}
