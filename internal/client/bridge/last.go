@@ -15,10 +15,10 @@ import (
 // with -1 they would write to a deleted stream, or wait for events that never come.
 
 // findStream calls read, which reports whether it has found a stream. If not, findStream returns the last number of the
-// stream, which is -1 if it has never had an event.
+// stream, which is -1 if it has never had an event, or if the client does not need it.
 func (r *request) findStream(ctx context.Context, stream string, read func() (bool, error)) (found bool, last int64, err error) {
 	found, err = read()
-	if found || err != nil || strings.HasPrefix(stream, streammeta.Prefix) { // nobody can delete metadata
+	if found || err != nil || r.part.OmitLast || strings.HasPrefix(stream, streammeta.Prefix) { // nobody can delete metadata
 		return found, -1, err
 	}
 	var certain bool

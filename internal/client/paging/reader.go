@@ -196,6 +196,7 @@ func (r *Reader) newRequest(at Place, p plan, left int64) *request {
 		}
 		q.paged.Request = m
 		q.paged.Part = tcpext.Part{Cursor: r.cursor, Ahead: ahead, AnySize: !q.isChosen, Continues: r.hasBegun || r.query.Continues}
+		q.paged.OmitLast = !r.query.ToEnd // only a Pager returns that number, and ReadPage, which sends no Part
 		m = &q.paged
 	}
 	q.call = r.shared.t.Begin(m, r.query.Credentials)

@@ -16,6 +16,7 @@ const (
 	fieldAhead     = 1002
 	fieldAnySize   = 1003
 	fieldContinues = 1004
+	fieldOmitLast  = 1005
 )
 
 // PageRequest is a request for a page that is part of a longer read.
@@ -30,6 +31,7 @@ type Part struct {
 	Ahead     int64 // how many events a new call may read after the page
 	AnySize   bool  // the count of the request is only an upper limit, because the caller has not chosen it
 	Continues bool  // the read has had earlier pages, so this one must come from the same node
+	OmitLast  bool  // the caller does not need the last number of a stream that is not found, which costs another call
 }
 
 // AppendTo implements messages.Request.
@@ -40,6 +42,9 @@ func (m *PageRequest) AppendTo(b []byte) ([]byte, error) {
 	}
 	if m.Continues {
 		b = wire.AppendNumber(b, fieldContinues, 1)
+	}
+	if m.OmitLast {
+		b = wire.AppendNumber(b, fieldOmitLast, 1)
 	}
 	return wire.AppendNumber(wire.AppendNumber(b, fieldCursor, m.Cursor), fieldAhead, m.Ahead), err
 }
@@ -61,6 +66,8 @@ func ParsePart(body []byte) (p Part, ok bool) {
 			p.AnySize = true
 		case f.Is(fieldContinues, wire.Varint):
 			p.Continues = true
+		case f.Is(fieldOmitLast, wire.Varint):
+			p.OmitLast = true
 		}
 	}
 	return p, ok
