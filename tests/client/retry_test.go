@@ -37,8 +37,8 @@ func play(t *testing.T, serve func(p *scripted.Peer), test func(t *testing.T, c 
 	})
 }
 
-// alive replies to heartbeats, and calls f for all other frames. It returns when the client closes the connection or f
-// returns false.
+// alive replies to heartbeats, ignores the client's replies to them, and calls f for all other frames. It returns when the
+// client closes the connection or f returns false.
 func alive(p *scripted.Peer, f func(messages.Frame) bool) {
 	for {
 		frame, err := p.Reader.Next()
@@ -50,7 +50,12 @@ func alive(p *scripted.Peer, f func(messages.Frame) bool) {
 			if _, err := p.Conn.Write(b); err != nil {
 				return // the client has closed the connection
 			}
-		} else if !f(frame) {
+			continue
+		}
+		if frame.Command == messages.HeartbeatResponse {
+			continue
+		}
+		if !f(frame) {
 			return
 		}
 	}
