@@ -23,6 +23,7 @@ import (
 type Client struct {
 	transport *transport.Transport
 	paging    *paging.Shared
+	positions *positionChecks
 	hooks     *hooks
 	anyNode   bool // any node may handle calls without the option RequireLeader
 }
@@ -95,6 +96,7 @@ func connect(ctx context.Context, t Target, opts []Option) (*Client, error) {
 	if o.RequireLeader != nil {
 		c.anyNode = !*o.RequireLeader
 	}
+	c.positions = &positionChecks{entries: make(map[positionKey]*positionCheck)}
 	o.FindStored = c.findStored
 	begun := time.Now()
 	if c.transport, err = transport.Connect(ctx, o.Config); err != nil {

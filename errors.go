@@ -70,6 +70,7 @@ var (
 	// ErrNotAuthenticated means that the server rejected the password, token or user certificate.
 	ErrNotAuthenticated = transport.ErrNotAuthenticated
 	// ErrNotReady means that the server is not accepting requests because it or its cluster is starting or stopping.
+	// A read of [AllStreams] from [End] can also fail with it while the server begins a new chunk of its log.
 	ErrNotReady = transport.ErrNotReady
 	// ErrBusy means that the server is overloaded.
 	ErrBusy = transport.ErrBusy

@@ -166,42 +166,6 @@ func (h historyCheck) readStream(ctx context.Context, at Checkpoint, opts []Read
 	return page, err
 }
 
-// Most servers report a position in the middle of a record in the same way as a temporary failure, and with messages that
-// differ between versions. So a position is invalid if it is refused so many times while both ends of the log can be
-// read. The start counts because a server may keep its old records in an archive.
-const (
-	refusals     = 5
-	refusalPause = 150 * time.Millisecond
-)
-
-// readAll reads the first record of AllStreams at or after a checkpoint. If the position is invalid, the error matches
-// ErrHistoryChanged.
-func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOption) (Page, error) {
-	for attempt := 1; ; attempt++ {
-		page, refusal := h.c.ReadPage(ctx, AllStreams, at, 1, opts...)
-		var reply *ServerError
-		if !errors.As(refusal, &reply) {
-			return page, refusal
-		}
-		last, err := h.c.ReadEvent(ctx, AllStreams, End, opts...)
-		if err != nil {
-			return page, refusal
-		}
-		if order, _ := last.Checkpoint().Compare(at); order < 0 {
-			return Page{}, nil
-		}
-		if _, err := h.c.ReadPage(ctx, AllStreams, Start, 1, opts...); err != nil {
-			return page, refusal
-		}
-		if attempt == refusals { // without %w, because readers retry a ServerError
-			return page, fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, reply.Message)
-		}
-		if err := pause.For(ctx, refusalPause); err != nil {
-			return page, err
-		}
-	}
-}
-
 // confirm returns the connection on which the server has confirmed that a read may continue after a mark.
 func (h historyCheck) confirm(ctx context.Context, m recordMark) (connection int64, err error) {
 	for waited := time.Duration(0); ; {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/client/paging"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -185,6 +186,23 @@ func (r *pageReader) fetchAllOnce(ctx context.Context, at paging.Place, left int
 	return nil
 }
 
+// readAllInvalidPosition is a result of servers from 24.2 on, for which older ones send messages.ReadAllError.
+const readAllInvalidPosition messages.ReadAllResult = 5
+
+// refusalError returns the error for a page that the server could not read.
+//
+// The end of the log is always a valid place, but a server refuses it between completing one chunk of its log and creating the
+// next. So that error is Retryable, unless the request itself is the cause.
+func (r *pageReader) refusalError(at paging.Place, message string) error {
+	err := &ServerError{Command: messages.ReadAllEventsForward, Message: message}
+	isFromEnd := at.Commit < 0
+	isPermanent := r.readsIndex() || servertext.RefusesPattern(message) || servertext.RefusesPageSize(message)
+	if !isFromEnd || isPermanent {
+		return err
+	}
+	return fmt.Errorf("%w to read the end of its log: %w", ErrNotReady, err)
+}
+
 // openAllPage decodes the reply to the request for the page at a place.
 func (r *pageReader) openAllPage(at paging.Place) error {
 	page, from, backward := &r.memory.log, Position{Commit: at.Commit, Prepare: at.Prepare}, at.Backward
@@ -199,8 +217,8 @@ func (r *pageReader) openAllPage(at paging.Place) error {
 		}
 		return fmt.Errorf("%w to %s or, on servers up to 5.0, to an event that a link in this page points to; in the second case, read with RawLinks",
 			ErrAccessDenied, AllStreams)
-	case messages.ReadAllError:
-		return &ServerError{Command: messages.ReadAllEventsForward, Message: page.Error}
+	case messages.ReadAllError, readAllInvalidPosition:
+		return r.refusalError(at, page.Error)
 	default:
 		return fmt.Errorf("%w: result %s %s", ErrProtocol, page.Result, page.Error)
 	}

@@ -43,6 +43,9 @@ const PatternRefused = "the filter's regular expression "
 // RefusesPattern reports whether the embedded server has given up on a regular expression, so that a retry would fail too.
 func RefusesPattern(text string) bool { return strings.Contains(text, PatternRefused) }
 
+// RefusesPageSize reports whether the embedded server or the gateway has refused a page because it is too large.
+func RefusesPageSize(text string) bool { return strings.Contains(text, "do not fit a frame") }
+
 // Messages of gRPC statuses.
 
 // IsUnhandledException reports whether a node has failed unexpectedly, which also happens while it shuts down. Recorded
