@@ -31,11 +31,11 @@ func record(n int) []byte {
 	return r.AppendTo(nil)
 }
 
-// wantJoin receives the request to join. It skips the request of a dropped client to leave.
+// wantJoin receives the request to join. It skips the request of a dropped client to leave, and replies to heartbeats.
 func wantJoin(tb testing.TB, p *scripted.Peer) messages.ID {
 	tb.Helper()
 	f := p.Next()
-	for f.Command == messages.UnsubscribeFromStream {
+	for f.Command == messages.UnsubscribeFromStream || f.Command == messages.HeartbeatResponse {
 		f = p.Next()
 	}
 	if f.Command != messages.ConnectToPersistentSubscription {

@@ -92,6 +92,9 @@ func costly(spend func(time.Duration)) func(p *scripted.Peer) {
 		p.Reader = messages.NewReader(p.Conn, 512<<10) // a batch fits
 		for {
 			f, err := p.Reader.Next()
+			if err == nil && f.Command == messages.HeartbeatResponse {
+				continue
+			}
 			begun := time.Now()
 			if err != nil || f.Command != messages.WriteEvents || m.Decode(f.Body, &names) != nil {
 				return

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -41,6 +42,16 @@ func TestALargeEventArrivesOverASlowLink(t *testing.T) {
 				e, err = c.LastEvent(ctx, "s")
 				require.NoError(t, err)
 				require.Len(t, e.Event.Data, size)
+
+				settings := persistent.DefaultSettings()
+				settings.MessageTimeout = 2 * time.Minute
+				worker, err := persistent.CreateAndJoin(ctx, c, persistent.Config{Stream: "s", Group: "g"}, settings)
+				require.NoError(t, err)
+				defer func() { _ = worker.Close() }()
+				m, err := worker.Recv(ctx)
+				require.NoError(t, err)
+				require.Len(t, m.Event.Data, size)
+				require.Zero(t, m.Retries)
 				require.Zero(t, c.Stats().Reconnects)
 			})
 		})

@@ -1,6 +1,7 @@
 package bridge_test
 
 import (
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -17,14 +18,16 @@ func TestOnlyReadsThatReturnTheLastNumberAskForIt(t *testing.T) {
 		require.NoError(t, err)
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p)
+		var calls atomic.Int64
+		p.OnCall(func(*grpcproxy.Call) { calls.Add(1) })
 		for stream, last := range map[string]int64{"missing": -1, "deleted": 2} {
-			before := len(p.Calls())
+			calls.Store(0)
 			var failure error
 			for _, err := range c.ReadStream(t.Context(), stream, es.Start) {
 				failure = err
 			}
 			require.ErrorIs(t, failure, es.ErrStreamNotFound)
-			require.Len(t, p.Calls(), before+1)
+			require.EqualValues(t, 1, calls.Load())
 
 			page, err := c.ReadPage(t.Context(), stream, es.Start, 1)
 			require.ErrorIs(t, err, es.ErrStreamNotFound)

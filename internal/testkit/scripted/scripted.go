@@ -94,10 +94,14 @@ func (p *Peer) Next() messages.Frame {
 	return f
 }
 
-// Want returns the next frame, and fails the test if it has another command.
+// Want returns the next frame, and fails the test if it has another command. Like a server, it skips the replies to
+// heartbeats that a client sends without being asked.
 func (p *Peer) Want(c messages.Command) messages.Frame {
 	p.tb.Helper()
 	f := p.Next()
+	for f.Command == messages.HeartbeatResponse && f.Command != c {
+		f = p.Next()
+	}
 	if f.Command != c {
 		p.tb.Errorf("connection %d: the client sent %s, want %s", p.Number, f.Command, c)
 	}
