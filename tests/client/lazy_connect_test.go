@@ -68,7 +68,9 @@ func TestALazyClientWaitsForItsCredentialsAndItsServer(t *testing.T) {
 		for i := range 5 {
 			appends.Go(func() {
 				written, err := c.Append(t.Context(), "$for-admins", eventstore.Any, numbered(1))
-				assert.NoError(t, err)
+				if err != nil {
+					t.Error(err)
+				}
 				assert.EqualValues(t, i, written.Last)
 			})
 			synctest.Wait()
