@@ -30,6 +30,9 @@ import (
 // as a rule.
 const shortWait = time.Second
 
+// shortestTurn is less than an instance that is stuck or cannot keep up works before it offers the lease.
+const shortestTurn = 25 * time.Second
+
 // Work is what the runner does.
 type Work struct {
 	// Follow works until its context ends or an error occurs. Its store is the lease.
@@ -50,7 +53,7 @@ type Holder struct {
 
 	hadLease  bool      // it has acquired the lease before, in any call of Run
 	hasWaited bool      // it was a standby in this call of Run
-	gaveWay   time.Time // when it last offered the lease after working; zero if it never has, or has passed since
+	gaveWay   time.Time // when it last offered the lease after working; zero if it has no reason to pass
 
 	mu         sync.Mutex // guards the fields below
 	loan       *loan      // nil while Run does not have the lease
@@ -115,8 +118,11 @@ func (h *Holder) hold(ctx context.Context) error {
 	}
 	if time.Since(began) > shortWait && time.Since(h.gaveWay) < timing.Turn {
 		// This instance has just had its turn, and the wait suggests that a second one has had one too. So it passes, in case a third
-		// has not tried yet. It passes only once, because a slow store causes the same wait, and then nobody would work.
-		h.gaveWay = time.Time{}
+		// has not tried yet. A wait that is too short for a turn may come from a slow store, and would then repeat while nobody
+		// works. So after such a wait it passes only once.
+		if time.Since(began) < shortestTurn {
+			h.gaveWay = time.Time{}
+		}
 		release(ctx, lease)
 		return errkind.ErrGiveWay
 	}
