@@ -16,12 +16,12 @@ const earlyReplyInterval = 500 * time.Millisecond
 // uses it.
 type timedReader struct {
 	c          *Conn
-	sent       int64         // Conn.sent at quietSince, including an early reply that was only queued
+	writes     int64         // Conn.writes at quietSince, including that of an early reply that was only queued
 	quietSince time.Duration // the last early reply, or the first arrival after the client has sent something else
 }
 
 func newTimedReader(c *Conn) *timedReader {
-	r := &timedReader{c: c, sent: -1}
+	r := &timedReader{c: c, writes: -1}
 	if secure, ok := c.nc.(*tls.Conn); ok {
 		if socket, ok := secure.NetConn().(*tlsSocket); ok {
 			socket.reader = r
@@ -48,17 +48,16 @@ func (r *timedReader) Read(b []byte) (int, error) {
 // early. Unlike a HeartbeatRequest, that adds nothing to what the server has to send.
 func (r *timedReader) noteArrival() {
 	c := r.c
-	now, sent := c.now(), c.sent.Load()
+	now, writes := c.now(), c.writes.Load()
 	c.lastRead.Store(int64(now))
 	switch {
-	case sent > r.sent:
-		r.sent, r.quietSince = sent, now
+	case writes > r.writes:
+		r.writes, r.quietSince = writes, now
 	case now-r.quietSince >= earlyReplyInterval:
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		before := len(c.out.priority)
 		c.out.appendPriority(messages.HeartbeatResponse, c.table.id(c.NextTicket()))
-		r.sent, r.quietSince = sent+int64(len(c.out.priority)-before), now
+		r.writes, r.quietSince = writes+1, now
 	}
 }
 

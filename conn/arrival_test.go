@@ -2,6 +2,7 @@ package conn_test
 
 import (
 	"bytes"
+	"context"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
@@ -94,4 +95,42 @@ func TestDataThatArrivesSlowlyKeepsTheConnection(t *testing.T) {
 			})
 		})
 	}
+}
+
+// lateWriter returns from each write only after its reply has arrived, as on a busy machine.
+type lateWriter struct{ net.Conn }
+
+func (w lateWriter) Write(b []byte) (int, error) {
+	defer time.Sleep(time.Millisecond)
+	return w.Conn.Write(b)
+}
+
+func TestAnIdleClientSendsNoEarlyReplies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const heartbeats = 5
+		var sent []messages.Command
+		done := make(chan struct{})
+		network := scripted.Listen(t, scripted.Identified(func(p *scripted.Peer) {
+			for len(sent) < heartbeats {
+				f := p.Next()
+				sent = append(sent, f.Command)
+				if len(sent) == 1 {
+					time.Sleep(2 * time.Millisecond) // this write alone returns in time
+				}
+				p.Send(messages.HeartbeatResponse, f.ID, "")
+			}
+			close(done)
+			scripted.Drain(p)
+		}))
+		cfg := dialer(network)
+		cfg.Dial = func(ctx context.Context, kind, addr string) (net.Conn, error) {
+			nc, err := network.Dial(ctx, kind, addr)
+			return lateWriter{nc}, err
+		}
+		c, err := conn.Dial(t.Context(), cfg)
+		require.NoError(t, err)
+		defer c.Close()
+		<-done
+		require.Equal(t, slices.Repeat([]messages.Command{messages.HeartbeatRequest}, heartbeats), sent)
+	})
 }

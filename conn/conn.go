@@ -94,6 +94,7 @@ type Conn struct {
 	lateFrames atomic.Int64  // frames whose request had ended
 
 	written          atomic.Int64          // how many of the bytes that outbox.total counts are written
+	writes           atomic.Int64          // how many writes have begun. A reply can arrive before its write has returned
 	writeStarted     atomic.Int64          // when the present write began; 0 when there is none
 	lastChunk        atomic.Int64          // when a write of a whole writeChunk last ended
 	heartbeatWritten atomic.Int64          // when a HeartbeatRequest was last written

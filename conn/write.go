@@ -158,6 +158,7 @@ func (c *Conn) Flush() {
 	o.frames, o.spare = o.spare, nil
 	o.busy, o.sendTime = true, 0
 	c.mu.Unlock()
+	c.writes.Add(1)
 	n := c.direct.write(frames)
 	c.sent.Add(int64(n))
 	c.written.Add(int64(n))
@@ -191,6 +192,7 @@ func (c *Conn) write(b []byte, written *atomic.Int64) bool {
 	for len(b) > 0 {
 		n := min(len(b), writeChunk)
 		c.writeStarted.Store(int64(c.now()))
+		c.writes.Add(1)
 		sent, err := c.nc.Write(b[:n])
 		c.sent.Add(int64(sent))
 		if err != nil {

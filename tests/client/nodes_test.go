@@ -263,6 +263,9 @@ func (p *nodes) newReply(n *playedNode, l *playedConn, f messages.Frame) message
 			return n.says()
 		}
 	}
+	if f.Command == messages.HeartbeatResponse {
+		return nil
+	}
 	refused := n.unknown && len(f.Login) > 0
 	if !refused {
 		if reply, ok := p.follow(l, n, f); ok {
