@@ -276,6 +276,33 @@ func TestAnInvalidPositionWithoutAnIDIsNotRetriedForever(t *testing.T) {
 	}
 }
 
+func TestChecksOfAnInvalidPositionWithoutAnIDShareTheirReads(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 1)
+		last, err := c.LastEvent(t.Context(), eventstore.AllStreams)
+		require.NoError(t, err)
+		write(t, c, 1, 5)
+		cfg := sources["all"]
+		cfg.Store = listener.MemoryStore()
+		inside := eventstore.Position{Commit: last.Position.Commit + 9, Prepare: last.Position.Commit + 9}
+		require.NoError(t, cfg.Store.Save(t.Context(), "l", eventstore.AfterPosition(inside)))
+		var reads atomic.Int64
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			var m messages.AllRead
+			if f.Command == messages.ReadAllEventsForward && m.Decode(f.Body) == nil && m.Commit == inside.Commit {
+				reads.Add(1)
+			}
+			return eventstoretest.Pass
+		})
+		l := newOfKind(t, "plain", c, cfg, succeed)
+		for range 10 {
+			require.ErrorIs(t, l.Check(t.Context(), time.Minute), eventstore.ErrHistoryChanged)
+			time.Sleep(5 * time.Second)
+		}
+		require.EqualValues(t, 5, reads.Load())
+	})
+}
+
 func TestRemovedEventsAreNoChangedHistory(t *testing.T) {
 	removals := map[string]func(ctx context.Context, c *eventstore.Client, stream string) error{
 		"truncated": func(ctx context.Context, c *eventstore.Client, stream string) error {

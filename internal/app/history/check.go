@@ -49,8 +49,8 @@ func (s Stream) Check(ctx context.Context, m Mark) (Verdict, error) {
 
 func (s Stream) checker() Checker { return s.Client.Pager(s.Name, 0, s.options()...).(Checker) }
 
-// CheckPosition explains a failed read of $all. It returns eventstore.ErrHistoryChanged if no record begins at the
-// checkpoint, and otherwise nil.
+// CheckPosition returns eventstore.ErrHistoryChanged if no record of $all begins at a checkpoint, and otherwise nil. Unlike
+// reads, all checks of one position share the server's refusals.
 func (s Stream) CheckPosition(ctx context.Context, from eventstore.Checkpoint) error {
 	if p, ok := from.Position(); ok {
 		verdict, err := s.checker().Check(bookkeeping.Mark(ctx), Mark{At: eventstore.AtPosition(p)})

@@ -148,6 +148,12 @@ func (f *finder) verifyNew(ctx context.Context, model *progress.Model, known *me
 // verify returns an error if a checkpoint is from before a restore. It waits for a follower that lags.
 func (f *finder) verify(ctx context.Context, at history.Point) error {
 	stream := f.cfg.History(f.cfg.Stream)
+	if at.Mark.IsZero() { // otherwise the search would read at an invalid position in each call, which can harm a server
+		err := stream.CheckPosition(ctx, at.Checkpoint)
+		if err != nil {
+			return errkind.Changed(err, f.cfg.Name)
+		}
+	}
 	waits := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
 	for began := time.Now(); ; {
 		verdict, err := stream.Check(ctx, at.Mark)
