@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/cli/gateway/foreign"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
@@ -24,8 +26,14 @@ const (
 // nodes finds the node for each new client.
 type nodes struct {
 	options target.Options
-	gossip  *cluster.Gossip        // nil if the target is a single node
-	leader  atomic.Pointer[string] // the leader that a single node has named, or nil
+	gossip  *cluster.Gossip          // nil if the target is a single node
+	leader  atomic.Pointer[redirect] // the last one of a single node, or nil
+}
+
+// redirect is the leader that a node has named.
+type redirect struct {
+	addr      string
+	instances []uuid.UUID // of that node's cluster. The address can pass to a server of another one, which does not list them
 }
 
 func newNodes(cfg *Config) (*nodes, error) {
@@ -70,9 +78,9 @@ func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, a
 	if named := n.leader.Load(); named != nil {
 		limited, cancel := context.WithTimeout(ctx, n.options.Timeout/4)
 		defer cancel()
-		b, err = n.dialAddr(limited, *named, log)
+		b, err = n.dialAddr(limited, named.addr, named.instances, log)
 		if err == nil || ctx.Err() != nil {
-			return b, *named, err
+			return b, named.addr, err
 		}
 		n.leader.CompareAndSwap(named, nil)
 		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot reach the advertised leader; falling back to the connection string", slog.Any("err", err))
@@ -80,18 +88,18 @@ func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, a
 	if addr, err = n.options.Resolver.Resolve(ctx); err != nil {
 		return nil, "", err
 	}
-	b, err = n.dialAddr(ctx, addr, log)
+	b, err = n.dialAddr(ctx, addr, nil, log)
 	if err != nil && ctx.Err() == nil && n.gossip != nil {
 		n.gossip.Failed(addr, false)
 	}
 	return b, addr, err
 }
 
-func (n *nodes) dialAddr(ctx context.Context, addr string, log *slog.Logger) (*bridge.Bridge, error) {
+func (n *nodes) dialAddr(ctx context.Context, addr string, instances []uuid.UUID, log *slog.Logger) (*bridge.Bridge, error) {
 	o := &n.options
 	cfg := bridge.Config{
 		Addr: addr, Dial: o.Dial, TLS: o.TLS, Timeout: o.Timeout, PingInterval: o.HeartbeatInterval, PingTimeout: o.HeartbeatTimeout,
-		MaxCalls: maxCalls, CallBuffer: callBuffer, Foreign: foreign.New(o.Timeout, maxCalls, log),
+		Instances: instances, MaxCalls: maxCalls, CallBuffer: callBuffer, Foreign: foreign.New(o.Timeout, maxCalls, log),
 	}
 	if o.LoadTLS != nil {
 		cfg.TLS = o.LoadTLS()
@@ -103,12 +111,12 @@ func (n *nodes) dialAddr(ctx context.Context, addr string, log *slog.Logger) (*b
 	return b, nil
 }
 
-// notLeader records that a node does not lead. leader is the one that it has named, or "".
-func (n *nodes) notLeader(addr, leader string) {
+// notLeader records that a node does not lead. The address of the leader is "" if the node has named none.
+func (n *nodes) notLeader(addr string, leader redirect) {
 	switch {
 	case n.gossip != nil:
 		n.gossip.Failed(addr, true)
-	case leader == "":
+	case leader.addr == "":
 		n.leader.Store(nil)
 	default:
 		n.leader.Store(&leader)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
@@ -46,6 +47,35 @@ func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
 			w.logged("cannot reach the advertised leader")
 		})
 	}
+}
+
+func TestTheGatewayDoesNotFollowAnOldRedirectToAnotherCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{T: t, network: memnet.New()}
+		w.startServer() // the other cluster
+		nodes := w.startCluster()
+		first, _ := nodes.Leader()
+		firstAddr := hostOf(nodes, first)
+		var isReused atomic.Bool
+		w.startGateway(Config{
+			Target: "kurrentdb://" + hostOf(nodes, (first+1)%3) + "?tls=false",
+			Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if addr == firstAddr && isReused.Load() {
+					addr = "127.0.0.1:2113"
+				}
+				return w.network.Dial(ctx, network, addr)
+			},
+		})
+		require.EqualValues(t, 0, w.storeWithRetries(appendOf("a", 1)))
+
+		require.NoError(t, nodes.Kill(first))
+		isReused.Store(true)
+		require.EqualValues(t, 1, w.storeWithRetries(appendOf("a", 1)))
+		w.logged("the server behind this address was restarted or replaced")
+		_, err := w.direct().LastEvent(t.Context(), "a")
+		require.ErrorIs(t, err, eventstore.ErrStreamNotFound)
+	})
 }
 
 func TestTheServerMayBeSilentFor20Seconds(t *testing.T) {

@@ -67,9 +67,9 @@ func (s *session) endIfNotLeader(f *messages.Frame) bool {
 		return false
 	}
 	var info pb.LeaderInfo
-	leader := ""
+	leader := redirect{instances: s.bridge.Instances()}
 	if proto.Unmarshal(m.GetAdditionalInfo(), &info) == nil && info.GetHttpAddress() != "" {
-		leader = net.JoinHostPort(info.GetHttpAddress(), strconv.Itoa(int(info.GetHttpPort())))
+		leader.addr = net.JoinHostPort(info.GetHttpAddress(), strconv.Itoa(int(info.GetHttpPort())))
 	}
 	s.g.nodes.notLeader(s.node, leader)
 	s.end(errNotLeader)

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -26,6 +28,10 @@ type Config struct {
 	Timeout      time.Duration // for a request, and for connecting
 	PingInterval time.Duration // the bridge pings a connection, and probes a node, that has been silent for this time
 	PingTimeout  time.Duration // for the reply to a ping or a probe
+
+	// Instances is optional. It is the result of Bridge.Instances for an earlier bridge. Dial then fails unless the node's gossip
+	// lists one of them, because a remembered address may lead to another cluster by now.
+	Instances []uuid.UUID
 
 	// MaxCalls is optional. The bridge stops reading frames while it serves this many requests, each of which may hold
 	// a page. Appends, subscriptions and the reads of Foreign do not count.
@@ -106,13 +112,18 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b.health.wake, b.health.hurry = make(chan struct{}, 1), make(chan struct{}, 1)
 	b.health.compared = 1 // connect gets the version
 	b.health.next.Store(&probe{done: make(chan struct{})})
+	b.health.instances.Store(&b.cfg.Instances)
 	b.doubt()
 	b.callBytes.Store(callBytes)
 	if cfg.MaxCalls > 0 {
 		b.slots = make(chan struct{}, cfg.MaxCalls)
 	}
 	b.node = newNode(b)
-	if err := b.connect(context.WithValue(ctx, dialingKey{}, b)); err != nil {
+	err := b.connect(context.WithValue(ctx, dialingKey{}, b))
+	if err == nil && len(cfg.Instances) > 0 {
+		err = b.compareInstances(ctx)
+	}
+	if err != nil {
 		b.fail(err)
 		b.node.close()
 		return nil, err

@@ -34,9 +34,11 @@ type health struct {
 	wake     chan struct{}         // has room for one value, which tells monitor to look at the counters
 	hurry    chan struct{}         // likewise, and says that a call waits for a probe
 
-	// Only for monitor:
-	compared  int64       // the value of doubts before the last comparison of the version
-	instances []uuid.UUID // of the last gossip; empty if the node refuses it. A node gets a new id each time it starts
+	// instances has the members that are alive according to the last gossip, and is empty if the node refuses gossip. A node gets a
+	// new id each time it starts.
+	instances atomic.Pointer[[]uuid.UUID]
+
+	compared int64 // the value of doubts before the last comparison of the version; only for monitor
 }
 
 // probe is the result of a probe, which all waiting calls share.
@@ -164,7 +166,7 @@ func (b *Bridge) probe(limit time.Duration) (err error) {
 	case err == nil:
 		h.cleared.Store(doubts)
 		h.answered.Store(asked)
-	case errors.Is(err, errReplaced), isDown && h.cleared.Load() > 0 && len(h.instances) == 0: // without gossip, any outage may be a restore
+	case errors.Is(err, errReplaced), isDown && h.cleared.Load() > 0 && len(b.Instances()) == 0: // without gossip, any outage may be a restore
 		b.fail(err)
 	}
 	p := h.next.Swap(&probe{done: make(chan struct{})})
@@ -186,12 +188,12 @@ func (b *Bridge) compareVersion(ctx context.Context) error {
 // compareInstances returns errReplaced if all nodes of the last gossip have ended, as they must for a restore. It also does
 // if the node has begun or ceased to refuse gossip.
 func (b *Bridge) compareInstances(ctx context.Context) error {
-	h := &b.health
+	h, before := &b.health, b.Instances()
 	var gossip rpcpb.Gossip
 	err := b.unary(ctx, sender{isProbe: true}, rpc.MethodGossip, &rpcpb.Empty{}, &gossip)
 	if kind, _ := kindOf(err); kind == unauthenticated || kind == denied || kind == forbidden || kind == failed {
 		err = nil
-		if len(h.instances) > 0 {
+		if len(before) > 0 {
 			err = b.compareVersion(ctx) // a proxy that refuses all calls says nothing about the node
 		}
 	}
@@ -199,16 +201,19 @@ func (b *Bridge) compareInstances(ctx context.Context) error {
 		return err
 	}
 	var alive []uuid.UUID
-	isSame := h.cleared.Load() == 0
+	isSame := h.cleared.Load() == 0 && len(before) == 0
 	for _, m := range gossip.GetMembers() {
 		if id := rpc.ParseUUID(m.GetInstance()); m.GetAlive() && id != uuid.Nil { // the id of a seed is zero until it replies
 			alive = append(alive, id)
-			isSame = isSame || slices.Contains(h.instances, id)
+			isSame = isSame || slices.Contains(before, id)
 		}
 	}
-	if !isSame && len(alive)+len(h.instances) > 0 {
+	if !isSame && len(alive)+len(before) > 0 {
 		return errReplaced
 	}
-	h.instances = alive
+	h.instances.Store(&alive)
 	return nil
 }
+
+// Instances returns the IDs by which another bridge can recognize the cluster of this one; see Config.Instances.
+func (b *Bridge) Instances() []uuid.UUID { return *b.health.instances.Load() }
