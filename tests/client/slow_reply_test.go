@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,49 +11,212 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// The event takes half a minute to arrive, which is longer than the heartbeats of both sides and both protocols allow.
-func TestALargeEventArrivesOverASlowLink(t *testing.T) {
-	for name, url := range map[string]func(*eventstoretest.Server) string{"TCP": (*eventstoretest.Server).URL, "gRPC": (*eventstoretest.Server).GRPCURL} {
+// The event takes longer to arrive than the heartbeats of both sides and both protocols allow.
+const (
+	slowEventSize = 900_000
+	slowEventTime = 24 * time.Second
+	slowRate      = slowEventSize / int(slowEventTime/time.Second)
+)
+
+// slowLink is a client whose link to the server is slow.
+type slowLink struct {
+	*eventstore.Client
+	server *eventstoretest.Server
+}
+
+// overSlowLinks runs a test with each protocol.
+func overSlowLinks(t *testing.T, timeout time.Duration, test func(ctx context.Context, t *testing.T, c slowLink)) {
+	urls := map[string]func(*eventstoretest.Server) string{"TCP": (*eventstoretest.Server).URL, "gRPC": (*eventstoretest.Server).GRPCURL}
+	for name, url := range urls {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const size = 900_000
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 				defer cancel()
 				srv := eventstoretest.Run(t, eventstoretest.InMemory())
-				// Over gRPC, a read shares the link with the subscription, which reads the last event of a quiet stream.
-				c, err := eventstore.Connect(ctx, url(srv), eventstore.WithDialer(srv.Dial), eventstore.WithTimeout(2*time.Minute))
+				c, err := eventstore.Connect(ctx, url(srv), eventstore.WithDialer(srv.Dial), eventstore.WithTimeout(timeout))
 				require.NoError(t, err)
 				defer func() { require.NoError(t, c.Close()) }()
-				live, err := subscription.Open(ctx, c, subscription.Config{Stream: "s", From: eventstore.End})
-				require.NoError(t, err)
-				defer func() { require.NoError(t, live.Close()) }()
-				srv.SlowReads(size / 30)
+				srv.SlowReads(slowRate)
 				defer srv.SlowReads(0)
-				// A large append over gRPC would wait for the link with a mutex held, which stops virtual time.
-				_, err = srv.Client(t, eventstore.WithTimeout(time.Minute)).Append(ctx, "s", eventstore.NoStream, large(size))
-				require.NoError(t, err)
-
-				e, err := live.Recv(ctx)
-				require.NoError(t, err)
-				require.Len(t, e.Event.Data, size)
-				e, err = c.LastEvent(ctx, "s")
-				require.NoError(t, err)
-				require.Len(t, e.Event.Data, size)
-
-				settings := persistent.DefaultSettings()
-				settings.MessageTimeout = 2 * time.Minute
-				worker, err := persistent.CreateAndJoin(ctx, c, persistent.Config{Stream: "s", Group: "g"}, settings)
-				require.NoError(t, err)
-				defer func() { _ = worker.Close() }()
-				m, err := worker.Recv(ctx)
-				require.NoError(t, err)
-				require.Len(t, m.Event.Data, size)
-				require.Zero(t, m.Retries)
+				test(ctx, t, slowLink{c, srv})
 				require.Zero(t, c.Stats().Reconnects)
+			})
+		})
+	}
+}
+
+// appendLarge uses TCP, because a large append over gRPC would wait for the link with a mutex held, which stops virtual time.
+func (c slowLink) appendLarge(ctx context.Context, t *testing.T) {
+	_, err := c.server.Client(t, eventstore.WithTimeout(time.Minute)).Append(ctx, "s", eventstore.NoStream, large(slowEventSize))
+	require.NoError(t, err)
+}
+
+func (c slowLink) subscribe(ctx context.Context, t *testing.T, stream string, from eventstore.Checkpoint) *subscription.Subscription {
+	s, err := subscription.Open(ctx, c.Client, subscription.Config{Stream: stream, From: from})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	return s
+}
+
+func receiveLarge(ctx context.Context, t *testing.T, s *subscription.Subscription) {
+	for {
+		e, err := s.Recv(ctx)
+		require.NoError(t, err)
+		if e.Event.Stream == "s" {
+			require.Len(t, e.Event.Data, slowEventSize)
+			return
+		}
+	}
+}
+
+func TestALargeEventArrivesLiveOverASlowLink(t *testing.T) {
+	for _, stream := range []string{"s", eventstore.AllStreams} {
+		t.Run(stream, func(t *testing.T) {
+			overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
+				live := c.subscribe(ctx, t, stream, eventstore.End)
+				c.appendLarge(ctx, t)
+				receiveLarge(ctx, t, live)
+
+				time.Sleep(time.Minute) // over gRPC, a quiet subscription checks whether it has missed an event
+				e, err := c.LastEvent(ctx, "s")
+				require.NoError(t, err)
+				require.Len(t, e.Event.Data, slowEventSize)
+			})
+		})
+	}
+}
+
+func TestASubscriptionCatchesUpWithALargeEventOverASlowLink(t *testing.T) {
+	// Over gRPC, only the last event itself tells where $all ends.
+	for stream, transfers := range map[string]time.Duration{"s": 1, eventstore.AllStreams: 3} {
+		t.Run(stream, func(t *testing.T) {
+			overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
+				c.appendLarge(ctx, t)
+				begun := time.Now()
+				receiveLarge(ctx, t, c.subscribe(ctx, t, stream, eventstore.Start))
+				require.Less(t, time.Since(begun), transfers*slowEventTime+slowEventTime/2)
+			})
+		})
+	}
+}
+
+func TestAListenerHandlesALargeEventOverASlowLink(t *testing.T) {
+	t.Run("before a small event", func(t *testing.T) {
+		overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
+			c.appendLarge(ctx, t)
+			_, err := c.Append(ctx, "later", eventstore.NoStream, numbered(1))
+			require.NoError(t, err)
+			c.handleLarge(ctx, t)
+		})
+	})
+	// Over gRPC, each question about the end of $all downloads the event again.
+	t.Run("at the end of the log", func(t *testing.T) {
+		overSlowLinks(t, 6*slowEventTime, func(ctx context.Context, t *testing.T, c slowLink) {
+			c.appendLarge(ctx, t)
+			c.handleLarge(ctx, t)
+		})
+	})
+}
+
+func (c slowLink) handleLarge(ctx context.Context, t *testing.T) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var sizes []int
+	cfg := listener.Config{Name: "l", Stream: eventstore.AllStreams, Where: eventstore.EventTypePrefix("large")}
+	cfg.OnCaughtUp = func(context.Context) { stop() }
+	l, err := listener.New(c.Client, cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
+		sizes = append(sizes, len(e.Event.Data))
+		return nil
+	})
+	require.NoError(t, err)
+	require.NoError(t, l.Run(ctx))
+	require.Equal(t, []int{slowEventSize}, sizes)
+}
+
+// The message must arrive and be answered within the default message timeout of 30 seconds.
+func TestAWorkerGetsALargeMessageOverASlowLink(t *testing.T) {
+	overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
+		c.appendLarge(ctx, t)
+		settings := persistent.DefaultSettings()
+		settings.From = eventstore.Start
+		begun := time.Now()
+		worker, err := persistent.CreateAndJoin(ctx, c.Client, persistent.Config{Stream: "s", Group: "g"}, settings)
+		require.NoError(t, err)
+		defer func() { require.NoError(t, worker.Close()) }()
+		m, err := worker.Recv(ctx)
+		require.NoError(t, err)
+		require.Len(t, m.Event.Data, slowEventSize)
+		require.Less(t, time.Since(begun), settings.MessageTimeout)
+	})
+}
+
+// slowReader reads a tenth of its rate every 100 ms.
+type slowReader struct {
+	net.Conn
+	bytesPerSecond int
+}
+
+func (r slowReader) Read(b []byte) (int, error) {
+	n, err := r.Conn.Read(b[:min(len(b), r.bytesPerSecond/10)])
+	time.Sleep(time.Duration(n) * time.Second / time.Duration(r.bytesPerSecond))
+	return n, err
+}
+
+// The network has taken the whole reply, so it keeps arriving after its call has ended. The replies to probes wait behind it.
+func TestAReplyThatNobodyWantsKeepsTheConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 2 * slowEventSize
+		network := memnet.New(memnet.WithBuffer(2 * size))
+		dialect := server.Dialect261()
+		dialect.TLS = false
+		srv, err := server.Start(server.Config{Listen: network.Listen, HTTP: "127.0.0.1:2113", Dialect: dialect})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, srv.Close()) }()
+		direct, err := eventstore.Connect(t.Context(), srv.AdminURL(), eventstore.WithDialer(network.Dial))
+		require.NoError(t, err)
+		defer func() { require.NoError(t, direct.Close()) }()
+		_, err = direct.Append(t.Context(), "s", eventstore.NoStream, large(size))
+		require.NoError(t, err)
+
+		dial := func(ctx context.Context, kind, addr string) (net.Conn, error) {
+			nc, err := network.Dial(ctx, kind, addr)
+			return slowReader{nc, slowRate}, err
+		}
+		c, err := eventstore.Connect(t.Context(), "kurrentdb://admin:changeit@127.0.0.1:2113?tls=false", eventstore.WithDialer(dial))
+		require.NoError(t, err)
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err = c.LastEvent(short, "s")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		time.Sleep(3 * slowEventTime)
+		require.NoError(t, c.Ping(t.Context()))
+		require.NoError(t, c.Close())
+		time.Sleep(time.Second) // until the last read has returned
+		require.Zero(t, c.Stats().Reconnects)
+	})
+}
+
+func TestAQuietSubscriptionLeavesASlowLinkFree(t *testing.T) {
+	for _, stream := range []string{"s", eventstore.AllStreams} {
+		t.Run(stream, func(t *testing.T) {
+			overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
+				live := c.subscribe(ctx, t, stream, eventstore.End)
+				c.appendLarge(ctx, t)
+				receiveLarge(ctx, t, live)
+				slowSeconds := 0
+				for end := time.Now().Add(4 * time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
+					begun := time.Now()
+					require.NoError(t, c.Ping(t.Context()))
+					slowSeconds += int(time.Since(begun) / time.Second)
+				}
+				require.LessOrEqual(t, slowSeconds, 30, "the time in which other calls waited")
 			})
 		})
 	}

@@ -43,6 +43,9 @@ const (
 	// maxSilenceTime while new calls get no events either, because a filter or other consumers may take all of them.
 	silenceTime    = 20 * time.Second
 	maxSilenceTime = 5 * time.Minute
+	// checkShare keeps a slow link free for other calls. Looking at the end of $all downloads its last event, which may be
+	// large, so the next look comes only after so many times the duration of this one.
+	checkShare = 10
 	// deliveryTime is how long an event that a read has found may take to arrive in the call.
 	deliveryTime = 2 * time.Second
 )
@@ -115,12 +118,13 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 	s, checkedAt := r.subscription, r.now()
 	pushed := s.pushed.Load()
+	var rest time.Duration // after the last check
 	for {
 		if s.pushed.Load() != pushed {
 			f.patience = silenceTime
 		}
 		// The jitter spreads the reads of subscriptions that began together.
-		if wait := f.patience - r.since(max(checkedAt, c.heardAt.Load())); wait > silenceTime/4 {
+		if wait := max(f.patience, rest) - r.since(max(checkedAt, c.heardAt.Load())); wait > silenceTime/4 {
 			select {
 			case <-time.After(min(wait, silenceTime) - rand.N(silenceTime/4)):
 				continue
@@ -130,12 +134,14 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 				return r.leaveConnection(ctx)
 			}
 		}
+		begun := r.now()
 		if r.hasMissedEvents(ctx, f, c) {
 			f.patience = min(2*f.patience, maxSilenceTime)
 			r.doubt()
 			return ErrSilent
 		}
 		checkedAt = r.now()
+		rest = min(checkShare*r.since(begun), maxSilenceTime)
 	}
 }
 
@@ -166,7 +172,7 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 		last, err := reader.lastOf(ctx, nil)
 		return last.Commit, err == nil
 	}
-	found, _ = reader.readOne(ctx, f.stream, -1, false, nil) // after an error, the next check tries again
+	found, _ = reader.readLast(ctx, f.stream) // after an error, the next check tries again
 	return reader.got.Number, found
 }
 

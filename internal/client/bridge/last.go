@@ -38,7 +38,7 @@ func (r *request) findStream(ctx context.Context, stream string, read func() (bo
 func (r *request) lastNumber(ctx context.Context, stream string) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
-	found, last, err := r.findStream(ctx, stream, func() (bool, error) { return r.readOne(ctx, stream, -1, false, nil) })
+	found, last, err := r.findStream(ctx, stream, func() (bool, error) { return r.readLast(ctx, stream) })
 	if kind, _ := kindOf(err); kind == deleted {
 		return messages.DeletedNumber, nil
 	}
@@ -46,6 +46,15 @@ func (r *request) lastNumber(ctx context.Context, stream string) (int64, error) 
 		last = r.got.Number
 	}
 	return last, err
+}
+
+// unreachedNumber is a valid event number that no stream has.
+const unreachedNumber = 1 << 62
+
+// readLast reads forward from beyond the end of a stream, so that the node sends the last number but not the last event, which
+// may be large. found says that the stream exists, and r.got.Number is then its last number.
+func (r *request) readLast(ctx context.Context, stream string) (found bool, err error) {
+	return r.readFirst(ctx, inStream(stream, unreachedNumber, false, false), nil)
 }
 
 // lastBySubscribing returns the number in caught_up.
@@ -90,7 +99,7 @@ func (r *request) readRules(ctx context.Context, stream string) (rules streammet
 // It needs the leader. A follower would forward the append, and the number could be that of new events which the follower
 // does not have yet. They would look deleted, and a subscription would skip them.
 func (r *request) lastByAppending(ctx context.Context, stream string) (int64, error) {
-	options, _ := writeOptions(stream, 1<<62) // the version is valid
+	options, _ := writeOptions(stream, unreachedNumber)
 	var reply rpcpb.WriteReply
 	atLeader := r.sender
 	atLeader.needsLeader = true

@@ -18,7 +18,9 @@ type link struct {
 	gone   chan struct{} // closed at the first GOAWAY
 	closed atomic.Bool   // net/http has closed the connection
 
-	in frameScanner // only for Read
+	// Only for Read.
+	in       frameScanner
+	isInData bool // the last frame that has begun is a part of a reply's body
 
 	// Only for Write, which net/http calls from one goroutine at a time.
 	out               frameScanner
@@ -29,6 +31,7 @@ type link struct {
 const (
 	preface           = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	frameHeaderSize   = 9
+	frameData         = 0x0
 	frameReset        = 0x3
 	frameSettings     = 0x4
 	frameGoAway       = 0x7
@@ -46,6 +49,7 @@ func newLink(b *Bridge, nc net.Conn) *link {
 func (l *link) Read(b []byte) (int, error) {
 	n, err := l.Conn.Read(b)
 	l.in.scan(b[:n], func(frameType byte, _ uint32, _, end int) {
+		l.isInData = frameType == frameData
 		isNoError := end > 0 && end <= n && b[end-1] == 0 // the last byte of a reset is its code
 		switch {
 		case frameType == frameGoAway && !l.isGone():
@@ -56,6 +60,9 @@ func (l *link) Read(b []byte) (int, error) {
 			l.b.doubt()
 		}
 	})
+	if n > 0 && l.isInData {
+		l.b.health.dataReads.Add(1)
+	}
 	return n, l.failed(err)
 }
 

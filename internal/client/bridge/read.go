@@ -293,7 +293,7 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 		page.Last = number
 	default:
 		var found bool
-		found, err = r.readOne(ctx, m.Stream, -1, false, nil)
+		found, err = r.readLast(ctx, m.Stream)
 		if err != nil || !found {
 			return messages.StreamPage{Result: messages.ReadStreamNoStream}, err
 		}
@@ -316,11 +316,16 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 	return page, nil
 }
 
-// readOne reads the last event up to a number, which is -1 for the end. It calls take, if that is not nil, while r.got
-// has the event. found says that the stream exists, and r.got.Number is then its last number.
+// readOne calls readFirst for the last event up to a number, which is -1 for the end.
 func (r *request) readOne(ctx context.Context, stream string, number int64, resolve bool, take func()) (found bool, err error) {
+	return r.readFirst(ctx, inStream(stream, number, true, resolve), take)
+}
+
+// readFirst reads at most one event of a stream. It calls take, if that is not nil, while r.got has the event. found says that
+// the stream exists, and r.got.Number is then its last number.
+func (r *request) readFirst(ctx context.Context, o *readOptions, take func()) (found bool, err error) {
 	last, missing := int64(-1), false
-	_, err = r.read(ctx, inStream(stream, number, true, resolve), 1, func() bool {
+	_, err = r.read(ctx, o, 1, func() bool {
 		switch r.got.Content {
 		case rpc.HasEvent:
 			last = r.got.Event.Original().Number

@@ -83,7 +83,7 @@ func (r Reader) ReadStream(ctx context.Context, m *messages.StreamRead, from, co
 
 // ReadLast returns the last number of a stream that can be read.
 func (r Reader) ReadLast(ctx context.Context, stream string) (last int64, found bool, err error) {
-	found, err = r.r.readOne(ctx, stream, -1, false, nil)
+	found, err = r.r.readLast(ctx, stream)
 	return r.r.got.Number, found, err
 }
 
