@@ -27,7 +27,8 @@
 // until a write has reached the read model, [Listener.CatchUp] and [Listener.Check] serve probes, and [Listener.Status]
 // reports the lag and any problem. With a store that is a [Leaser], such as [StreamStore], you can run standby instances,
 // or share the work through [Config.Partitions]. [RunAll] and [ReadyHandler] serve a process with several read models.
-// [Verify] finds wrong rows, [Repair] corrects them, and [Reset] starts a read model over.
+// [Verify] finds wrong rows, [Repair] corrects them, and [Reset] starts a read model over. To find the mistakes in a handler before
+// production does, use package [github.com/goeventstore/eventstore/listener/listenertest].
 //
 // A [Fanout] delivers the live events of one subscription to many consumers in the process, without a checkpoint.
 // Listeners can share its subscription through [Config.Fanout].

@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/listener/internal/balancer"
+	"github.com/goeventstore/eventstore/listener/internal/direct"
 	"github.com/goeventstore/eventstore/listener/internal/held"
 	"github.com/goeventstore/eventstore/listener/internal/observe"
 	"github.com/goeventstore/eventstore/listener/internal/pausing"
@@ -46,6 +47,7 @@ type Listener struct {
 	parts     []*runner.Runner            // nil without partitions
 	runFanout func(context.Context) error // for the partitions, unless Config.Fanout is set
 	txHandler any                         // a TxBatchHandler for Verify and Repair; nil without transactions
+	direct    direct.Handler              // only for package listenertest
 
 	// These answer questions:
 	view  *observe.View
@@ -63,7 +65,7 @@ func New(c *eventstore.Client, cfg Config, h Handler) (*Listener, error) {
 	if h == nil {
 		return nil, cfg.invalid("the handler is nil")
 	}
-	return newListener(c, cfg, runner.ForEvents(h), false)
+	return newListener(c, cfg, runner.ForEvents(h), directEvents(h))
 }
 
 // NewBatch returns a listener that calls h with batches of up to [Config.SaveEvery] events. A batch is delivered early
@@ -82,10 +84,10 @@ func NewBatch(c *eventstore.Client, cfg Config, h BatchHandler) (*Listener, erro
 	case cfg.Parallel > 1:
 		return nil, cfg.invalid("Parallel must not be set: only New supports it")
 	}
-	return newListener(c, cfg, runner.ForBatches(h), false)
+	return newListener(c, cfg, runner.ForBatches(h), direct.Handler{TakesBatches: true, Call: h})
 }
 
-func newListener(c *eventstore.Client, cfg Config, h runner.Handler, isTx bool) (*Listener, error) {
+func newListener(c *eventstore.Client, cfg Config, h runner.Handler, forTests direct.Handler) (*Listener, error) {
 	cfg, err := cfg.checked(c)
 	if err != nil {
 		return nil, err
@@ -98,12 +100,12 @@ func newListener(c *eventstore.Client, cfg Config, h runner.Handler, isTx bool) 
 		}
 		runFanout = cfg.Fanout.Run
 	}
-	s := cfg.settings(c, isTx)
+	s := cfg.settings(c, forTests.InTx != nil)
 	if s.HasDefaultName && s.Picks() {
 		s.Logger.Warn("a listener with a filter has no Config.Name, so other listeners of its stream would share its checkpoint; "+
 			"to keep the checkpoint, set Name to the present name", slog.String("listener", s.Name))
 	}
-	l := &Listener{cfg: s, keeper: states.NewKeeper(s), runFanout: runFanout}
+	l := &Listener{cfg: s, keeper: states.NewKeeper(s), runFanout: runFanout, direct: forTests}
 	l.connect(h)
 	return l, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/causation"
 	"github.com/goeventstore/eventstore/listener/internal/aftercommit"
+	"github.com/goeventstore/eventstore/listener/internal/direct"
 	"github.com/goeventstore/eventstore/listener/internal/report"
 	"github.com/goeventstore/eventstore/listener/internal/runner"
 	"github.com/goeventstore/eventstore/listener/internal/states"
@@ -65,7 +66,7 @@ func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]
 	if h == nil {
 		return nil, cfg.invalid("the handler is nil")
 	}
-	return newTx(c, cfg, s, runner.ForTxEvents(h), func(ctx context.Context, tx T, batch []eventstore.ResolvedEvent) error {
+	oneByOne := func(ctx context.Context, tx T, batch []eventstore.ResolvedEvent) error {
 		for _, e := range batch {
 			err := ctx.Err() // a handler need not look at it
 			if err == nil {
@@ -76,7 +77,8 @@ func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]
 			}
 		}
 		return nil
-	})
+	}
+	return newTx(c, cfg, s, runner.ForTxEvents(h), oneByOne, directTx(s, oneByOne, false))
 }
 
 // NewTxBatch is like [NewTx], but calls h once for all events of a transaction, for COPY or statements with many rows.
@@ -85,11 +87,13 @@ func NewTxBatch[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxBatch
 	if h == nil {
 		return nil, cfg.invalid("the handler is nil")
 	}
-	return newTx(c, cfg, s, runner.ForTxBatches(h), h)
+	return newTx(c, cfg, s, runner.ForTxBatches(h), h, directTx(s, h, true))
 }
 
-// newTx takes the same handler in two forms: for a run, and for the events of one stream in Verify and Repair.
-func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h runner.Handler, forRepair TxBatchHandler[T]) (*Listener, error) {
+// newTx takes the same handler in three forms: for a run, for the events of one stream in Verify and Repair, and for listenertest.
+func newTx[T any](
+	c *eventstore.Client, cfg Config, s TxStore[T], h runner.Handler, forRepair TxBatchHandler[T], forTests direct.Handler,
+) (*Listener, error) {
 	switch {
 	case cfg.Store != nil:
 		return nil, cfg.invalid("Store must be nil: NewTx saves checkpoints in its own store")
@@ -99,7 +103,7 @@ func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h runner.Handl
 		return nil, cfg.invalid("Parallel must not be set: only New supports it")
 	}
 	cfg.Store = s
-	l, err := newListener(c, cfg, h, true)
+	l, err := newListener(c, cfg, h, forTests)
 	if err != nil {
 		return nil, err
 	}

@@ -44,6 +44,14 @@ type balances map[string]*account
 
 // follow applies the events of all accounts to the read model, and returns after the last event of the plan.
 func (b balances) follow(ctx context.Context, client *eventstore.Client, p plan) error {
+	l, err := b.newListener(client, p)
+	if err != nil {
+		return err
+	}
+	return l.Run(ctx)
+}
+
+func (b balances) newListener(client *eventstore.Client, p plan) (*listener.Listener, error) {
 	var l *listener.Listener
 	handled := 0
 	cfg := listener.Config{Name: "balances", Stream: eventstore.AllStreams, Where: eventstore.Category(p.Category)}
@@ -62,10 +70,7 @@ func (b balances) follow(ctx context.Context, client *eventstore.Client, p plan)
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	return l.Run(ctx)
+	return l, err
 }
 
 func (b balances) accounts() (map[string]*account, error) { return b, nil }

@@ -101,9 +101,21 @@ func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) er
 	if err != nil || applied == p.Events { // an earlier run may have handled all events
 		return err
 	}
+	l, err := d.newListener(client, p)
+	if err != nil {
+		return err
+	}
+	err = d.resetIfOutdated(ctx, l)
+	if err != nil {
+		return err
+	}
+	return l.Run(ctx)
+}
+
+func (d *disk) newListener(client *eventstore.Client, p plan) (*listener.Listener, error) {
 	var l *listener.Listener
 	cfg := listener.Config{Name: checkpointName, Stream: eventstore.AllStreams, Where: eventstore.Category(p.Category), SaveEvery: batchSize}
-	l, err = listener.NewTx(client, cfg, d.checkpoints, func(_ context.Context, tx *bbolt.Tx, e eventstore.ResolvedEvent) error {
+	l, err := listener.NewTx(client, cfg, d.checkpoints, func(_ context.Context, tx *bbolt.Tx, e eventstore.ResolvedEvent) error {
 		n, err := tx.Bucket(accountBucket).NextSequence()
 		if err != nil {
 			return err
@@ -113,14 +125,7 @@ func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) er
 		}
 		return apply(tx, e.Event)
 	})
-	if err != nil {
-		return err
-	}
-	err = d.resetIfOutdated(ctx, l)
-	if err != nil {
-		return err
-	}
-	return l.Run(ctx)
+	return l, err
 }
 
 // resetIfOutdated starts the balances over if an earlier version of this program has stored them. That version followed the
@@ -134,14 +139,16 @@ func (d *disk) resetIfOutdated(ctx context.Context, l *listener.Listener) error 
 	if err != nil || !isNumber {
 		return err
 	}
-	return listener.Reset(ctx, l, func(_ context.Context, tx *bbolt.Tx) error {
-		err := tx.DeleteBucket(accountBucket)
-		if err != nil {
-			return err
-		}
-		_, err = tx.CreateBucket(accountBucket)
+	return listener.Reset(ctx, l, func(_ context.Context, tx *bbolt.Tx) error { return deleteAccounts(tx) })
+}
+
+func deleteAccounts(tx *bbolt.Tx) error {
+	err := tx.DeleteBucket(accountBucket)
+	if err != nil {
 		return err
-	})
+	}
+	_, err = tx.CreateBucket(accountBucket)
+	return err
 }
 
 func apply(tx *bbolt.Tx, e *eventstore.Event) error {

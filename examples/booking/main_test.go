@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -21,6 +22,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/postgres"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/listenertest"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -110,6 +112,42 @@ func TestTheCalendarShowsAConfirmedNight(t *testing.T) {
 		nights, err := h.calendar.ofRoom(ctx, "7")
 		require.NoError(t, err)
 		require.Equal(t, []entry{{Room: "7", Night: "2027-03-01", Guest: "ann", IsConfirmed: true}}, nights)
+	})
+}
+
+func TestTheCalendarIsRightUnderEverySchedule(t *testing.T) {
+	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
+		store, err := openStore(t.Context(), pool)
+		require.NoError(t, err)
+		_, err = openCalendar(t.Context(), client, pool, store) // it creates the table
+		require.NoError(t, err)
+		const night = "2027-03-01"
+		sample := []RoomEvent{
+			Reserved{Night: night, Guest: "ann", Until: time.Now()}, Released{Night: night},
+			Reserved{Night: night, Guest: "bob", Until: time.Now()}, Confirmed{Night: night, Guest: "bob"}, Notified{Night: night},
+		}
+		for _, e := range sample {
+			for _, room := range []string{"room-7", "room-8", "room-9"} {
+				_, err = client.Append(t.Context(), room, eventstore.Any, roomEvents.Encode(e))
+				require.NoError(t, err)
+			}
+		}
+
+		err = listenertest.Check(t.Context(), listenertest.Model{
+			New: func() (*listener.Listener, error) { return newListener(client, store) },
+			Empty: func(ctx context.Context) error {
+				_, err := pool.Exec(ctx, "DELETE FROM nights_v1")
+				return err
+			},
+			Dump: func(ctx context.Context) ([]string, error) {
+				rows, _ := pool.Query(ctx, "SELECT n::text FROM nights_v1 n") // CollectRows returns the error
+				return pgx.CollectRows(rows, pgx.RowTo[string])
+			},
+			Repair: func(ctx context.Context, l *listener.Listener, stream string) error {
+				return listener.Repair(ctx, l, nights, stream)
+			},
+		})
+		require.NoError(t, err)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+	"github.com/goeventstore/eventstore/listener/internal/direct"
 	"github.com/goeventstore/eventstore/listener/internal/table"
 )
 
@@ -17,6 +18,17 @@ import (
 // The other methods first execute what was queued, so a query sees it. A Tx is not safe for concurrent use, and is valid
 // only until the handler returns.
 type Tx struct{ queue *queue }
+
+// Package listenertest lets transactions overlap, which it can only do once their statements have run.
+func init() {
+	direct.RegisterFlush(func(value any) error {
+		tx, isOurs := value.(*Tx)
+		if !isOurs {
+			return nil
+		}
+		return tx.queue.flush()
+	})
+}
 
 var _ pgx.Tx = (*Tx)(nil)
 

@@ -56,15 +56,19 @@ func published(t *testing.T, source string) string {
 	return repository
 }
 
-// readmeBlock returns the first block of code in the README that begins with start.
-func readmeBlock(t *testing.T, language, start string) string {
+// installBlock returns the first block of code that begins with start, in the README or else on its page about installation.
+func installBlock(t *testing.T, language, start string) string {
 	t.Helper()
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
-	require.NoError(t, err)
-	require.NotRegexp(t, `git config|go env -w`, string(readme), "the README must change no global setting")
-	found := regexp.MustCompile("(?s)```" + language + "\n(" + start + ".*?)```").FindStringSubmatch(string(readme))
-	require.NotEmpty(t, found, "README.md must have a block that begins with %q", start)
-	return found[1]
+	var pages []byte
+	for _, name := range []string{"README.md", "docs/how-to/install.md"} {
+		page, err := os.ReadFile(filepath.Join(root, name))
+		require.NoError(t, err)
+		require.NotRegexp(t, `git config|go env -w`, string(page), "%s must change no global setting", name)
+		pages = append(pages, page...)
+	}
+	found := regexp.MustCompile("(?s)```" + language + "\n(" + start + ".*?)```").FindSubmatch(pages)
+	require.NotEmpty(t, found, "the instructions must have a block that begins with %q", start)
+	return string(found[1])
 }
 
 // pgxstore is the nested module that the README's commands name.
@@ -109,7 +113,7 @@ func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	repository := filepath.Join(t.TempDir(), "my clone")
 	must(t, ".", nil, "git", "clone", published(t, root), repository)
 	block := func(language, start string) string {
-		return strings.ReplaceAll(readmeBlock(t, language, start), "/path/to/eventstore", repository)
+		return strings.ReplaceAll(installBlock(t, language, start), "/path/to/eventstore", repository)
 	}
 
 	home, env := newUser(t)
@@ -126,11 +130,11 @@ func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	require.FileExists(t, filepath.Join(home, "chief"))
 }
 
-// The README's commands for a git URL find the last commit of each public module, with the versions that these modules require.
+// The manual's commands for a git URL find the last commit of each public module, with the versions that these modules require.
 func TestGoGetFromARepository(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	_, env := newUser(t)
-	get := strings.ReplaceAll(readmeBlock(t, "sh", "export GOPRIVATE"), "GIT_URL", "file://"+published(t, root))
+	get := strings.ReplaceAll(installBlock(t, "sh", "export GOPRIVATE"), "GIT_URL", "file://"+published(t, root))
 	useEachModule(t, env, get, must(t, root, nil, "git", "rev-parse", "HEAD")[:12])
 }
 

@@ -65,14 +65,16 @@ func catchUp(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool)
 	check(err)
 	cfg := listener.Config{Name: "accounts", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
 	cfg.OnCaughtUp = func(context.Context) { stop() } // a service omits this, and follows new events
-	l, err := listener.NewTx(client, cfg, store, func(_ context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) error {
-		tx.Queue(`INSERT INTO accounts VALUES ($1, 1) ON CONFLICT (id) DO UPDATE SET events = accounts.events + 1`, e.StreamKey())
-		return nil
-	})
+	l, err := listener.NewTx(client, cfg, store, count)
 	check(err)
 	check(l.Run(ctx)) // until ctx ends
 
 	return l.Status().Handled
+}
+
+func count(_ context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) error {
+	tx.Queue(`INSERT INTO accounts VALUES ($1, 1) ON CONFLICT (id) DO UPDATE SET events = accounts.events + 1`, e.StreamKey())
+	return nil
 }
 
 func check(err error) {

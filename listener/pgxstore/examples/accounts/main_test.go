@@ -9,9 +9,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/postgres"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/listenertest"
+	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
 // The README has an excerpt of this program. Each run is a new process, and prints what the program's comment says.
@@ -45,4 +52,35 @@ func TestTheReadModelOfTheREADMEContinuesAfterARestart(t *testing.T) {
 		require.Contains(t, printed, want)
 		require.Contains(t, string(source), "//\t"+want)
 	}
+}
+
+func TestTheReadModelOfTheREADMEIsRightUnderEverySchedule(t *testing.T) {
+	t.Parallel()
+	ctx, client := t.Context(), eventstoretest.Run(t).Client(t)
+	for i := range 12 {
+		_, err := client.AppendOne(ctx, fmt.Sprint("account-", i%3), eventstore.Any, eventstore.JSONEvent("deposited", i))
+		require.NoError(t, err)
+	}
+	pool, err := pgxpool.New(ctx, postgres.Run(t).Source("postgres"))
+	require.NoError(t, err)
+	defer pool.Close()
+	_, err = pool.Exec(ctx, `CREATE TABLE accounts (id text PRIMARY KEY, events int)`)
+	require.NoError(t, err)
+	require.NoError(t, pgxstore.CreateTable(ctx, pool, "checkpoints"))
+	store, err := pgxstore.New(ctx, pool, "checkpoints")
+	require.NoError(t, err)
+
+	cfg := listener.Config{Name: "accounts", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
+	cfg.OnFailure, cfg.Partitions = listener.RetryThenHold(5), 8 // as the README suggests for production
+	require.NoError(t, listenertest.Check(ctx, listenertest.Model{
+		New: func() (*listener.Listener, error) { return listener.NewTx(client, cfg, store, count) },
+		Empty: func(ctx context.Context) error {
+			_, err := pool.Exec(ctx, "DELETE FROM accounts")
+			return err
+		},
+		Dump: func(ctx context.Context) ([]string, error) {
+			rows, _ := pool.Query(ctx, "SELECT a::text FROM accounts a")
+			return pgx.CollectRows(rows, pgx.RowTo[string])
+		},
+	}))
 }

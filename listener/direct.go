@@ -1,0 +1,41 @@
+package listener
+
+import (
+	"context"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/causation"
+	"github.com/goeventstore/eventstore/listener/internal/direct"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// This file gives package listenertest the handler of each kind of listener.
+
+func init() {
+	direct.Register(func(listener any) (*settings.Settings, direct.Handler) {
+		l := listener.(*Listener)
+		return l.cfg, l.direct
+	})
+}
+
+func directEvents(h Handler) direct.Handler {
+	return direct.Handler{Call: func(ctx context.Context, events []eventstore.ResolvedEvent) error {
+		for _, e := range events {
+			err := h(causation.HandlerContext(ctx, e), e)
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}}
+}
+
+func directTx[T any](s TxStore[T], h TxBatchHandler[T], takesBatches bool) direct.Handler {
+	type work = func(direct.Tx, eventstore.Checkpoint) (eventstore.Checkpoint, error)
+	return direct.Handler{TakesBatches: takesBatches, InTx: func(ctx context.Context, name string, do work) error {
+		return s.InTx(ctx, name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			call := func(ctx context.Context, events []eventstore.ResolvedEvent) error { return h(ctx, tx, events) }
+			return do(direct.Tx{Call: call, Value: tx}, at)
+		})
+	}}
+}

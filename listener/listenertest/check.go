@@ -1,0 +1,243 @@
+package listenertest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// Model describes a read model in a test database. No listener of it may be running.
+type Model struct {
+	// New creates the listener as in production, and does not run it. Each call stands for a new process, so it must also create
+	// whatever the handler keeps in memory, including a whole model in memory. It is called several times for each event, so open the
+	// database outside of it. With partitions, the store's pool must allow two transactions at once, as in production.
+	New func() (*listener.Listener, error)
+	// Empty deletes everything that the handler writes.
+	Empty func(ctx context.Context) error
+	// Dump returns the rows of all tables as text, in any order. Leave out the checkpoints, and the columns that may differ after a
+	// rebuild, such as generated IDs.
+	Dump func(ctx context.Context) ([]string, error)
+	// Repair calls [listener.Repair] for one stream. Leave it nil if you use neither that nor [listener.Verify].
+	Repair func(ctx context.Context, l *listener.Listener, stream string) error
+}
+
+// Check empties the model and builds it from the sample, first plainly and then under each schedule that the listener's Config allows.
+// It returns an error for the first schedule that gives other rows. The error names the schedule and the event, shows the rows that
+// differ, and says what to change. The package documentation lists the schedules, and what Check cannot find.
+//
+// The sample consists of the events on the listener's server that Stream, Where and Pick select, whatever Config.From is. On $all
+// without Where, it leaves out system streams and checkpoints. The work grows with the square of the sample, so it may have at most
+// 200 events and 16 MiB. Check takes at least a second, and about two for 30 events on PostgreSQL. It also works in a
+// [testing/synctest] bubble.
+//
+// The error matches [eventstore.ErrArgument] if nothing can be checked: the sample is empty or too large, no event changes the result of
+// Dump, or Empty leaves rows behind. A finding never matches it.
+//
+// Unless ctx has ended, the model is empty afterwards, and its checkpoint is at Config.From.
+func Check(ctx context.Context, m Model) error { return check(ctx, m, (*checker).schedules) }
+
+func check(ctx context.Context, m Model, schedules func(*checker) []schedule) error {
+	if m.New == nil || m.Empty == nil || m.Dump == nil {
+		return fmt.Errorf("listenertest: %w: the Model needs New, Empty and Dump", eventstore.ErrArgument)
+	}
+	c := &checker{model: m}
+	err := c.restart(ctx) // before the first call of Empty, because New or OnInit may create the tables
+	if err != nil {
+		return fmt.Errorf("listenertest: %w", err)
+	}
+	c.cfg = c.current.cfg
+	c.sample, err = readSample(ctx, c.cfg)
+	if err == nil {
+		err = cmp.Or(c.run(ctx, schedules), c.cleanUp(ctx))
+	}
+	if ctx.Err() != nil { // the other errors are its consequences
+		err = ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("listenertest: listener %q: %w", c.cfg.Name, err)
+	}
+	return nil
+}
+
+// checker is the state of one call of Check.
+type checker struct {
+	model   Model
+	cfg     *settings.Settings // of the first process
+	current *process           // gets the next event
+	sample  []event            // in the order of the log
+
+	// The plain run sets these.
+	events     []event    // in the order in which it has handled them, which differs from the log only after a failure
+	want       [][]string // want[n] has the rows after n events
+	eventTime  time.Duration
+	finishedAt time.Time
+}
+
+// run returns the error of the plain run, or of the schedule that explains a difference best.
+func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) error {
+	err := c.runPlainly(ctx)
+	if err != nil {
+		return err
+	}
+	var first error
+	for _, s := range schedules(c) {
+		// A handler that uses the clock or random numbers fails under any schedule. So the later run, which comes last because it has
+		// to wait, takes place after a failure too, and its finding counts instead.
+		if first != nil && s.kind != later {
+			continue
+		}
+		err = c.try(ctx, s)
+		if err != nil {
+			first = err
+		}
+	}
+	return first
+}
+
+// runPlainly notes the rows after each event. It refuses a check that would pass or fail whatever the handler does.
+func (c *checker) runPlainly(ctx context.Context) error {
+	noteRows := func() error {
+		rows, err := c.dump(ctx)
+		c.want = append(c.want, rows)
+		return err
+	}
+	err := c.startOver(ctx)
+	if err == nil {
+		err = noteRows()
+	}
+	if err != nil {
+		return err
+	}
+	began := realTime()
+	err = inPasses(c.sample, c.passesFailedEvents(), func(e event) error {
+		err := c.current.handleAndSave(ctx, []event{e}, c.checkpointAfter(len(c.events)+1))
+		if err != nil {
+			return err
+		}
+		c.events = append(c.events, e)
+		return noteRows()
+	})
+	if err != nil {
+		return fmt.Errorf("in a plain run, %w", err)
+	}
+	c.eventTime = (realTime() - began) / time.Duration(len(c.events))
+	c.finishedAt = time.Now()
+
+	isChanged := func(rows []string) bool { return difference(c.want[0], rows) != "" }
+	if !slices.ContainsFunc(c.want, isChanged) {
+		return fmt.Errorf("%w: none of the %d events changes the result of Model.Dump; dump all tables, and append events that write to them",
+			eventstore.ErrArgument, len(c.events))
+	}
+	return c.checkEmpty(ctx)
+}
+
+func (c *checker) checkEmpty(ctx context.Context) error {
+	err := c.startOver(ctx)
+	if err != nil {
+		return err
+	}
+	rows, err := c.dump(ctx)
+	if err != nil {
+		return err
+	}
+	lines := difference(c.want[0], rows)
+	if lines != "" {
+		return fmt.Errorf("%w: Model.Empty must delete everything that the handler writes, but the rows before the first event differ:%s",
+			eventstore.ErrArgument, lines)
+	}
+	return nil
+}
+
+func (c *checker) try(ctx context.Context, s schedule) error {
+	err := c.startOver(ctx)
+	if err != nil {
+		return err
+	}
+	err = s.run(ctx)
+	switch {
+	case errors.As(err, new(*finding)):
+		return fmt.Errorf("when %s, %w\n%s", s.when, err, s.advice)
+	case err != nil:
+		return fmt.Errorf("when %s: %w", s.when, err)
+	}
+	return nil
+}
+
+// startOver empties the model, and starts a process that has handled no event.
+func (c *checker) startOver(ctx context.Context) error {
+	err := c.reset(ctx, eventstore.Start)
+	if err != nil {
+		return err
+	}
+	return c.current.callOnInit(ctx)
+}
+
+func (c *checker) cleanUp(ctx context.Context) error {
+	err := c.reset(ctx, c.cfg.From)
+	if err != nil {
+		return fmt.Errorf("clean up: %w", err)
+	}
+	remover, canRemove := c.current.cfg.Store.(listener.Remover)
+	if canRemove && c.overlaps() {
+		return remover.Remove(ctx, c.otherPartition())
+	}
+	return nil
+}
+
+func (c *checker) reset(ctx context.Context, to eventstore.Checkpoint) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	err := c.model.Empty(ctx)
+	if err != nil {
+		return fmt.Errorf("call Model.Empty: %w", err)
+	}
+	c.current, err = newProcess(c.model)
+	if err != nil {
+		return err
+	}
+	return c.current.save(ctx, to)
+}
+
+// restart replaces the process, and keeps the model.
+func (c *checker) restart(ctx context.Context) (err error) {
+	c.current, err = newProcess(c.model)
+	if err != nil {
+		return err
+	}
+	return c.current.callOnInit(ctx)
+}
+
+// awaitNextSecond lets the clock move on since the plain run, also for a column of whole seconds.
+func (c *checker) awaitNextSecond(ctx context.Context) error {
+	return pause.For(ctx, time.Second-time.Since(c.finishedAt))
+}
+
+func (c *checker) dump(ctx context.Context) ([]string, error) {
+	rows, err := c.model.Dump(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("call Model.Dump: %w", err)
+	}
+	return slices.Clone(rows), nil
+}
+
+// expect compares the rows with those that the plain run had after n events. moment says for the error what has just happened.
+func (c *checker) expect(ctx context.Context, n int, moment string) error {
+	rows, err := c.dump(ctx)
+	if err != nil {
+		return err
+	}
+	lines := difference(c.want[n], rows)
+	if lines != "" {
+		return &finding{text: fmt.Sprintf("the rows differ from a plain run %s:%s", moment, lines)}
+	}
+	return nil
+}

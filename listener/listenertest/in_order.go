@@ -1,0 +1,108 @@
+package listenertest
+
+import (
+	"context"
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+// The schedules in this file keep the order of the events. They save and load real checkpoints, because a store may save a model in
+// memory together with its checkpoint, and OnInit may move the checkpoint.
+
+// step takes the model from one number of handled events to a higher one.
+type step func(ctx context.Context, from, to int) error
+
+// inSteps returns a run that takes steps of a size. It compares the rows after each, because a later event can hide a wrong row.
+func (c *checker) inSteps(size int, take step) func(context.Context) error {
+	return func(ctx context.Context) error {
+		for from := 0; from < len(c.events); from += size {
+			to := min(from+size, len(c.events))
+			err := take(ctx, from, to)
+			if err != nil {
+				return err
+			}
+			err = c.expect(ctx, to, "after "+describe(c.events[from:to]))
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// checkpointAfter returns the checkpoint that stands for n handled events.
+func (c *checker) checkpointAfter(n int) eventstore.Checkpoint {
+	return c.sample[n-1].resolved.Checkpoint()
+}
+
+// advance is the step without any disturbance.
+func (c *checker) advance(ctx context.Context, from, to int) error {
+	for batch := range slices.Chunk(c.events[from:to], c.largestBatch()) {
+		from += len(batch)
+		err := c.current.handleAndSave(ctx, batch, c.checkpointAfter(from))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// resume advances from the stored checkpoint.
+func (c *checker) resume(ctx context.Context, to int) error {
+	at, err := c.current.load(ctx)
+	if err != nil {
+		return err
+	}
+	from := 0
+	for from < to && eventinfo.IsPassed(&c.sample[from].resolved, at) {
+		from++
+	}
+	return c.advance(ctx, from, to)
+}
+
+func (c *checker) restartAndResume(ctx context.Context, to int) error {
+	err := c.restart(ctx)
+	if err != nil {
+		return err
+	}
+	return c.resume(ctx, to)
+}
+
+// crashAfter returns a step whose process ends after n events, before it has saved the checkpoint.
+func (c *checker) crashAfter(n int) step {
+	return func(ctx context.Context, from, to int) error {
+		for batch := range slices.Chunk(c.events[from:min(from+n, to)], c.largestBatch()) {
+			err := c.current.handle(ctx, batch)
+			if err != nil {
+				return err
+			}
+		}
+		return c.restartAndResume(ctx, to)
+	}
+}
+
+// takeTurns returns a run in which two processes handle the events. instanceOf returns 0 or 1 for the index of an event.
+func (c *checker) takeTurns(instanceOf func(i int) int) func(context.Context) error {
+	return func(ctx context.Context) error {
+		first := c.current
+		err := c.restart(ctx)
+		if err != nil {
+			return err
+		}
+		instances := [2]*process{first, c.current}
+		return c.inSteps(1, func(ctx context.Context, from, to int) error {
+			next := instances[instanceOf(from)]
+			acquiresLease := next != c.current && c.cfg.Partitions == 0 // a partition moves without OnInit
+			c.current = next
+			if acquiresLease {
+				err := next.callOnInit(ctx)
+				if err != nil {
+					return err
+				}
+			}
+			return c.resume(ctx, to)
+		})(ctx)
+	}
+}

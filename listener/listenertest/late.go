@@ -1,0 +1,172 @@
+package listenertest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+)
+
+// The schedules in this file let the events of different keys overtake each other.
+
+// reorders reports whether the Config allows that.
+func (c *checker) reorders() bool {
+	return c.cfg.OnFailure.Holds || c.cfg.Partitions > 1 || c.cfg.Parallel > 1
+}
+
+// retries reports whether the listener tries an event until it succeeds.
+func (c *checker) retries() bool { return c.cfg.OnFailure.Holds || c.cfg.OnFailure.Attempts == 0 }
+
+// passesFailedEvents reports whether a failing event may wait for a later one of another key. Partitions are not enough for that, because
+// both keys can be in the same one.
+func (c *checker) passesFailedEvents() bool {
+	isRetriedInParallel := c.cfg.Parallel > 1 && c.retries()
+	return c.cfg.OnFailure.Holds || isRetriedInParallel
+}
+
+func (c *checker) lateSchedules() (all []schedule) {
+	if !c.reorders() {
+		return nil
+	}
+	const allowed = ", as RetryThenHold, Partitions and Parallel allow"
+	advice := "Use only the rows of the event's own key and join the others in the query, or give these streams the same Config.Key."
+	if !c.retries() {
+		advice += " A handler that fails until another key has caught up needs RetryThenHold or RetryForever."
+	}
+	// A later event can hide what a late key has caused, so neighbors are also compared at once.
+	for first := range 2 {
+		all = append(all, schedule{kind: lateKeys, when: "a key is one event late" + allowed, advice: advice, run: c.swapNeighbors(first)})
+	}
+	for i, e := range c.events {
+		own, others := splitByKey(c.events[i:], e.key)
+		if len(others) == 0 {
+			continue
+		}
+		all = append(all, schedule{
+			kind: lateKeys, when: fmt.Sprintf("all other keys overtake the event %v%s", e, allowed), advice: advice,
+			run: func(ctx context.Context) error { return c.finish(ctx, c.events[:i], others, own) },
+		})
+	}
+	return all
+}
+
+func splitByKey(events []event, key string) (own, others []event) {
+	for _, e := range events {
+		if e.key == key {
+			own = append(own, e)
+		} else {
+			others = append(others, e)
+		}
+	}
+	return own, others
+}
+
+// swapNeighbors returns a run that swaps each pair of events from an index on, unless they have the same key.
+func (c *checker) swapNeighbors(first int) func(context.Context) error {
+	return func(ctx context.Context) error {
+		err := c.advance(ctx, 0, first)
+		for i := first; err == nil && i+1 < len(c.events); i += 2 {
+			err = c.swap(ctx, i)
+		}
+		return err
+	}
+}
+
+func (c *checker) swap(ctx context.Context, i int) error {
+	late, early := c.events[i], c.events[i+1]
+	if late.key == early.key {
+		return c.advance(ctx, i, i+2)
+	}
+	err := c.handleSingly(ctx, []event{early, late})
+	if err != nil {
+		return err
+	}
+	return c.saveAndExpect(ctx, i+2, fmt.Sprintf("after the event %v has overtaken %v", early, late))
+}
+
+// finish handles the rest of the sample, part after part, and compares the rows. Each part is in the order of the log.
+func (c *checker) finish(ctx context.Context, parts ...[]event) error {
+	var left []event
+	for _, part := range parts {
+		if len(left) == 0 {
+			var err error
+			part, err = c.handleTogether(ctx, part)
+			if err != nil {
+				return err
+			}
+		}
+		left = append(left, part...)
+	}
+	err := c.handleSingly(ctx, left)
+	if err != nil {
+		return err
+	}
+	return c.saveAndExpect(ctx, len(c.events), "at the end")
+}
+
+// saveAndExpect saves a checkpoint that no transaction has saved, because a store may save the model with it.
+func (c *checker) saveAndExpect(ctx context.Context, n int, moment string) error {
+	if !c.cfg.IsTx {
+		err := c.current.save(ctx, c.checkpointAfter(n))
+		if err != nil {
+			return err
+		}
+	}
+	return c.expect(ctx, n, moment)
+}
+
+// handleTogether saves time by handling events in few transactions. It returns the events from the first transaction on that has
+// failed. Without transactions it returns all, because a batch that fails may have had an effect.
+func (c *checker) handleTogether(ctx context.Context, events []event) (left []event, _ error) {
+	for c.cfg.IsTx && len(events) > 0 {
+		size := min(len(events), c.largestBatch())
+		err := c.current.handle(ctx, events[:size])
+		if isRetried(err) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		events = events[size:]
+	}
+	return events, nil
+}
+
+func (c *checker) handleSingly(ctx context.Context, events []event) error {
+	return inPasses(events, c.retries(), func(e event) error { return c.current.handle(ctx, []event{e}) })
+}
+
+// inPasses calls handle for each event. If mayWait is true, an event that fails is tried again after the other keys, for as long as
+// any event succeeds.
+func inPasses(events []event, mayWait bool, handle func(event) error) error {
+	for len(events) > 0 {
+		left, err := onePass(events, mayWait, handle)
+		if len(left) == 0 || len(left) == len(events) {
+			return err
+		}
+		events = left
+	}
+	return nil
+}
+
+// onePass returns the events that have to wait, which are those that have failed and the later ones of their keys, and the first
+// failure. After an error that ends the run, it returns no events.
+func onePass(events []event, mayWait bool, handle func(event) error) (waiting []event, first error) {
+	for _, e := range events {
+		isKeyWaiting := slices.ContainsFunc(waiting, func(w event) bool { return w.key == e.key })
+		if isKeyWaiting {
+			waiting = append(waiting, e)
+			continue
+		}
+		err := handle(e)
+		if err == nil {
+			continue
+		}
+		if !mayWait || !isRetried(err) {
+			return nil, err
+		}
+		waiting = append(waiting, e)
+		first = cmp.Or(first, err)
+	}
+	return waiting, first
+}

@@ -1,0 +1,161 @@
+package listenertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/aftercommit"
+	"github.com/goeventstore/eventstore/listener/internal/direct"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/txcontext"
+)
+
+// callTime ends a batch whose handler hangs, for example because it waits for its own transaction.
+const callTime = 30 * time.Second
+
+// process is a result of Model.New. It calls the handler as a running listener does.
+type process struct {
+	listener *listener.Listener
+	cfg      *settings.Settings
+	handler  direct.Handler
+	calls    atomic.Int64 // how many calls of the handler have begun or ended
+}
+
+func newProcess(m Model) (*process, error) {
+	l, err := m.New()
+	if err != nil {
+		return nil, fmt.Errorf("call Model.New: %w", err)
+	}
+	if l == nil {
+		return nil, fmt.Errorf("%w: Model.New returned no listener", eventstore.ErrArgument)
+	}
+	cfg, handler := direct.Open(l)
+	return &process{listener: l, cfg: cfg, handler: handler}, nil
+}
+
+func (p *process) callOnInit(ctx context.Context) error {
+	if p.cfg.OnInit == nil {
+		return nil
+	}
+	err := invoke.Handler(func() error { return p.cfg.OnInit(ctx) })
+	if err != nil {
+		return failure("OnInit fails", err)
+	}
+	return nil
+}
+
+func (p *process) load(ctx context.Context) (eventstore.Checkpoint, error) {
+	at, err := p.cfg.Store.Load(ctx, p.cfg.Name)
+	if err != nil && !errors.Is(err, listener.ErrNoCheckpoint) {
+		return at, fmt.Errorf("load the checkpoint: %w", err)
+	}
+	return at, nil
+}
+
+func (p *process) save(ctx context.Context, at eventstore.Checkpoint) error {
+	err := p.cfg.Store.Save(ctx, p.cfg.Name, at)
+	if err != nil {
+		return fmt.Errorf("save the checkpoint: %w", err)
+	}
+	return nil
+}
+
+// handle passes a batch to the handler, and leaves the checkpoint as it is.
+func (p *process) handle(ctx context.Context, batch []event) error {
+	if p.cfg.IsTx {
+		return p.inTx(ctx, p.cfg.Name, batch, func(*commit) error { return nil })
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	return p.call(ctx, p.handler.Call, batch)
+}
+
+func (p *process) handleAndSave(ctx context.Context, batch []event, at eventstore.Checkpoint) error {
+	if p.cfg.IsTx {
+		return p.inTx(ctx, p.cfg.Name, batch, func(c *commit) error {
+			c.at = at
+			return nil
+		})
+	}
+	err := p.handle(ctx, batch)
+	if err != nil {
+		return err
+	}
+	return p.save(ctx, at)
+}
+
+var errRollBack = errors.New("the test rolls the transaction back")
+
+func (p *process) handleAndRollBack(ctx context.Context, batch []event) error {
+	err := p.inTx(ctx, p.cfg.Name, batch, func(*commit) error { return errRollBack })
+	if errors.Is(err, errRollBack) {
+		return nil
+	}
+	return err
+}
+
+// commit is a transaction whose handler has returned.
+type commit struct {
+	tx direct.Tx
+	at eventstore.Checkpoint // to be stored; at first the one that is stored already
+}
+
+// inTx handles a batch in a transaction that locks the named checkpoint. It rolls back if beforeCommit fails.
+func (p *process) inTx(ctx context.Context, name string, batch []event, beforeCommit func(*commit) error) error {
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	var afterCommit *aftercommit.List // of the last attempt
+	var handlerErr error
+	limits := txcontext.Listener{IdleLimit: p.cfg.LeaseTTL, HoldsEvents: p.cfg.OnFailure.Holds}
+	err := p.handler.InTx(txcontext.With(ctx, limits), name, func(tx direct.Tx, stored eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		afterCommit = new(aftercommit.List)
+		handlerErr = p.call(afterCommit.In(ctx), tx.Call, batch)
+		if handlerErr != nil {
+			return stored, handlerErr
+		}
+		c := commit{tx: tx, at: stored}
+		err := beforeCommit(&c)
+		return c.at, err
+	})
+	switch {
+	case err == nil:
+		afterCommit.Run(ctx, p.cfg.Logger, p.cfg.Name)
+		return nil
+	case handlerErr != nil:
+		return handlerErr
+	case afterCommit == nil:
+		return fmt.Errorf("begin a transaction: %w", err)
+	}
+	return failure("the commit fails for "+describe(batch), err) // statements that the handler has queued fail only now
+}
+
+// call passes copies of the events to the handler, so that no schedule changes the sample.
+func (p *process) call(ctx context.Context, handler direct.Func, batch []event) error {
+	size := 1
+	if p.handler.TakesBatches {
+		size = len(batch)
+	}
+	for events := range slices.Chunk(batch, size) {
+		if ctx.Err() != nil { // a handler need not look at it
+			return ctx.Err()
+		}
+		copies := make([]eventstore.ResolvedEvent, len(events))
+		for i, e := range events {
+			copies[i] = e.resolved.Clone()
+		}
+		p.calls.Add(1)
+		err := invoke.Handler(func() error { return handler(ctx, copies) })
+		p.calls.Add(1)
+		if err != nil {
+			return failure("the handler fails for "+describe(events), err)
+		}
+	}
+	return nil
+}

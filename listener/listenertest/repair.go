@@ -1,0 +1,68 @@
+package listenertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+func (c *checker) repairSchedules() []schedule {
+	if c.model.Repair == nil {
+		return nil
+	}
+	return []schedule{{
+		kind: repairs, when: "a stream is repaired",
+		advice: "Rows.Delete must undo all that the stream's events write, and nothing else. Look for a missing table, ON DELETE CASCADE, " +
+			"a shared total, a unique value that another stream has now, or a use of the event's Position. " +
+			"If the rows of streams depend on each other, rebuild the model instead of using Repair.",
+		run: c.repairEachStream,
+	}}
+}
+
+// repairEachStream builds the model only once, because a repair that passes leaves the rows as they were.
+func (c *checker) repairEachStream(ctx context.Context) error {
+	err := c.advance(ctx, 0, len(c.events))
+	if err != nil {
+		return err
+	}
+	for _, last := range lastOfEachStream(c.events) {
+		stream := eventinfo.Stream(last.resolved)
+		repair := fmt.Sprintf("the repair of %q up to the event %v", stream, last)
+		err = c.model.Repair(ctx, c.current.listener, stream)
+		switch {
+		case errors.Is(err, eventstore.ErrArgument): // the Config allows no repair
+			return fmt.Errorf("call Model.Repair: %w", err)
+		case err != nil && !isRemoved(err):
+			return failure(repair+" fails", err)
+		}
+		err = c.expect(ctx, len(c.events), "after "+repair)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isRemoved reports whether Repair has refused a stream that was deleted or truncated, as it does in production.
+func isRemoved(err error) bool {
+	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound)
+}
+
+// lastOfEachStream returns the last event of each stream, in the order in which the streams have begun.
+func lastOfEachStream(events []event) (last []event) {
+	index := make(map[string]int)
+	for _, e := range events {
+		stream := eventinfo.Stream(e.resolved)
+		i, isKnown := index[stream]
+		if isKnown {
+			last[i] = e
+		} else {
+			index[stream] = len(last)
+			last = append(last, e)
+		}
+	}
+	return last
+}

@@ -1,0 +1,109 @@
+package listenertest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// The limits of a sample.
+const (
+	maxEvents = 200
+	maxBytes  = 16 << 20
+)
+
+var errTooLarge = fmt.Errorf("%w: the listener gets more than %d events or %d MiB, and the work grows with the square of that; "+
+	"append 10 to 30 events to a new test server", eventstore.ErrArgument, maxEvents, maxBytes>>20)
+
+// event is an event of the sample.
+type event struct {
+	resolved eventstore.ResolvedEvent
+	key      string // the result of Config.Key
+}
+
+// String returns a text such as "3@order-7 (placed)".
+func (e event) String() string {
+	name := eventinfo.Target(&e.resolved)
+	return printable(fmt.Sprintf("%v (%s)", name, cmp.Or(e.resolved.Event, e.resolved.Link).Type))
+}
+
+// describe names the events of a batch.
+func describe(batch []event) string {
+	if len(batch) == 1 {
+		return "the event " + batch[0].String()
+	}
+	return fmt.Sprintf("the %d events from %v to %v", len(batch), batch[0], batch[len(batch)-1])
+}
+
+// readSample returns the events that a listener gets, with their keys.
+func readSample(ctx context.Context, cfg *settings.Settings) ([]event, error) {
+	sample, err := follow(ctx, cfg)
+	if errors.Is(err, errTooLarge) {
+		return nil, errTooLarge
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the sample: %w", err)
+	}
+	if len(sample) == 0 {
+		return nil, fmt.Errorf("%w: the listener gets no events; first append a sample that its Stream, Where and Pick select", eventstore.ErrArgument)
+	}
+	for i := range sample {
+		e := &sample[i]
+		err = invoke.Handler(func() error {
+			e.key = cfg.Key(e.resolved)
+			return nil
+		})
+		if err != nil {
+			return nil, failure(fmt.Sprintf("Config.Key fails for the event %v", e), err)
+		}
+	}
+	return sample, nil
+}
+
+// follow reads with a listener of its own, so that filters, links and a lagging projection count as in a run.
+func follow(ctx context.Context, cfg *settings.Settings) ([]event, error) {
+	var sample []event
+	size := 0
+	reader, err := listener.New(cfg.Client, listener.Config{
+		Name: cfg.Name, Stream: cfg.Stream, Where: cfg.Where, Pick: cfg.Pick, CallOptions: cfg.CallOptions,
+		OnFailure: listener.RetryThenStop(1), Logger: slog.New(slog.DiscardHandler),
+	}, func(_ context.Context, e eventstore.ResolvedEvent) error {
+		if e.All && cfg.Filter == nil && !isAppendedByTest(e.Original()) {
+			return nil
+		}
+		sample = append(sample, event{resolved: e.Clone()})
+		size += eventinfo.Size(&e)
+		if len(sample) > maxEvents || size > maxBytes {
+			return errTooLarge
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithTimeout(ctx, callTime)
+	ended := make(chan error, 1) // has room for the result of Run
+	go func() { ended <- reader.Run(ctx) }()
+	err = reader.CatchUp(ctx)
+	stop()
+	err = cmp.Or(<-ended, err)
+	return sample, err
+}
+
+// isAppendedByTest is false for what the server and the stores write, which differs from run to run and would soon exceed the limit.
+// The metadata of a test's stream counts, because it shows a deletion.
+func isAppendedByTest(e *eventstore.Event) bool {
+	isOfServer := strings.HasPrefix(strings.TrimPrefix(e.Stream, streammeta.Prefix), "$")
+	return !isOfServer && e.Type != checkpoints.Type
+}

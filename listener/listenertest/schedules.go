@@ -1,0 +1,174 @@
+package listenertest
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+// schedule is one way in which a running listener can deliver the sample.
+type schedule struct {
+	kind   kind
+	when   string // completes "when"
+	advice string
+	run    func(context.Context) error // begins with an empty model and a new process
+}
+
+// kind is a row of the table in the package documentation.
+type kind string
+
+const (
+	batches   kind = "batches"
+	restarts  kind = "restarts"
+	rollbacks kind = "rollbacks"
+	takeovers kind = "takeovers"
+	repeats   kind = "repeats"
+	lateKeys  kind = "late keys"
+	overlaps  kind = "overlaps"
+	repairs   kind = "repairs"
+	later     kind = "later"
+)
+
+// schedules returns those that the Config allows. Each relies only on what the earlier ones have checked, so the first that fails
+// names the cause.
+func (c *checker) schedules() []schedule {
+	return slices.Concat(
+		c.batchSchedules(), c.restartSchedules(), c.rollbackSchedules(), c.takeoverSchedules(), c.repeatSchedules(),
+		c.lateSchedules(), c.overlapSchedules(), c.repairSchedules(), c.laterSchedules(),
+	)
+}
+
+// largestBatch returns how many events one transaction or one call of the handler can get.
+func (c *checker) largestBatch() int {
+	switch {
+	case c.cfg.IsTx && c.cfg.HasDefaultSaveEvery:
+		return len(c.sample)
+	case c.cfg.IsTx || c.current.handler.TakesBatches:
+		return min(len(c.sample), c.cfg.SaveEvery)
+	}
+	return 1
+}
+
+// mostRepeated returns how many events a listener without transactions can have handled since its last save.
+func (c *checker) mostRepeated() int {
+	if c.cfg.HasDefaultSaveEvery || c.cfg.Parallel > 1 {
+		return len(c.sample)
+	}
+	return min(len(c.sample), c.cfg.SaveEvery)
+}
+
+// sizesUpTo returns a few sizes from 1 to most.
+func sizesUpTo(most int) []int { return slices.Compact([]int{1, min(2, most), min(3, most), most}) }
+
+// hasStore reports whether the checkpoint outlives the process.
+func (c *checker) hasStore() bool {
+	return reflect.TypeOf(c.cfg.Store) != reflect.TypeOf(listener.MemoryStore())
+}
+
+func (c *checker) batchSchedules() (all []schedule) {
+	for _, size := range sizesUpTo(c.largestBatch())[1:] {
+		all = append(all, schedule{
+			kind: batches, when: fmt.Sprintf("%d events share a batch or a transaction", size),
+			advice: "Each event must see what the earlier ones of its batch have changed, and nothing that is not saved. " +
+				"A batch can have several events of one stream. If there is a transaction, read through it.",
+			run: c.inSteps(size, c.advance),
+		})
+	}
+	return all
+}
+
+func (c *checker) restartSchedules() []schedule {
+	if !c.hasStore() {
+		return nil
+	}
+	return []schedule{{
+		kind: restarts, when: "the process restarts between events",
+		advice: "Keep the handler's state in the database, or load it in Config.OnInit.",
+		run:    c.inSteps(1, func(ctx context.Context, _, to int) error { return c.restartAndResume(ctx, to) }),
+	}}
+}
+
+func (c *checker) rollbackSchedules() []schedule {
+	if !c.cfg.IsTx {
+		return nil
+	}
+	return []schedule{{
+		kind: rollbacks, when: "each transaction is rolled back once",
+		advice: "Write only through the transaction, and change memory only in listener.AfterCommit. " +
+			"A rollback uses up the numbers of a sequence, so leave those out of Model.Dump.",
+		run: c.inSteps(1, func(ctx context.Context, from, to int) error {
+			err := c.current.handleAndRollBack(ctx, c.events[from:to])
+			if err != nil {
+				return err
+			}
+			return c.advance(ctx, from, to)
+		}),
+	}}
+}
+
+func (c *checker) takeoverSchedules() (all []schedule) {
+	if !c.cfg.HasLeases() {
+		return nil
+	}
+	advice := "What the handler keeps in memory is outdated once another instance has worked. Remove it, or reload it in Config.OnInit."
+	if c.cfg.Partitions > 0 {
+		advice = "What the handler keeps in memory is outdated once another instance has worked. Remove it, " +
+			"because Config.OnInit is not called when a partition moves."
+	}
+	// The first pattern outdates what is remembered about a key, and the second what is remembered about all of them.
+	byKey := func(i int) int {
+		own, _ := splitByKey(c.events[:i], c.events[i].key)
+		return len(own) % 2
+	}
+	byEvent := func(i int) int { return i % 2 }
+	for _, instanceOf := range []func(int) int{byKey, byEvent} {
+		all = append(all, schedule{kind: takeovers, when: "two instances take turns", advice: advice, run: c.takeTurns(instanceOf)})
+	}
+	return all
+}
+
+func (c *checker) repeatSchedules() (all []schedule) {
+	switch {
+	case c.cfg.IsTx:
+		return nil
+	case !c.hasStore():
+		return []schedule{{
+			kind: repeats, when: "a new process gets all events again, because no Config.Store keeps the checkpoint",
+			advice: "Use listener.NewTx, or empty the model in Config.OnInit. If the model is in memory, create it in Model.New.",
+			run:    c.inSteps(len(c.events), c.crashAfter(len(c.events))),
+		}}
+	}
+	const advice = "Use listener.NewTx, or store the event's number in each row and apply only later events, in the same write."
+	for _, size := range sizesUpTo(c.mostRepeated()) {
+		all = append(all, schedule{
+			kind: repeats, when: "a crash repeats " + eventinfo.Count(size, "event"), advice: advice,
+			run: c.inSteps(size, c.crashAfter(size)),
+		})
+	}
+	if c.largestBatch() > 1 {
+		all = append(all, schedule{
+			kind: repeats, when: "a batch begins with an event that a crash repeats", advice: advice + " Decide that for each event of a batch.",
+			run: c.inSteps(2, c.crashAfter(1)),
+		})
+	}
+	return all
+}
+
+func (c *checker) laterSchedules() []schedule {
+	return []schedule{{
+		kind: later, when: "the model is built again a second later",
+		advice: "Take times and IDs from the event, and keep nothing in package variables. " +
+			"If a column may differ after a rebuild, leave it out of Model.Dump.",
+		run: func(ctx context.Context) error {
+			err := c.awaitNextSecond(ctx)
+			if err != nil {
+				return err
+			}
+			return c.inSteps(1, c.advance)(ctx)
+		},
+	}}
+}
