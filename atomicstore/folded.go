@@ -16,6 +16,10 @@ type FoldedConfig[E, S any] struct {
 	Config[E]
 	// Fold applies an event to a state and returns the new state, starting from the zero value of S. It must not modify
 	// the state that it receives, because validations and results may still be using it.
+	//
+	// The store checks the first calls for each event type. If it sees a change, it logs one error and caches no more states, so each
+	// later request is exact but reads as after a restart. The check misses a change that only later calls make, an append to a slice
+	// with spare capacity, and a change to a struct with a lock or to the event.
 	Fold func(state S, e typed.Event[E]) S
 	// Snapshots is the category of the snapshot streams. The state of scope "12" is saved as JSON in the stream
 	// <Snapshots>-12, so that a new process only has to read the snapshot and the events after it. Choose a new
@@ -58,6 +62,7 @@ func NewFolded[E, S any](client *eventstore.Client, cfg FoldedConfig[E, S]) (*Fo
 	case cfg.Snapshots == cfg.Category:
 		return nil, cfg.invalid("Snapshots must differ from Category, got %q for both", cfg.Category)
 	}
+	e.cache.Purity = engine.NewPurity[S]("Fold", false, e.logChange)
 	if cfg.Snapshots != "" {
 		if err := checkCategory(cfg.Snapshots); err != nil {
 			return nil, fmt.Errorf("atomic store %q: Snapshots: %w", cfg.Category, err)

@@ -1,9 +1,11 @@
 package atomicstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore"
@@ -42,8 +44,19 @@ func (s *scopes[E, S]) add(p *past[S], e typed.Event[E]) {
 		older.trail = engine.Trail[*past[S]]{}
 		p.trail.Add(&older)
 	}
-	p.state, p.isDeleted = s.fold(p.state, e), false
+	eventType := cmp.Or(e.Event, e.Link).Type
+	if s.cache.Purity.Watches(eventType) {
+		s.cache.Purity.Call(e.Original().Stream, eventType, p.state, func() { p.state = s.fold(p.state, e) })
+	} else {
+		p.state = s.fold(p.state, e)
+	}
+	p.isDeleted = false
 	p.Include(e.Original())
+}
+
+func (s *scopes[E, S]) logChange(err error) {
+	s.logger().Error("an atomic store no longer caches its states, and its earlier snapshots may be wrong",
+		slog.String("category", s.cfg.Category), slog.Any("err", err))
 }
 
 // latest returns the past of a scope with all its events, and keeps it in memory.
@@ -81,10 +94,14 @@ func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], u
 		if err != nil {
 			return nil, err
 		}
-		if start == nil || start.Last > until {
+		isSpoiled := func() bool { return start == known && s.cache.Purity.IsBroken() } // Fold may have changed it for another caller
+		if start == nil || start.Last > until || isSpoiled() {
 			continue
 		}
 		p, err := s.advance(ctx, scope, start, until)
+		if isSpoiled() {
+			continue
+		}
 		isBadStart := errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated)
 		if attempt > 3 || !isBadStart || errors.Is(err, eventstore.ErrHistoryChanged) {
 			if found.isPersonal && (err == nil || errors.Is(err, eventstore.ErrStreamDeleted)) { // the scope does not need it

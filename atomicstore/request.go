@@ -134,6 +134,11 @@ func (s *scopes[E, S]) scopeOf(scope string, values []E) (string, error) {
 
 // decide validates the request, which has the turn.
 func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (data []eventstore.EventData, err error) {
+	defer func() {
+		if err == nil && r.cache.Purity.IsBroken() {
+			err = t.KeepState()
+		}
+	}()
 	ctx, read := engine.Attempt(ctx, r.cfg.Events)
 	if t.WasUnseen && r.undo != nil && r.before != nil {
 		r.undo(r.before.state, r.after.state)

@@ -1,6 +1,7 @@
 package eventsrc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -18,6 +19,8 @@ type entry[A any] struct {
 	engine.Entry
 	name string    // of the stream in the storage
 	time time.Time // of the last event
+	// source is the stream of the last event, which differs from name if a program's storage renames streams. It is "" in a snapshot.
+	source string
 
 	one  State[A]  // of a view without ViewConfig.Keys
 	many states[A] // of a view with ViewConfig.Keys
@@ -37,7 +40,7 @@ func (v *View[E, A]) noEvents(key string) *entry[A] {
 // include sets the last event of the entry.
 func (en *entry[A]) include(e *eventstore.Event) {
 	en.Include(e)
-	en.time = e.Created
+	en.time, en.source = e.Created, e.Stream
 	en.age.add(e)
 }
 
@@ -51,7 +54,7 @@ func (en *entry[A]) copy() *entry[A] {
 // add changes the values after an event. The caller has called include before.
 func (v *View[E, A]) add(en *entry[A], key string, e typed.Event[E]) {
 	if v.cfg.Keys == nil {
-		en.one = v.evolve(key, en.one, e)
+		en.one = v.evolve(en.name, key, en.one, e)
 		return
 	}
 	keys := v.cfg.Keys(e)
@@ -59,15 +62,23 @@ func (v *View[E, A]) add(en *entry[A], key string, e typed.Event[E]) {
 		if slices.Contains(keys[:i], key) { // such as a transfer from an account to itself
 			continue
 		}
-		en.many.set(key, v.evolve(key, en.many.get(key), e))
+		en.many.set(key, v.evolve(en.name, key, en.many.get(key), e))
 	}
 }
 
-func (v *View[E, A]) evolve(key string, s State[A], e typed.Event[E]) State[A] {
-	if v.cfg.EvolveState != nil {
-		s = v.cfg.EvolveState(key, s, e)
+func (v *View[E, A]) evolve(stream, key string, s State[A], e typed.Event[E]) State[A] {
+	call := func() {
+		if v.cfg.EvolveState != nil {
+			s = v.cfg.EvolveState(key, s, e)
+		} else {
+			s.Value, s.Status = v.cfg.Evolve(s.Value, e), StatusValue
+		}
+	}
+	eventType := cmp.Or(e.Event, e.Link).Type
+	if v.cache.Purity.Watches(eventType) {
+		v.cache.Purity.Call(stream, eventType, s.Value, call)
 	} else {
-		s.Value, s.Status = v.cfg.Evolve(s.Value, e), StatusValue
+		call()
 	}
 	s.Sequence, s.Time = e.Original().Number, e.Original().Created
 	return s

@@ -1,7 +1,9 @@
 package eventsrc_test
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/restore"
+	"github.com/goeventstore/eventstore/subscription"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -98,5 +101,69 @@ func TestFollowOutlastsWhatIsNoRestore(t *testing.T) {
 	})
 	run("a stream that is not copied yet", func(t *testing.T, p *restore.Pair) eventsrc.Storage {
 		return eventsrc.Join(eventsrc.On(eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)), eventsrc.On(p.Client))
+	})
+}
+
+// followsWith is a storage with another Follow.
+type followsWith struct {
+	eventsrc.Storage
+	follow func(ctx context.Context, from int64) error
+}
+
+func (s followsWith) Follow(ctx context.Context, _ string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		yield(eventstore.ResolvedEvent{}, s.follow(ctx, from))
+	}
+}
+
+func TestAStorageMayFollowAnotherStreamWithItsContext(t *testing.T) {
+	errAnnounced := errors.New("a change was announced")
+	for name, receive := range map[string]func(context.Context, *eventstore.Client, int64) error{
+		"a subscription": func(ctx context.Context, c *eventstore.Client, from int64) error {
+			sub, err := subscription.Open(ctx, c, subscription.Config{Stream: "news", From: eventstore.At(from)})
+			if err != nil {
+				return err
+			}
+			_, err = sub.Recv(ctx)
+			return errors.Join(err, sub.Close())
+		},
+		"another storage": func(ctx context.Context, c *eventstore.Client, from int64) (err error) {
+			for _, err = range eventsrc.On(c).Follow(ctx, "news", from) {
+				break
+			}
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			restore.Run(t, func(t *testing.T, p *restore.Pair) {
+				p.Write(t, "sum-1", "1", "2")
+				p.Write(t, "news", "1", "2", "3")
+				_, err := followSums(t, followsWith{eventsrc.On(p.Client), func(ctx context.Context, from int64) error {
+					return cmp.Or(receive(ctx, p.Client, from), errAnnounced)
+				}}, eventstore.After(1))
+				require.ErrorIs(t, err, errAnnounced)
+			})
+		})
+	}
+}
+
+// ofTenant is a storage that renames its streams.
+type ofTenant struct{ eventsrc.Storage }
+
+func (s ofTenant) ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error) {
+	return s.Storage.ReadPage(ctx, "tenant_"+stream, from, count)
+}
+
+func (s ofTenant) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
+	return s.Storage.Follow(ctx, "tenant_"+stream, from)
+}
+
+func TestFollowNoticesARestoreThroughAStorageThatRenamesStreams(t *testing.T) {
+	restore.Run(t, func(t *testing.T, p *restore.Pair) {
+		p.Original.Write(t, "tenant_sum-1", "1")
+		p.Backup.Write(t, "tenant_sum-1", "10", "20")
+		sums, err := followSums(t, beforeFollow{ofTenant{eventsrc.On(p.Client)}, p.Restore}, eventstore.After(0))
+		require.ErrorIs(t, err, eventstore.ErrHistoryChanged)
+		require.Empty(t, sums)
 	})
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
-	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
@@ -172,7 +171,8 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 			from = e.Original().Number + 1
 		}
 		compared := false
-		for e, err := range j.to.Follow(history.WithTrail(ctx, nil), stream, from) { // it may not have the loaded events yet
+		unloaded := lastLoaded{}.in(ctx) // the new storage may not have the loaded events yet
+		for e, err := range j.to.Follow(unloaded, stream, from) {
 			if err == nil && !compared { // the new storage may have got other events than those that were read from the old one
 				compared = true
 				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
-	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -149,7 +148,8 @@ func (v *View[E, A]) from(ctx context.Context, key string, s span[E, A]) (*entry
 		en = en.trail.UpTo(s.Until)
 	}
 	if en != nil {
-		if next, err := v.advance(ctx, key, en, s); err == nil {
+		next, err := v.advance(ctx, key, en, s)
+		if err == nil && !v.changesInPlace() {
 			return next, nil
 		}
 	}
@@ -211,7 +211,7 @@ func (v *View[E, A]) History(ctx context.Context, key string, from eventstore.Ch
 		return failed[State[A]](v.failed("read the history of", key, err))
 	}
 	return func(yield func(State[A], error) bool) {
-		ctx, trace := erasure.Begin(ctx)
+		ctx, w := v.beginWalk(ctx, stream)
 		en, first, err := v.before(ctx, stream, first)
 		if err == nil && en.Last == first && !yield(v.state(en, key), nil) {
 			return
@@ -223,7 +223,7 @@ func (v *View[E, A]) History(ctx context.Context, key string, from eventstore.Ch
 				if en.Last < first || !v.concerns(e, key) {
 					return true
 				}
-				stopped = v.renew(ctx, stream, trace, en)
+				stopped = w.renew(ctx, en)
 				return stopped == nil && yield(v.state(en, key), nil)
 			}})
 			err = cmp.Or(err, stopped)
@@ -270,7 +270,7 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 		return failed[State[A]](v.failed("follow", key, err))
 	}
 	return func(yield func(State[A], error) bool) {
-		ctx, trace := erasure.Begin(ctx)
+		ctx, w := v.beginWalk(ctx, stream)
 		en, first, err := v.before(ctx, stream, first)
 		if err != nil {
 			yield(State[A]{Sequence: -1}, v.failed("follow", key, err))
@@ -281,8 +281,8 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 		}
 		en = en.copy()
 		each := func(yield func(eventstore.ResolvedEvent, error) bool) {
-			loaded := history.Point{Checkpoint: eventstore.At(en.Last + 1), Mark: history.Mark{At: eventstore.At(en.Last), ID: en.ID}}
-			for e, err := range v.stream.storage.Follow(history.WithTrail(ctx, &history.Trail{Point: loaded}), v.stream.name(stream), en.Last+1) {
+			loaded := lastLoaded{stream: cmp.Or(en.source, en.name), number: en.Last, id: en.ID}
+			for e, err := range v.stream.storage.Follow(loaded.in(ctx), en.name, en.Last+1) {
 				if err == nil {
 					if original := e.Original(); original.Number == en.Last+1 || v.cfg.AllowTruncated {
 						en.include(original)
@@ -300,9 +300,11 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 				yield(State[A]{Sequence: -1}, v.failed("follow", key, err))
 				return
 			}
-			v.add(en, stream, e)
+			if !w.isSpoiled() { // otherwise this would change a value that another caller has got, and renew discards the result
+				v.add(en, stream, e)
+			}
 			if en.Last >= first && v.concerns(e, key) {
-				if err := v.renew(ctx, stream, trace, en); err != nil {
+				if err := w.renew(ctx, en); err != nil {
 					yield(State[A]{Sequence: -1}, v.failed("follow", key, err))
 					return
 				}
@@ -315,13 +317,34 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 	}
 }
 
-// renew computes an entry again if a key from which it was computed has been erased. ctx has the trace of the entry, and no
-// other goroutine can see the entry.
-func (v *View[E, A]) renew(ctx context.Context, key string, trace *erasure.Trace, en *entry[A]) error {
-	if isValid, err := trace.Renew(ctx); isValid || err != nil {
+// walk is a call of History or Follow, which carries one entry from event to event.
+type walk[E, A any] struct {
+	view     *View[E, A]
+	key      string         // of the stream
+	trace    *erasure.Trace // of the entry
+	isShared bool           // the entry may have begun with one from the cache
+}
+
+func (v *View[E, A]) beginWalk(ctx context.Context, key string) (context.Context, *walk[E, A]) {
+	ctx, trace := erasure.Begin(ctx)
+	return ctx, &walk[E, A]{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
+}
+
+// isSpoiled reports whether Evolve may have changed the values of the entry for another caller.
+func (w *walk[E, A]) isSpoiled() bool { return w.isShared && w.view.changesInPlace() }
+
+// renew computes the entry again if it is spoiled, or if a key from which it was computed has been erased. No other goroutine can
+// see the entry.
+func (w *walk[E, A]) renew(ctx context.Context, en *entry[A]) error {
+	isValid, err := w.trace.Renew(ctx)
+	if err != nil {
 		return err
 	}
-	again, err := v.load(ctx, key, v.until(en.Last))
+	if isValid && !w.isSpoiled() {
+		return nil
+	}
+	w.isShared = false
+	again, err := w.view.load(ctx, w.key, w.view.until(en.Last))
 	if err == nil && again.Last != en.Last {
 		err = engine.ErrOtherEvents
 	}

@@ -109,6 +109,8 @@ type round[E any] struct {
 type usedView[E any] interface {
 	// with returns a copy that has all events of the round.
 	with(events []typed.Event[E], expiry *erasure.Expiry) usedView[E]
+	// changesInPlace reports whether the entry must not be passed on to another caller.
+	changesInPlace() bool
 	// commit keeps the entry in memory, and reports whether it is time for saveSnapshot.
 	commit() (isDue bool)
 	saveSnapshot(ctx context.Context)
@@ -212,6 +214,9 @@ func (a *attempt[E]) decide(caller context.Context, t *engine.Turn[round[E]]) (_
 	a.turn, a.round = t, round[E]{t.State.events, t.State.expiry, slices.Clone(t.State.views)}
 	a.data, a.reasons, a.rejected, a.earlier = nil, nil, 0, nil
 	defer func() {
+		if err == nil && slices.ContainsFunc(a.views, usedView[E].changesInPlace) {
+			err = t.KeepState()
+		}
 		if err != nil {
 			a.reasons, err = nil, engine.AgainIfErased(read, err)
 		}

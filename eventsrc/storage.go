@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/google/uuid"
+
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/app/history"
@@ -82,12 +84,27 @@ func (s clientStorage) AppendStreams(ctx context.Context, appends []eventstore.S
 	return nil, nil
 }
 
+// lastLoaded is the last event of the state from which View.Follow continues. It travels in the context, so that it passes through a
+// storage that wraps On. Such a storage may also follow other streams with that context, so it counts only for its own.
+type lastLoaded struct {
+	stream string
+	number int64
+	id     uuid.UUID
+}
+
+type loadedKey struct{}
+
+func (l lastLoaded) in(ctx context.Context) context.Context {
+	return context.WithValue(ctx, loadedKey{}, l)
+}
+
 func (s clientStorage) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		// The trail gets its mark from the state that View.Follow has loaded, or else by receiving the event before from.
 		trail := &history.Trail{Point: history.Point{Checkpoint: eventstore.At(max(from-1, 0))}}
-		if loaded := history.TrailOf(ctx); loaded != nil && loaded.Checkpoint == eventstore.At(from) {
-			trail.Point = loaded.Point
+		loaded, _ := ctx.Value(loadedKey{}).(lastLoaded)
+		if loaded.stream == stream && loaded.number == from-1 {
+			trail.Point = history.Point{Checkpoint: eventstore.At(from), Mark: history.Mark{At: eventstore.At(loaded.number), ID: loaded.id}}
 		}
 		sub, err := subscription.Open(history.WithTrail(ctx, trail), s.Client, subscription.Config{
 			Stream: stream, From: trail.Checkpoint, CallOptions: []eventstore.CallOption{s.Calls},

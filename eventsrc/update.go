@@ -191,6 +191,8 @@ func (u *viewUse[E, A]) with(events []typed.Event[E], expiry *erasure.Expiry) us
 	return &viewUse[E, A]{u.view, u.key, u.stored, next}
 }
 
+func (u *viewUse[E, A]) changesInPlace() bool { return u.view.changesInPlace() }
+
 func (u *viewUse[E, A]) commit() bool {
 	u.view.cache.Replace(u.key, u.stored, u.now)
 	return u.view.due(u.now) && !u.view.outage.lasts()

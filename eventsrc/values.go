@@ -51,7 +51,7 @@ func NewValues[V any](storage Storage, category string, opts ...StreamOption) *V
 			return s.Delete()
 		},
 	})
-	view.tail = 1
+	view.tail, view.cache.Purity = 1, nil
 	return &Values[V]{view, view}
 }
 

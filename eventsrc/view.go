@@ -23,6 +23,11 @@ import (
 type ViewConfig[E, A any] struct {
 	// Evolve applies an event to a value and returns the new value, starting from the zero value of A. It must be a
 	// pure function that does not modify its arguments, so copy a map or a slice before you change it.
+	//
+	// The view checks the first calls for each event type. If it sees a change, it logs one error and caches no more values, so each
+	// later call is exact but reads as after a restart. The values within one call, such as those that History yields, still share
+	// their maps. The check misses a change that only later calls make, an append to a slice with spare capacity, and a change to a
+	// struct with a lock or to the event. Package eventsrctest checks every call.
 	Evolve func(value A, e typed.Event[E]) A
 	// EvolveState replaces Evolve for values that can be deleted or that depend on the key. It returns s.With(value),
 	// s.Delete(), or s itself if the event does not affect the value.
@@ -70,8 +75,9 @@ type ViewConfig[E, A any] struct {
 	// everything that it points to, except structs that have a field from package sync. Default: 10,000 and 64 MiB.
 	CacheSize  int
 	CacheBytes int
-	// Logger receives a warning when a snapshot cannot be read or stored. Default: the logger of the client that stores
-	// the events or the snapshots. If there is no client, [slog.Default] receives at most 10 warnings a minute.
+	// Logger receives a warning when a snapshot cannot be read or stored, and an error if Evolve changes its argument. Default: the
+	// logger of the client that stores the events or the snapshots. If there is no client, [slog.Default] receives at most 10
+	// messages a minute.
 	Logger *slog.Logger
 }
 
@@ -132,6 +138,7 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	}
 	v := &View[E, A]{stream: stream, cfg: cfg, decode: quickjson.For[A]()}
 	v.cache = engine.Cache[*entry[A]]{MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(*entry[A]) int { return 1 }}
+	v.cache.Purity = engine.NewPurity[A](v.evolveName(), false, v.logChange)
 	if cfg.Snapshots != nil {
 		shape, formerShape, err := jsonshape.Of(reflect.TypeFor[A]())
 		if err != nil {
@@ -157,6 +164,21 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	return v
 }
 
+func (v *View[E, A]) evolveName() string {
+	if v.cfg.EvolveState != nil {
+		return "EvolveState"
+	}
+	return "Evolve"
+}
+
+func (v *View[E, A]) logChange(err error) {
+	v.cfg.Logger.Error("a view no longer caches its values, and its earlier snapshots may be wrong", slog.String("view", v.cfg.Name),
+		slog.String("category", v.stream.category), slog.Any("err", err))
+}
+
+// changesInPlace reports whether Evolve was seen to change its argument. An entry that anybody else has had may be wrong then.
+func (v *View[E, A]) changesInPlace() bool { return v.cache.Purity.IsBroken() }
+
 func (v *View[E, A]) streamKey(key string) string {
 	if v.cfg.StreamKey != nil {
 		return v.cfg.StreamKey(key)
@@ -172,8 +194,11 @@ func (v *View[E, A]) latest(ctx context.Context, key string) (*entry[A], error) 
 // refresh is latest for a caller that has the entry in memory, which may be nil.
 func (v *View[E, A]) refresh(ctx context.Context, key string, known *entry[A]) (*entry[A], error) {
 	next, err := (*entry[A])(nil), engine.ErrOtherEvents
-	if known != nil {
+	if known != nil && !v.changesInPlace() {
 		next, err = v.advance(ctx, key, known, v.until(engine.End))
+	}
+	if v.changesInPlace() { // advance may have just shown that
+		known, err = nil, engine.ErrOtherEvents
 	}
 	if errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated) {
 		next, err = v.load(ctx, key, v.until(engine.End))

@@ -186,6 +186,7 @@ func Open(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription,
 		return nil, s.wrap(err)
 	}
 	s.useTrail(history.TrailOf(ctx))
+	ctx = sharedpages.With(history.WithTrail(ctx, nil), nil) // a hook that subscribes with this context must not take them over
 	for !s.wasConfirmed {
 		if err := s.retryLater(ctx, s.subscribe(ctx)); err != nil {
 			_ = s.Close()

@@ -8,7 +8,8 @@
 //	}
 //
 // All events, including the expected ones, are encoded and decoded, so that a decision sees the same value as it would
-// in production. The view's storage is never used, and can be [eventsrc.Memory].
+// in production. The view's storage is never used, and can be [eventsrc.Memory]. A test fails if any call of Evolve changes
+// its argument in place.
 package eventsrctest
 
 import (

@@ -46,6 +46,8 @@ type Cache[S State] struct {
 	MaxWeight int
 	Weight    func(S) int
 	Size      func(S) int // in bytes; with nil, the cache measures the states
+	// Purity may be nil. Once it is broken, the cache returns no state, so that each caller computes one of its own.
+	Purity *Purity
 
 	mu       sync.Mutex // guards the fields below
 	items    map[string]*list.Element
@@ -86,12 +88,19 @@ func (c *Cache[S]) Get(key string) (state S) {
 
 // find returns the place of a key, or nil. It removes a state that has expired.
 func (c *Cache[S]) find(key string) *list.Element {
+	c.clearIfBroken()
 	place := c.items[key]
 	if place != nil && place.Value.(*item[S]).state.entry().Expiry.IsOver() {
 		c.remove(place)
 		return nil
 	}
 	return place
+}
+
+func (c *Cache[S]) clearIfBroken() {
+	for c.Purity.IsBroken() && c.used.Len() > 0 {
+		c.remove(c.used.Back())
+	}
 }
 
 // watch removes an item at its expiry, also if nobody asks for it.
@@ -116,7 +125,7 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 	var none S
 	for {
 		c.mu.Lock()
-		if c.find(key) != nil {
+		if c.find(key) != nil || c.Purity.IsBroken() {
 			c.mu.Unlock()
 			return read(c.Get(key))
 		}
@@ -168,6 +177,10 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		}
 		c.mu.Unlock()
 		return false
+	}
+	if c.Purity.IsBroken() {
+		c.mu.Unlock()
+		return true // as if it had been evicted at once, so that the caller goes on to store a snapshot
 	}
 	if place != nil {
 		now = place.Value.(*item[S]).size
@@ -238,5 +251,6 @@ func (c *Cache[S]) remove(place *list.Element) {
 func (c *Cache[S]) Keys() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.clearIfBroken()
 	return slices.Sorted(maps.Keys(c.items))
 }

@@ -111,7 +111,7 @@ func Connect(ctx context.Context, cfg Config) (*Transport, error) {
 	if err != nil {
 		return nil, cfg.Errors.Failed("connect", Failure{Err: err})
 	}
-	supervised, stop := context.WithCancel(withWorker(ctx)) // ctx is for Connect only
+	supervised, stop := context.WithCancel(t.Workers.withWorker(ctx)) // ctx is for Connect only
 	t.stop, t.running = stop, supervised
 	if t.LazyConnect {
 		t.state = State{Phase: Reconnecting, Err: errNotConnectedYet}

@@ -38,19 +38,19 @@ func (w *Workers) Call(f func()) {
 
 // CallFrom calls a function of the user. It uses Call if ctx is that of a goroutine that was added, see withWorker.
 func (w *Workers) CallFrom(ctx context.Context, f func()) {
-	if ctx.Value(workerKey{}) == nil {
+	if ctx.Value(workerKey{w}) == nil {
 		f()
 		return
 	}
 	w.Call(f)
 }
 
-// workerKey marks the contexts of goroutines that Workers waits for.
-type workerKey struct{}
+// workerKey marks the contexts of goroutines that Workers waits for. A callback may pass such a context to another client.
+type workerKey struct{ of *Workers }
 
 // withWorker returns a context for such goroutines. It has the values of ctx, and does not end with it.
-func withWorker(ctx context.Context) context.Context {
-	return context.WithValue(context.WithoutCancel(ctx), workerKey{}, true)
+func (w *Workers) withWorker(ctx context.Context) context.Context {
+	return context.WithValue(context.WithoutCancel(ctx), workerKey{w}, true)
 }
 
 func (w *Workers) change(running, calling int) {

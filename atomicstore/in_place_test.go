@@ -1,0 +1,94 @@
+package atomicstore_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/atomicstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+type itemCounts map[string]int
+
+func countInPlace(counts itemCounts, e typed.Event[string]) itemCounts {
+	if counts == nil {
+		counts = itemCounts{}
+	}
+	counts[e.Value]++
+	return counts
+}
+
+func TestAFoldInPlaceIsLoggedOnceAndExact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log locked.Text
+		handler := slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, eventstore.WithLogger(slog.New(handler)))
+		newProcess := func() *atomicstore.FoldedStore[string, itemCounts] {
+			store, err := atomicstore.NewFolded(client, atomicstore.FoldedConfig[string, itemCounts]{
+				Config: atomicstore.Config[string]{Category: "cart", Events: typed.NewRegistry[string](typed.JSON[string]("added"))},
+				Fold:   countInPlace, Snapshots: "carts", SnapshotEvery: 4,
+			})
+			require.NoError(t, err)
+			return store
+		}
+		var mu sync.Mutex
+		var results []atomicstore.FoldedResult[string, itemCounts]
+		addPen := func(store *atomicstore.FoldedStore[string, itemCounts], request int) {
+			result, err := store.StoreIfValid(t.Context(), "7", "pen", func(context.Context, itemCounts) error {
+				time.Sleep(time.Microsecond) // so that other callers queue up
+				return nil
+			}, atomicstore.RequestID(fmt.Sprint(request)))
+			assert.NoError(t, err)
+			mu.Lock()
+			defer mu.Unlock()
+			results = append(results, result)
+		}
+
+		writer, reader := newProcess(), newProcess()
+		addPen(writer, 0)
+		results = nil // the next call changes this state, before the store can know
+		_, err := reader.State(t.Context(), "7")
+		require.NoError(t, err)
+		for request := range 10 {
+			addPen(writer, 1+request)
+		}
+		var callers sync.WaitGroup
+		for request := range 30 { // the first ones are repeats
+			callers.Go(func() { addPen(writer, request) })
+		}
+		callers.Wait()
+		for _, result := range results {
+			require.EqualValues(t, result.Stored[0].Event.Number+1, result.State["pen"])
+		}
+		for range 2 {
+			state, err := reader.State(t.Context(), "7")
+			require.NoError(t, err)
+			require.Equal(t, itemCounts{"pen": 30}, state)
+		}
+		require.Empty(t, reader.Scopes())
+		require.Equal(t, 2, strings.Count(log.String(), "Fold has changed its argument"))
+		require.Equal(t, 2, strings.Count(log.String(), "\n"))
+
+		last, err := client.LastEvent(t.Context(), "carts-7")
+		require.NoError(t, err)
+		var snapshot struct {
+			Event int
+			State itemCounts
+		}
+		require.NoError(t, last.Event.Decode(&snapshot))
+		require.Greater(t, snapshot.Event, 20, "snapshots go on")
+		require.Equal(t, itemCounts{"pen": snapshot.Event + 1}, snapshot.State)
+	})
+}
