@@ -32,42 +32,47 @@ type slowLink struct {
 }
 
 // overSlowLinks runs a test with each protocol.
-func overSlowLinks(t *testing.T, timeout time.Duration, test func(ctx context.Context, t *testing.T, c slowLink)) {
+func overSlowLinks(t *testing.T, timeout time.Duration, test func(t *testing.T, c slowLink)) {
 	urls := map[string]func(*eventstoretest.Server) string{"TCP": (*eventstoretest.Server).URL, "gRPC": (*eventstoretest.Server).GRPCURL}
 	for name, url := range urls {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-				defer cancel()
 				srv := eventstoretest.Run(t, eventstoretest.InMemory())
-				c, err := eventstore.Connect(ctx, url(srv), eventstore.WithDialer(srv.Dial), eventstore.WithTimeout(timeout))
+				c, err := eventstore.Connect(t.Context(), url(srv), eventstore.WithDialer(srv.Dial), eventstore.WithTimeout(timeout))
 				require.NoError(t, err)
 				defer func() { require.NoError(t, c.Close()) }()
 				srv.SlowReads(slowRate)
 				defer srv.SlowReads(0)
-				test(ctx, t, slowLink{c, srv})
+				test(t, slowLink{c, srv})
 				require.Zero(t, c.Stats().Reconnects)
 			})
 		})
 	}
 }
 
+// inTime returns a context that ends a call which makes no progress.
+func inTime(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
 // appendLarge uses TCP, because a large append over gRPC would wait for the link with a mutex held, which stops virtual time.
-func (c slowLink) appendLarge(ctx context.Context, t *testing.T) {
-	_, err := c.server.Client(t, eventstore.WithTimeout(time.Minute)).Append(ctx, "s", eventstore.NoStream, large(slowEventSize))
+func (c slowLink) appendLarge(t *testing.T) {
+	_, err := c.server.Client(t, eventstore.WithTimeout(time.Minute)).Append(inTime(t), "s", eventstore.NoStream, large(slowEventSize))
 	require.NoError(t, err)
 }
 
-func (c slowLink) subscribe(ctx context.Context, t *testing.T, stream string, from eventstore.Checkpoint) *subscription.Subscription {
-	s, err := subscription.Open(ctx, c.Client, subscription.Config{Stream: stream, From: from})
+func (c slowLink) subscribe(t *testing.T, stream string, from eventstore.Checkpoint) *subscription.Subscription {
+	s, err := subscription.Open(inTime(t), c.Client, subscription.Config{Stream: stream, From: from})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
 }
 
-func receiveLarge(ctx context.Context, t *testing.T, s *subscription.Subscription) {
+func receiveLarge(t *testing.T, s *subscription.Subscription) {
 	for {
-		e, err := s.Recv(ctx)
+		e, err := s.Recv(inTime(t))
 		require.NoError(t, err)
 		if e.Event.Stream == "s" {
 			require.Len(t, e.Event.Data, slowEventSize)
@@ -79,13 +84,13 @@ func receiveLarge(ctx context.Context, t *testing.T, s *subscription.Subscriptio
 func TestALargeEventArrivesLiveOverASlowLink(t *testing.T) {
 	for _, stream := range []string{"s", eventstore.AllStreams} {
 		t.Run(stream, func(t *testing.T) {
-			overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
-				live := c.subscribe(ctx, t, stream, eventstore.End)
-				c.appendLarge(ctx, t)
-				receiveLarge(ctx, t, live)
+			overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
+				live := c.subscribe(t, stream, eventstore.End)
+				c.appendLarge(t)
+				receiveLarge(t, live)
 
 				time.Sleep(time.Minute) // over gRPC, a quiet subscription checks whether it has missed an event
-				e, err := c.LastEvent(ctx, "s")
+				e, err := c.LastEvent(inTime(t), "s")
 				require.NoError(t, err)
 				require.Len(t, e.Event.Data, slowEventSize)
 			})
@@ -95,13 +100,13 @@ func TestALargeEventArrivesLiveOverASlowLink(t *testing.T) {
 
 func TestASubscriptionCatchesUpWithALargeEventOverASlowLink(t *testing.T) {
 	// Over gRPC, only the last event itself tells where $all ends.
-	for stream, transfers := range map[string]time.Duration{"s": 1, eventstore.AllStreams: 3} {
+	for stream, needed := range map[string]time.Duration{"s": slowEventTime, eventstore.AllStreams: 3 * slowEventTime} {
 		t.Run(stream, func(t *testing.T) {
-			overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
-				c.appendLarge(ctx, t)
+			overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
+				c.appendLarge(t)
 				begun := time.Now()
-				receiveLarge(ctx, t, c.subscribe(ctx, t, stream, eventstore.Start))
-				require.Less(t, time.Since(begun), transfers*slowEventTime+slowEventTime/2)
+				receiveLarge(t, c.subscribe(t, stream, eventstore.Start))
+				require.Less(t, time.Since(begun), needed+slowEventTime/2)
 			})
 		})
 	}
@@ -109,24 +114,24 @@ func TestASubscriptionCatchesUpWithALargeEventOverASlowLink(t *testing.T) {
 
 func TestAListenerHandlesALargeEventOverASlowLink(t *testing.T) {
 	t.Run("before a small event", func(t *testing.T) {
-		overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
-			c.appendLarge(ctx, t)
-			_, err := c.Append(ctx, "later", eventstore.NoStream, numbered(1))
+		overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
+			c.appendLarge(t)
+			_, err := c.Append(inTime(t), "later", eventstore.NoStream, numbered(1))
 			require.NoError(t, err)
-			c.handleLarge(ctx, t)
+			c.handleLarge(t)
 		})
 	})
 	// Over gRPC, each question about the end of $all downloads the event again.
 	t.Run("at the end of the log", func(t *testing.T) {
-		overSlowLinks(t, 6*slowEventTime, func(ctx context.Context, t *testing.T, c slowLink) {
-			c.appendLarge(ctx, t)
-			c.handleLarge(ctx, t)
+		overSlowLinks(t, 6*slowEventTime, func(t *testing.T, c slowLink) {
+			c.appendLarge(t)
+			c.handleLarge(t)
 		})
 	})
 }
 
-func (c slowLink) handleLarge(ctx context.Context, t *testing.T) {
-	ctx, stop := context.WithCancel(ctx)
+func (c slowLink) handleLarge(t *testing.T) {
+	ctx, stop := context.WithCancel(inTime(t))
 	defer stop()
 	var sizes []int
 	cfg := listener.Config{Name: "l", Stream: eventstore.AllStreams, Where: eventstore.EventTypePrefix("large")}
@@ -142,15 +147,15 @@ func (c slowLink) handleLarge(ctx context.Context, t *testing.T) {
 
 // The message must arrive and be answered within the default message timeout of 30 seconds.
 func TestAWorkerGetsALargeMessageOverASlowLink(t *testing.T) {
-	overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
-		c.appendLarge(ctx, t)
+	overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
+		c.appendLarge(t)
 		settings := persistent.DefaultSettings()
 		settings.From = eventstore.Start
 		begun := time.Now()
-		worker, err := persistent.CreateAndJoin(ctx, c.Client, persistent.Config{Stream: "s", Group: "g"}, settings)
+		worker, err := persistent.CreateAndJoin(inTime(t), c.Client, persistent.Config{Stream: "s", Group: "g"}, settings)
 		require.NoError(t, err)
 		defer func() { require.NoError(t, worker.Close()) }()
-		m, err := worker.Recv(ctx)
+		m, err := worker.Recv(inTime(t))
 		require.NoError(t, err)
 		require.Len(t, m.Event.Data, slowEventSize)
 		require.Less(t, time.Since(begun), settings.MessageTimeout)
@@ -206,10 +211,10 @@ func TestAReplyThatNobodyWantsKeepsTheConnection(t *testing.T) {
 func TestAQuietSubscriptionLeavesASlowLinkFree(t *testing.T) {
 	for _, stream := range []string{"s", eventstore.AllStreams} {
 		t.Run(stream, func(t *testing.T) {
-			overSlowLinks(t, time.Minute, func(ctx context.Context, t *testing.T, c slowLink) {
-				live := c.subscribe(ctx, t, stream, eventstore.End)
-				c.appendLarge(ctx, t)
-				receiveLarge(ctx, t, live)
+			overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
+				live := c.subscribe(t, stream, eventstore.End)
+				c.appendLarge(t)
+				receiveLarge(t, live)
 				slowSeconds := 0
 				for end := time.Now().Add(4 * time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
 					begun := time.Now()
