@@ -20,7 +20,7 @@ import (
 func TestTestsThatDocumentsNameExist(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
 	tests := make(map[string]bool)
-	var documents []string
+	documents := []string{filepath.Join(root, ".ci", "long-tests")}
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
