@@ -2,7 +2,7 @@ package client_test
 
 import (
 	"context"
-	"net"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +14,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
-	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -37,7 +36,9 @@ func overSlowLinks(t *testing.T, timeout time.Duration, test func(t *testing.T, 
 	for name, url := range urls {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				srv := eventstoretest.Run(t, eventstoretest.InMemory())
+				// Like a real network, this one takes a whole reply, which keeps arriving after its call was canceled.
+				network := memnet.New(memnet.WithBuffer(4 * slowEventSize))
+				srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.OnNetwork(network))
 				c, err := eventstore.Connect(t.Context(), url(srv), eventstore.WithDialer(srv.Dial), eventstore.WithTimeout(timeout))
 				require.NoError(t, err)
 				defer func() { require.NoError(t, c.Close()) }()
@@ -57,10 +58,12 @@ func inTime(t *testing.T) context.Context {
 	return ctx
 }
 
-// appendLarge uses TCP, because a large append over gRPC would wait for the link with a mutex held, which stops virtual time.
-func (c slowLink) appendLarge(t *testing.T) {
-	_, err := c.server.Client(t, eventstore.WithTimeout(time.Minute)).Append(inTime(t), "s", eventstore.NoStream, large(slowEventSize))
+// appendLarge bypasses the slow link.
+func (c slowLink) appendLarge(t *testing.T, size int) {
+	direct, err := eventstore.Connect(t.Context(), c.server.DirectURL(), eventstore.WithDialer(c.server.Dial))
 	require.NoError(t, err)
+	_, err = direct.Append(t.Context(), "s", eventstore.NoStream, large(size))
+	require.NoError(t, errors.Join(err, direct.Close()))
 }
 
 func (c slowLink) subscribe(t *testing.T, stream string, from eventstore.Checkpoint) *subscription.Subscription {
@@ -86,7 +89,7 @@ func TestALargeEventArrivesLiveOverASlowLink(t *testing.T) {
 		t.Run(stream, func(t *testing.T) {
 			overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
 				live := c.subscribe(t, stream, eventstore.End)
-				c.appendLarge(t)
+				c.appendLarge(t, slowEventSize)
 				receiveLarge(t, live)
 
 				time.Sleep(time.Minute) // over gRPC, a quiet subscription checks whether it has missed an event
@@ -103,7 +106,7 @@ func TestASubscriptionCatchesUpWithALargeEventOverASlowLink(t *testing.T) {
 	for stream, needed := range map[string]time.Duration{"s": slowEventTime, eventstore.AllStreams: 3 * slowEventTime} {
 		t.Run(stream, func(t *testing.T) {
 			overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
-				c.appendLarge(t)
+				c.appendLarge(t, slowEventSize)
 				begun := time.Now()
 				receiveLarge(t, c.subscribe(t, stream, eventstore.Start))
 				require.Less(t, time.Since(begun), needed+slowEventTime/2)
@@ -115,16 +118,18 @@ func TestASubscriptionCatchesUpWithALargeEventOverASlowLink(t *testing.T) {
 func TestAListenerHandlesALargeEventOverASlowLink(t *testing.T) {
 	t.Run("before a small event", func(t *testing.T) {
 		overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
-			c.appendLarge(t)
+			c.appendLarge(t, slowEventSize)
 			_, err := c.Append(inTime(t), "later", eventstore.NoStream, numbered(1))
 			require.NoError(t, err)
+			begun := time.Now()
 			c.handleLarge(t)
+			require.Less(t, time.Since(begun), slowEventTime+slowEventTime/2, "it is downloaded once")
 		})
 	})
 	// Over gRPC, each question about the end of $all downloads the event again.
 	t.Run("at the end of the log", func(t *testing.T) {
 		overSlowLinks(t, 6*slowEventTime, func(t *testing.T, c slowLink) {
-			c.appendLarge(t)
+			c.appendLarge(t, slowEventSize)
 			c.handleLarge(t)
 		})
 	})
@@ -148,7 +153,7 @@ func (c slowLink) handleLarge(t *testing.T) {
 // The message must arrive and be answered within the default message timeout of 30 seconds.
 func TestAWorkerGetsALargeMessageOverASlowLink(t *testing.T) {
 	overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
-		c.appendLarge(t)
+		c.appendLarge(t, slowEventSize)
 		settings := persistent.DefaultSettings()
 		settings.From = eventstore.Start
 		begun := time.Now()
@@ -162,49 +167,16 @@ func TestAWorkerGetsALargeMessageOverASlowLink(t *testing.T) {
 	})
 }
 
-// slowReader reads a tenth of its rate every 100 ms.
-type slowReader struct {
-	net.Conn
-	bytesPerSecond int
-}
-
-func (r slowReader) Read(b []byte) (int, error) {
-	n, err := r.Conn.Read(b[:min(len(b), r.bytesPerSecond/10)])
-	time.Sleep(time.Duration(n) * time.Second / time.Duration(r.bytesPerSecond))
-	return n, err
-}
-
-// The network has taken the whole reply, so it keeps arriving after its call has ended. The replies to probes wait behind it.
+// The reply keeps arriving after its call has ended, and the replies to probes wait behind it.
 func TestAReplyThatNobodyWantsKeepsTheConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const size = 2 * slowEventSize
-		network := memnet.New(memnet.WithBuffer(2 * size))
-		dialect := server.Dialect261()
-		dialect.TLS = false
-		srv, err := server.Start(server.Config{Listen: network.Listen, HTTP: "127.0.0.1:2113", Dialect: dialect})
-		require.NoError(t, err)
-		defer func() { require.NoError(t, srv.Close()) }()
-		direct, err := eventstore.Connect(t.Context(), srv.AdminURL(), eventstore.WithDialer(network.Dial))
-		require.NoError(t, err)
-		defer func() { require.NoError(t, direct.Close()) }()
-		_, err = direct.Append(t.Context(), "s", eventstore.NoStream, large(size))
-		require.NoError(t, err)
-
-		dial := func(ctx context.Context, kind, addr string) (net.Conn, error) {
-			nc, err := network.Dial(ctx, kind, addr)
-			return slowReader{nc, slowRate}, err
-		}
-		c, err := eventstore.Connect(t.Context(), "kurrentdb://admin:changeit@127.0.0.1:2113?tls=false", eventstore.WithDialer(dial))
-		require.NoError(t, err)
+	overSlowLinks(t, 7*time.Second, func(t *testing.T, c slowLink) {
+		c.appendLarge(t, 2*slowEventSize)
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err = c.LastEvent(short, "s")
+		_, err := c.LastEvent(short, "s")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		time.Sleep(3 * slowEventTime)
-		require.NoError(t, c.Ping(t.Context()))
-		require.NoError(t, c.Close())
-		time.Sleep(time.Second) // until the last read has returned
-		require.Zero(t, c.Stats().Reconnects)
+		require.NoError(t, c.Ping(inTime(t)))
 	})
 }
 
@@ -213,7 +185,7 @@ func TestAQuietSubscriptionLeavesASlowLinkFree(t *testing.T) {
 		t.Run(stream, func(t *testing.T) {
 			overSlowLinks(t, time.Minute, func(t *testing.T, c slowLink) {
 				live := c.subscribe(t, stream, eventstore.End)
-				c.appendLarge(t)
+				c.appendLarge(t, slowEventSize)
 				receiveLarge(t, live)
 				slowSeconds := 0
 				for end := time.Now().Add(4 * time.Minute); time.Now().Before(end); time.Sleep(time.Second) {

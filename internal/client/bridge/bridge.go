@@ -75,6 +75,10 @@ type Bridge struct {
 	goAways   atomic.Int64 // how many connections have had a GOAWAY
 	callBytes atomic.Int64 // the constant, or less after a proxy has refused a call with several appends
 
+	// partialReads counts the reads of a connection that have ended inside a frame with data. It rises while a large reply is arriving,
+	// which its call sees only after each whole frame, or never if it was canceled. The error pages of a proxy arrive in one piece.
+	partialReads atomic.Int64
+
 	loop    readLoop
 	leads   leadership
 	health  health

@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -67,7 +68,35 @@ type filler struct {
 	// hasMoved reports whether the page can be sent as it is.
 	hasMoved func() bool
 	// patience is optional. The call is canceled with errSparse if the page is not complete after this time.
-	patience time.Duration
+	patience patience
+}
+
+// patience is how long a filtered read may take before the bridge searches instead.
+type patience struct {
+	usual time.Duration // 0 for no limit
+	// longest applies while large replies are arriving. On a slow link, one of them may be the next match, and each attempt would
+	// give it up and download it again.
+	longest time.Duration
+}
+
+// endWhenSparse calls endCall when the patience is over, unless stop is called before.
+func (b *Bridge) endWhenSparse(ctx context.Context, p patience, endCall context.CancelCauseFunc) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	latest, window := time.Now().Add(p.longest), p.usual/3
+	timer := time.AfterFunc(p.usual-window, func() {
+		for isArriving := true; isArriving; {
+			before := b.partialReads.Load()
+			if pause.For(ctx, window) != nil {
+				return
+			}
+			isArriving = b.partialReads.Load() != before && time.Now().Before(latest)
+		}
+		endCall(errSparse)
+	})
+	return func() {
+		timer.Stop()
+		cancel()
+	}
 }
 
 // fill fills a page from the call of the cursor, or from a new one. isEnd says that there are no further events. If a call is
@@ -108,8 +137,8 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	}
 	endCall := c.endCall // it must work before the call is open, because a node may send no headers until it has an event
 	defer context.AfterFunc(ctx, func() { endCall(nil) })()
-	if f.patience > 0 {
-		defer time.AfterFunc(f.patience, func() { endCall(errSparse) }).Stop()
+	if f.patience.usual > 0 {
+		defer r.endWhenSparse(ctx, f.patience, endCall)()
 	}
 	if c.call == nil {
 		if err := r.openSource(life, f); err != nil { //nolint:contextcheck // the call outlives the request

@@ -92,10 +92,10 @@ func (r *request) readMatches(ctx context.Context, p *allPage) (err error) {
 	if err != nil {
 		return err
 	}
-	p.patience = r.pageTime() * 3 / 2
+	p.patience = patience{usual: r.pageTime() * 3 / 2, longest: r.cfg.Timeout / 2}
 	if canSearch && r.isSinglePage() {
 		roundTrip := time.Since(began)
-		p.patience = roundTrip + r.pageTime()/4
+		p.patience = patience{usual: roundTrip + r.pageTime()/4}
 	}
 	err = r.readEventsOfAll(ctx, p, false)
 	r.cursor.logEnd = logEnd

@@ -60,8 +60,8 @@ func (l *link) Read(b []byte) (int, error) {
 			l.b.doubt()
 		}
 	})
-	if n > 0 && l.isInData {
-		l.b.health.dataReads.Add(1)
+	if n > 0 && l.isInData && l.in.skip > 0 {
+		l.b.partialReads.Add(1)
 	}
 	return n, l.failed(err)
 }

@@ -25,15 +25,14 @@ import (
 
 // health is what the bridge knows about its node.
 type health struct {
-	heardAt   atomic.Int64          // Bridge.now at the last reply
-	dataReads atomic.Int64          // how often bytes of a reply's body have arrived, also for a call that was canceled
-	doubts    atomic.Int64          // how often there was a reason for a probe
-	cleared   atomic.Int64          // the value of doubts before the last probe that has succeeded
-	asked     atomic.Int64          // how often a read has asked for a probe
-	answered  atomic.Int64          // the value of asked before the last probe that has succeeded
-	next      atomic.Pointer[probe] // the probe that ends next
-	wake      chan struct{}         // has room for one value, which tells monitor to look at the counters
-	hurry     chan struct{}         // likewise, and says that a call waits for a probe
+	heardAt  atomic.Int64          // Bridge.now at the last reply
+	doubts   atomic.Int64          // how often there was a reason for a probe
+	cleared  atomic.Int64          // the value of doubts before the last probe that has succeeded
+	asked    atomic.Int64          // how often a read has asked for a probe
+	answered atomic.Int64          // the value of asked before the last probe that has succeeded
+	next     atomic.Pointer[probe] // the probe that ends next
+	wake     chan struct{}         // has room for one value, which tells monitor to look at the counters
+	hurry    chan struct{}         // likewise, and says that a call waits for a probe
 
 	// instances has the members that are alive according to the last gossip, and is empty if the node refuses gossip. A node gets a
 	// new id each time it starts.
@@ -132,7 +131,7 @@ func (b *Bridge) waitForReply() {
 	lost := fmt.Errorf("the server has not replied for %v", b.cfg.PingTimeout)
 	last := lost
 	for time.Until(deadline) > 0 {
-		dataReads := b.health.dataReads.Load()
+		partialReads := b.partialReads.Load()
 		err := b.probe(time.Until(deadline))
 		if err == nil || pause.For(b.ctx, min(probePause, time.Until(deadline))) != nil {
 			return
@@ -144,9 +143,8 @@ func (b *Bridge) waitForReply() {
 			last = fmt.Errorf("%w: %w", lost, err)
 		case kind != noStatus: // a refusal is a reply
 			return
-		case b.health.dataReads.Load() != dataReads:
+		case b.partialReads.Load() != partialReads:
 			// On a slow link, a large reply keeps arriving after its call has timed out, and the reply to the probe waits behind it.
-			// If the data were the error pages of a proxy, the probe would have got one too.
 			return
 		}
 	}

@@ -88,8 +88,8 @@ type allPage struct {
 	from, next Position
 	events     int32
 	slowAt     time.Time
-	patience   time.Duration // see filler
-	end        bool          // there are no further events in this direction
+	patience   patience
+	end        bool // there are no further events in this direction
 
 	whole Whole // the page that this one is a part of, or nil
 }
