@@ -50,10 +50,11 @@ func TestAFoldInPlaceIsLoggedOnceAndExact(t *testing.T) {
 				time.Sleep(time.Microsecond) // so that other callers queue up
 				return nil
 			}, atomicstore.RequestID(fmt.Sprint(request)))
-			assert.NoError(t, err)
 			mu.Lock()
 			defer mu.Unlock()
-			results = append(results, result)
+			if assert.NoError(t, err) {
+				results = append(results, result)
+			}
 		}
 
 		writer, reader := newProcess(), newProcess()

@@ -1,7 +1,6 @@
 package eventsrc_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -77,48 +76,49 @@ func (b *baskets) addElsewhere(items ...string) {
 // isExact checks that a state has counted each event once.
 func (b *baskets) isExact(s eventsrc.State[basket], err error) {
 	b.t.Helper()
-	assert.NoError(b.t, err)
-	assert.EqualValues(b.t, s.Sequence+1, s.Value["pen"]+s.Value["book"], "%v after event %d", s.Value, s.Sequence)
+	if assert.NoError(b.t, err) {
+		assert.EqualValues(b.t, s.Sequence+1, s.Value["pen"]+s.Value["book"], "%v after event %d", s.Value, s.Sequence)
+	}
 }
 
 // Each call gives exact values, whether it is the one that notices the change or a later one.
 func TestAnEvolveInPlaceIsLoggedOnceAndExact(t *testing.T) {
-	calls := map[string]func(context.Context, *baskets){
-		"Update": func(ctx context.Context, b *baskets) { b.isExact(b.Update(ctx, "7", addItem("pen"))) },
-		"Update with a conflict": func(ctx context.Context, b *baskets) {
+	calls := map[string]func(*baskets){
+		"Update": func(b *baskets) { b.isExact(b.Update(b.t.Context(), "7", addItem("pen"))) },
+		"Update with a conflict": func(b *baskets) {
 			b.addElsewhere("pen")
-			b.isExact(b.Update(ctx, "7", addItem("pen")))
+			b.isExact(b.Update(b.t.Context(), "7", addItem("pen")))
 		},
-		"a repeated Update": func(ctx context.Context, b *baskets) {
+		"a repeated Update": func(b *baskets) {
 			id := eventsrc.RequestID(fmt.Sprint(time.Now()))
-			b.isExact(b.Update(ctx, "7", addItem("pen"), id))
+			b.isExact(b.Update(b.t.Context(), "7", addItem("pen"), id))
 			b.addElsewhere("pen")
-			b.isExact(b.Update(ctx, "7", addItem("pen"), id))
+			b.isExact(b.Update(b.t.Context(), "7", addItem("pen"), id))
 		},
-		"a rejected Save": func(ctx context.Context, b *baskets) {
-			_, err := b.stream.Save(ctx, "7", b.stream.Insert("pen"), b.If("7", func(basket) error { return errors.New("no") }))
+		"a rejected Save": func(b *baskets) {
+			_, err := b.stream.Save(b.t.Context(), "7", b.stream.Insert("pen"), b.If("7", func(basket) error { return errors.New("no") }))
 			require.ErrorAs(b.t, err, new(*eventsrc.RejectedError))
 		},
-		"Transact": func(ctx context.Context, b *baskets) {
-			_, err := eventsrc.Transact(ctx, b.storage, func(tx *eventsrc.Tx) error {
+		"Transact": func(b *baskets) {
+			_, err := eventsrc.Transact(b.t.Context(), b.storage, func(tx *eventsrc.Tx) error {
 				b.Emit(tx, "7", "pen")
 				b.isExact(b.Read(tx, "7"))
 				return nil
 			})
 			require.NoError(b.t, err)
 		},
-		"Get": func(ctx context.Context, b *baskets) {
+		"Get": func(b *baskets) {
 			b.addElsewhere("pen")
-			b.isExact(b.Get(ctx, "7"))
+			b.isExact(b.Get(b.t.Context(), "7"))
 		},
-		"At": func(ctx context.Context, b *baskets) {
+		"At": func(b *baskets) {
 			b.addElsewhere("pen", "pen")
-			b.isExact(b.At(ctx, "7", 1))
-			b.isExact(b.At(ctx, "7", 0))
+			b.isExact(b.At(b.t.Context(), "7", 1))
+			b.isExact(b.At(b.t.Context(), "7", 0))
 		},
-		"History": func(ctx context.Context, b *baskets) {
+		"History": func(b *baskets) {
 			b.addElsewhere("pen", "pen")
-			for s, err := range b.History(ctx, "7", eventstore.After(0)) {
+			for s, err := range b.History(b.t.Context(), "7", eventstore.After(0)) {
 				b.isExact(s, err)
 			}
 		},
@@ -127,12 +127,12 @@ func TestAnEvolveInPlaceIsLoggedOnceAndExact(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBaskets(t, eventsrc.Memory(), eventsrc.ViewConfig[string, basket]{Snapshots: eventsrc.MemorySnapshots(), SnapshotEvery: 3})
-				first(t.Context(), b)
+				first(b)
 				require.Contains(t, b.log.String(), `Evolve has changed its argument of type eventsrc_test.basket in place, for an event of type \"added\"`)
 				for _, later := range calls {
 					time.Sleep(time.Second)
 					earlier, err := b.Get(t.Context(), "7")
-					later(t.Context(), b)
+					later(b)
 					b.isExact(earlier, err)
 				}
 				require.Equal(t, 1, strings.Count(b.log.String(), "\n"))
@@ -153,13 +153,13 @@ func TestCallersOfAnEvolveInPlaceShareNoValue(t *testing.T) {
 		var callers sync.WaitGroup
 		for i := range states {
 			callers.Go(func() {
-				_, err := b.stream.Save(t.Context(), "7", b.stream.Insert("pen")) // so that some rounds begin without the view
-				assert.NoError(t, err)
+				_, saveErr := b.stream.Save(t.Context(), "7", b.stream.Insert("pen")) // so that some rounds begin without the view
+				var err error
 				states[i], err = b.Update(t.Context(), "7", func(basket) ([]string, error) {
 					time.Sleep(time.Microsecond) // so that the others queue up
 					return []string{"pen"}, nil
 				})
-				assert.NoError(t, err)
+				assert.NoError(t, errors.Join(saveErr, err))
 			})
 		}
 		callers.Wait()

@@ -123,8 +123,11 @@ func TestTheCalendarIsRightUnderEverySchedule(t *testing.T) {
 		require.NoError(t, err)
 		const night = "2027-03-01"
 		sample := []RoomEvent{
-			Reserved{Night: night, Guest: "ann", Until: time.Now()}, Released{Night: night},
-			Reserved{Night: night, Guest: "bob", Until: time.Now()}, Confirmed{Night: night, Guest: "bob"}, Notified{Night: night},
+			Reserved{Night: night, Guest: "ann", Until: time.Now()},
+			Released{Night: night},
+			Reserved{Night: night, Guest: "bob", Until: time.Now()},
+			Confirmed{Night: night, Guest: "bob"},
+			Notified{Night: night},
 		}
 		for _, e := range sample {
 			for _, room := range []string{"room-7", "room-8", "room-9"} {

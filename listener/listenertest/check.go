@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -18,7 +19,7 @@ import (
 type Model struct {
 	// New creates the listener as in production, and does not run it. Each call stands for a new process, so it must also create
 	// whatever the handler keeps in memory, including a whole model in memory. It is called several times for each event, so open the
-	// database outside of it. With partitions, the store's pool must allow two transactions at once, as in production.
+	// database outside of it.
 	New func() (*listener.Listener, error)
 	// Empty deletes everything that the handler writes.
 	Empty func(ctx context.Context) error
@@ -58,8 +59,9 @@ func check(ctx context.Context, m Model, schedules func(*checker) []schedule) er
 	if err == nil {
 		err = cmp.Or(c.run(ctx, schedules), c.cleanUp(ctx))
 	}
-	if ctx.Err() != nil { // the other errors are its consequences
-		err = ctx.Err()
+	if err != nil && ctx.Err() != nil { // err is only a consequence then, but says where a handler was hanging
+		where, _, _ := strings.Cut(err.Error(), "\n")
+		err = fmt.Errorf("%w, which has ended the check: %s", ctx.Err(), where)
 	}
 	if err != nil {
 		return fmt.Errorf("listenertest: listener %q: %w", c.cfg.Name, err)

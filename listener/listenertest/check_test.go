@@ -92,7 +92,9 @@ func TestAPanicOfTheConfigIsAnError(t *testing.T) {
 		"Key":    {Key: func(eventstore.ResolvedEvent) string { panic("a mistake") }},
 		"OnInit": {OnInit: func(context.Context) error { panic("a mistake") }},
 	} {
-		require.ErrorAs(t, model{cfg: cfg, handle: sum}.check(t), new(*eventstore.PanicError), name)
+		err := model{cfg: cfg, handle: sum}.check(t)
+		require.ErrorAs(t, err, new(*eventstore.PanicError), name)
+		require.ErrorContains(t, err, name+" fails")
 	}
 }
 

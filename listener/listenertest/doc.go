@@ -17,9 +17,12 @@
 //   - What the sample does not show. Use 10 to 30 events of every type and of at least three streams, with several events for each.
 //     Include streams that refer to each other or change the same row, and a row that is changed after another has used it.
 //   - A plain run that is wrong too. Check only compares runs, so keep a test for the rows that you expect.
-//   - State in package variables, or in anything else that outlives Model.New, because it cannot restart the process.
+//   - State in package variables, or in anything else that outlives Model.New, because it cannot restart the process. Pick and Key
+//     are called only once for each event, so it misses their state too.
 //   - A use of today's date, because all runs are on the same day.
 //   - Races between handlers without a transaction, including the late write of an instance that has lost its lease.
+//   - A crash in the middle of a handler without a transaction, or between a commit and its functions of AfterCommit.
+//   - Races between partitions, if the store's pool allows only one transaction at a time. Make it as large as in production.
 //
 // # Schedules
 //
@@ -39,5 +42,5 @@
 //
 // OnInit, AfterCommit, Pick, Key and SaveEvery count as in production. Any two keys may be in different partitions, whatever their
 // number. A handler may fail until another key has caught up, if the policy is RetryThenHold or RetryForever. Any other failure is a
-// finding, also one that only a batch causes, and so is every panic.
+// finding, also one that only a batch causes, and so is every panic of the handler.
 package listenertest

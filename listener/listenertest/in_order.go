@@ -37,11 +37,22 @@ func (c *checker) checkpointAfter(n int) eventstore.Checkpoint {
 	return c.sample[n-1].resolved.Checkpoint()
 }
 
-// advance is the step without any disturbance.
+// advance is the step without any disturbance. It saves the checkpoint with its last batch.
 func (c *checker) advance(ctx context.Context, from, to int) error {
-	for batch := range slices.Chunk(c.events[from:to], c.largestBatch()) {
-		from += len(batch)
-		err := c.current.handleAndSave(ctx, batch, c.checkpointAfter(from))
+	if from == to {
+		return nil
+	}
+	last := to - 1 - (to-1-from)%c.largestBatch() // the first event of the last batch
+	err := c.handleInBatches(ctx, c.events[from:last])
+	if err != nil {
+		return err
+	}
+	return c.current.handleAndSave(ctx, c.events[last:to], c.checkpointAfter(to))
+}
+
+func (c *checker) handleInBatches(ctx context.Context, events []event) error {
+	for batch := range slices.Chunk(events, c.largestBatch()) {
+		err := c.current.handle(ctx, batch)
 		if err != nil {
 			return err
 		}
@@ -73,13 +84,25 @@ func (c *checker) restartAndResume(ctx context.Context, to int) error {
 // crashAfter returns a step whose process ends after n events, before it has saved the checkpoint.
 func (c *checker) crashAfter(n int) step {
 	return func(ctx context.Context, from, to int) error {
-		for batch := range slices.Chunk(c.events[from:min(from+n, to)], c.largestBatch()) {
-			err := c.current.handle(ctx, batch)
-			if err != nil {
-				return err
-			}
+		err := c.handleInBatches(ctx, c.events[from:min(from+n, to)])
+		if err != nil {
+			return err
 		}
 		return c.restartAndResume(ctx, to)
+	}
+}
+
+// crashOnce returns a run whose process has saved the checkpoint at one number of events, and ends at a higher one.
+func (c *checker) crashOnce(saved, handled int) func(context.Context) error {
+	return func(ctx context.Context) error {
+		err := c.advance(ctx, 0, saved)
+		if err == nil {
+			err = c.crashAfter(handled-saved)(ctx, saved, handled)
+		}
+		if err != nil {
+			return err
+		}
+		return c.expect(ctx, handled, "after "+describe(c.events[saved:handled]))
 	}
 }
 

@@ -29,7 +29,7 @@ func (c *checker) lateSchedules() (all []schedule) {
 		return nil
 	}
 	const allowed = ", as RetryThenHold, Partitions and Parallel allow"
-	advice := "Use only the rows of the event's own key and join the others in the query, or give these streams the same Config.Key."
+	advice := "Use only the rows of the event's own key and join the others in the query, or give events that depend on each other the same Config.Key."
 	if !c.retries() {
 		advice += " A handler that fails until another key has caught up needs RetryThenHold or RetryForever."
 	}

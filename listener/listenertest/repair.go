@@ -16,7 +16,7 @@ func (c *checker) repairSchedules() []schedule {
 	return []schedule{{
 		kind: repairs, when: "a stream is repaired",
 		advice: "Rows.Delete must undo all that the stream's events write, and nothing else. Look for a missing table, ON DELETE CASCADE, " +
-			"a shared total, a unique value that another stream has now, or a use of the event's Position. " +
+			"a shared total, a unique value that another stream has now, a cache, or a use of the event's Position. " +
 			"If the rows of streams depend on each other, rebuild the model instead of using Repair.",
 		run: c.repairEachStream,
 	}}

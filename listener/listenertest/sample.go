@@ -49,26 +49,38 @@ func describe(batch []event) string {
 // readSample returns the events that a listener gets, with their keys.
 func readSample(ctx context.Context, cfg *settings.Settings) ([]event, error) {
 	sample, err := follow(ctx, cfg)
-	if errors.Is(err, errTooLarge) {
+	var mistake *finding
+	switch {
+	case errors.Is(err, errTooLarge):
 		return nil, errTooLarge
-	}
-	if err != nil {
+	case errors.As(err, &mistake):
+		return nil, mistake
+	case err != nil:
 		return nil, fmt.Errorf("read the sample: %w", err)
-	}
-	if len(sample) == 0 {
+	case len(sample) == 0:
 		return nil, fmt.Errorf("%w: the listener gets no events; first append a sample that its Stream, Where and Pick select", eventstore.ErrArgument)
 	}
-	for i := range sample {
-		e := &sample[i]
-		err = invoke.Handler(func() error {
-			e.key = cfg.Key(e.resolved)
-			return nil
-		})
-		if err != nil {
-			return nil, failure(fmt.Sprintf("Config.Key fails for the event %v", e), err)
-		}
-	}
 	return sample, nil
+}
+
+// pick calls Config.Pick and Config.Key.
+func pick(cfg *settings.Settings, resolved eventstore.ResolvedEvent) (e event, isPicked bool, err error) {
+	e.resolved = resolved
+	isPicked, err = cfg.IsPicked(resolved)
+	if err != nil {
+		return e, false, failure(fmt.Sprintf("Config.Pick fails for the event %v", e), err)
+	}
+	if !isPicked {
+		return e, false, nil
+	}
+	err = invoke.Handler(func() error {
+		e.key = cfg.Key(resolved)
+		return nil
+	})
+	if err != nil {
+		return e, false, failure(fmt.Sprintf("Config.Key fails for the event %v", e), err)
+	}
+	return e, true, nil
 }
 
 // follow reads with a listener of its own, so that filters, links and a lagging projection count as in a run.
@@ -76,13 +88,17 @@ func follow(ctx context.Context, cfg *settings.Settings) ([]event, error) {
 	var sample []event
 	size := 0
 	reader, err := listener.New(cfg.Client, listener.Config{
-		Name: cfg.Name, Stream: cfg.Stream, Where: cfg.Where, Pick: cfg.Pick, CallOptions: cfg.CallOptions,
+		Name: cfg.Name, Stream: cfg.Stream, Where: cfg.Where, CallOptions: cfg.CallOptions,
 		OnFailure: listener.RetryThenStop(1), Logger: slog.New(slog.DiscardHandler),
 	}, func(_ context.Context, e eventstore.ResolvedEvent) error {
 		if e.All && cfg.Filter == nil && !isAppendedByTest(e.Original()) {
 			return nil
 		}
-		sample = append(sample, event{resolved: e.Clone()})
+		next, isPicked, err := pick(cfg, e.Clone())
+		if err != nil || !isPicked {
+			return err
+		}
+		sample = append(sample, next)
 		size += eventinfo.Size(&e)
 		if len(sample) > maxEvents || size > maxBytes {
 			return errTooLarge

@@ -74,7 +74,8 @@ func (c *checker) batchSchedules() (all []schedule) {
 		all = append(all, schedule{
 			kind: batches, when: fmt.Sprintf("%d events share a batch or a transaction", size),
 			advice: "Each event must see what the earlier ones of its batch have changed, and nothing that is not saved. " +
-				"A batch can have several events of one stream. If there is a transaction, read through it.",
+				"A batch can have several events of one stream, and AfterCommit runs only after all of them. " +
+				"If there is a transaction, read and write only through it.",
 			run: c.inSteps(size, c.advance),
 		})
 	}
@@ -87,7 +88,7 @@ func (c *checker) restartSchedules() []schedule {
 	}
 	return []schedule{{
 		kind: restarts, when: "the process restarts between events",
-		advice: "Keep the handler's state in the database, or load it in Config.OnInit.",
+		advice: "Keep the handler's state in the database, or load it in Config.OnInit. OnInit must not delete rows that the checkpoint has passed.",
 		run:    c.inSteps(1, func(ctx context.Context, _, to int) error { return c.restartAndResume(ctx, to) }),
 	}}
 }
@@ -98,7 +99,7 @@ func (c *checker) rollbackSchedules() []schedule {
 	}
 	return []schedule{{
 		kind: rollbacks, when: "each transaction is rolled back once",
-		advice: "Write only through the transaction, and change memory only in listener.AfterCommit. " +
+		advice: "Write only through the transaction. Remove what the handler keeps in memory, or change that only in listener.AfterCommit. " +
 			"A rollback uses up the numbers of a sequence, so leave those out of Model.Dump.",
 		run: c.inSteps(1, func(ctx context.Context, from, to int) error {
 			err := c.current.handleAndRollBack(ctx, c.events[from:to])
@@ -143,11 +144,15 @@ func (c *checker) repeatSchedules() (all []schedule) {
 		}}
 	}
 	const advice = "Use listener.NewTx, or store the event's number in each row and apply only later events, in the same write."
-	for _, size := range sizesUpTo(c.mostRepeated()) {
-		all = append(all, schedule{
-			kind: repeats, when: "a crash repeats " + eventinfo.Count(size, "event"), advice: advice,
-			run: c.inSteps(size, c.crashAfter(size)),
-		})
+	add := func(size int, run func(context.Context) error) {
+		all = append(all, schedule{kind: repeats, when: "a crash repeats " + eventinfo.Count(size, "event"), advice: advice, run: run})
+	}
+	for _, size := range sizesUpTo(min(3, c.mostRepeated())) {
+		add(size, c.inSteps(size, c.crashAfter(size)))
+	}
+	for saved := range c.events { // an old event can fail only after a much later one, for example on a unique value
+		size := min(c.mostRepeated(), len(c.events)-saved)
+		add(size, c.crashOnce(saved, saved+size))
 	}
 	if c.largestBatch() > 1 {
 		all = append(all, schedule{
@@ -162,7 +167,7 @@ func (c *checker) laterSchedules() []schedule {
 	return []schedule{{
 		kind: later, when: "the model is built again a second later",
 		advice: "Take times and IDs from the event, and keep nothing in package variables. " +
-			"If a column may differ after a rebuild, leave it out of Model.Dump.",
+			"If a column may differ after a rebuild, leave it out of Model.Dump. Model.Empty must also delete the tables that Dump leaves out.",
 		run: func(ctx context.Context) error {
 			err := c.awaitNextSecond(ctx)
 			if err != nil {

@@ -61,6 +61,17 @@ func requireCustomer(_ context.Context, r rows, e event) error {
 	return nil
 }
 
+// setUnique is like an upsert into a table with a unique column.
+func setUnique(_ context.Context, r rows, e event) error {
+	for _, other := range []string{"s-ann", "s-bob", "s-cy"} {
+		if other != e.Stream && value(r, other) == e.Amount {
+			return errors.New("the value is taken")
+		}
+	}
+	r.set(e.Stream, e.Amount)
+	return nil
+}
+
 func loadAndSaveTotal(_ context.Context, r rows, e event) error {
 	r.set("total", value(r, "total")+e.Amount)
 	return nil
@@ -123,11 +134,13 @@ var mistakes = map[string]mistake{
 			r.set(e.Stream, time.Now().Unix())
 			return nil
 		}},
-		"later", []string{"a second later", "0@s-ann (paid)", "want s-ann=946684800", "got  s-ann=946684801", "Take times"},
+		"later",
+		[]string{"a second later", "0@s-ann (paid)", "want s-ann=946684800", "got  s-ann=946684801", "Take times"},
 	},
 	"loads a row once for a batch": {
 		model{batch: loadOnce},
-		"batches", []string{"2 events share a batch", "from 1@s-ann (paid) to 2@s-ann (paid)", "want s-ann=13", "got  s-ann=9", "and 1 equal row"},
+		"batches",
+		[]string{"2 events share a batch", "from 1@s-ann (paid) to 2@s-ann (paid)", "want s-ann=13", "got  s-ann=9", "and 1 equal row"},
 	},
 	"reads outside its transaction": {
 		model{process: func(db *database, _ *listener.Config) handler {
@@ -136,7 +149,8 @@ var mistakes = map[string]mistake{
 				return nil
 			}
 		}},
-		"batches", []string{"got  s-ann=9", "read through it"},
+		"batches",
+		[]string{"got  s-ann=9", "only through it"},
 	},
 	"fails for a batch": {
 		model{batch: func(ctx context.Context, r rows, batch []event) error {
@@ -145,37 +159,45 @@ var mistakes = map[string]mistake{
 			}
 			return sum(ctx, r, batch[0])
 		}},
-		"batches", []string{"the handler fails for the 2 events from 0@s-ann (paid) to 0@s-bob (paid): cannot affect"},
+		"batches",
+		[]string{"the handler fails for the 2 events from 0@s-ann (paid) to 0@s-bob (paid): cannot affect"},
 	},
 	"keeps its state only in memory": {
 		model{cfg: singly, noLeases: true, process: cachedSums{}.process},
-		"restarts", []string{"the process restarts", "1@s-ann (paid)", "want s-ann=5", "got  s-ann=4", "load it in Config.OnInit"},
+		"restarts",
+		[]string{"the process restarts", "1@s-ann (paid)", "want s-ann=5", "got  s-ann=4", "load it in Config.OnInit"},
 	},
 	"changes its cache before the commit": {
 		model{cfg: singly, process: cachedSums{loadsInOnInit: true, updatesAtOnce: true}.process},
-		"rollbacks", []string{"rolled back once", "0@s-ann (paid)", "got  s-ann=2", "listener.AfterCommit"},
+		"rollbacks",
+		[]string{"rolled back once", "0@s-ann (paid)", "got  s-ann=2", "listener.AfterCommit"},
 	},
 	"writes outside its transaction": {
 		model{process: func(db *database, _ *listener.Config) handler {
 			return func(ctx context.Context, _ rows, e event) error { return sum(ctx, db, e) }
 		}},
-		"rollbacks", []string{"got  s-ann=2", "Write only through the transaction"},
+		"rollbacks",
+		[]string{"got  s-ann=2", "Write only through the transaction"},
 	},
 	"keeps its cache after a takeover": {
 		model{cfg: singly, process: cachedSums{loadsOnMiss: true}.process},
-		"takeovers", []string{"two instances take turns", "2@s-ann (paid)", "got  s-ann=9", "reload it in Config.OnInit"},
+		"takeovers",
+		[]string{"two instances take turns", "2@s-ann (paid)", "got  s-ann=9", "reload it in Config.OnInit"},
 	},
 	"reloads its cache only in OnInit, with partitions": {
 		model{cfg: listener.Config{SaveEvery: 1, Partitions: 1}, process: cachedSums{loadsInOnInit: true}.process},
-		"takeovers", []string{"got  s-ann=4", "not called when a partition moves"},
+		"takeovers",
+		[]string{"got  s-ann=4", "not called when a partition moves"},
 	},
 	"adds without a transaction": {
 		model{withoutTx: true, handle: sum},
-		"repeats", []string{"a crash repeats 1 event,", "0@s-ann (paid)", "got  s-ann=2", "listener.NewTx"},
+		"repeats",
+		[]string{"a crash repeats 1 event,", "0@s-ann (paid)", "got  s-ann=2", "listener.NewTx"},
 	},
 	"recognizes only its last event": {
 		model{withoutTx: true, handle: sumUnlessLast},
-		"repeats", []string{"a crash repeats 2 events", "got  s-ann=25"},
+		"repeats",
+		[]string{"a crash repeats 2 events", "got  s-ann=25"},
 	},
 	"skips a batch that begins with a known event": {
 		model{withoutTx: true, batch: func(ctx context.Context, r rows, batch []event) error {
@@ -187,38 +209,51 @@ var mistakes = map[string]mistake{
 			}
 			return nil
 		}},
-		"repeats", []string{"a batch begins with an event that a crash repeats", "want s-bob=2"},
+		"repeats",
+		[]string{"a batch begins with an event that a crash repeats", "want s-bob=2"},
+	},
+	"repeats a unique value that another stream has taken": {
+		model{withoutTx: true, handle: setUnique, sample: "s-ann set 1; s-bob set 2; s-cy set 9; s-bob set 3; s-cy set 8; s-ann set 2; s-cy set 7"},
+		"repeats",
+		[]string{"a crash repeats 6 events", "the handler fails for the event 0@s-bob (set): the value is taken"},
 	},
 	"adds to a database without a store": {
 		model{withoutTx: true, noStore: true, handle: sum},
-		"repeats", []string{"no Config.Store", "got  s-ann=26"},
+		"repeats",
+		[]string{"no Config.Store", "got  s-ann=26"},
 	},
 	"reads the row of a key that is held": {
 		model{sample: orders, cfg: holds, handle: copyPrice},
-		"late keys", []string{"the event 0@s-first (placed) has overtaken 0@s-ann (priced)", "want s-first=1", "got  s-first=0", "same Config.Key"},
+		"late keys",
+		[]string{"the event 0@s-first (placed) has overtaken 0@s-ann (priced)", "want s-first=1", "got  s-first=0", "same Config.Key"},
 	},
 	"reads the row of a key that is much later": {
 		model{sample: "s-ann priced 1; s-bob priced 2; s-first placed 0 s-ann", cfg: listener.Config{Parallel: 2}, withoutTx: true, handle: copyPrice},
-		"late keys", []string{"all other keys overtake the event 0@s-ann (priced)", "got  s-first=0"},
+		"late keys",
+		[]string{"all other keys overtake the event 0@s-ann (priced)", "got  s-first=0"},
 	},
 	"reads another row for one that is deleted later": {
 		model{sample: "s-ann priced 1; s-first placed 0 s-ann; s-first canceled", cfg: holds, handle: copyPrice},
-		"late keys", []string{"got  s-first=0"},
+		"late keys",
+		[]string{"got  s-first=0"},
 	},
 	"skips an event until another key has caught up": {
 		model{sample: orders, cfg: listener.Config{Partitions: 2, OnFailure: listener.RetryThenSkip(3)}, handle: requireCustomer},
-		"late keys", []string{"the handler fails for the event 0@s-first (placed)", "no such customer", "needs RetryThenHold or RetryForever"},
+		"late keys",
+		[]string{"the handler fails for the event 0@s-first (placed)", "no such customer", "needs RetryThenHold or RetryForever"},
 	},
 	"loads and saves a row that partitions share": {
 		model{cfg: partitioned, handle: loadAndSaveTotal},
-		"overlaps", []string{"during the transaction of the event", "want total=127", "SET n = n + 1"},
+		"overlaps",
+		[]string{"during the transaction of the event", "want total=127", "SET n = n + 1"},
 	},
 	"repairs a stream without its share of a total": {
 		model{unwrite: removeStreamsRows, handle: func(ctx context.Context, r rows, e event) error {
 			r.add("total", e.Amount)
 			return sum(ctx, r, e)
 		}},
-		"repairs", []string{`the repair of "s-ann" up to the event 2@s-ann (paid)`, "want total=127", "got  total=140", "Rows.Delete"},
+		"repairs",
+		[]string{`the repair of "s-ann" up to the event 2@s-ann (paid)`, "want total=127", "got  total=140", "Rows.Delete"},
 	},
 }
 

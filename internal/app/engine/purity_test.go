@@ -121,9 +121,9 @@ func TestPurityChecksTheFirstCallsOfEachType(t *testing.T) {
 
 func TestPurityIgnoresStatesThatCannotBeShared(t *testing.T) {
 	type flat struct {
-		name string
-		at   time.Time
-		sums [3]int
+		Name string
+		At   time.Time
+		Sums [3]int
 	}
 	require.Nil(t, NewPurity[flat]("f", true, nil))
 }
