@@ -38,7 +38,7 @@ type Consumer struct {
 	ID       ID
 	User     string // "" for an anonymous user
 	From     string // its address
-	Name     string // the name that a gRPC client has given its connection
+	Name     string // the name that the client has given its connection
 	GRPC     bool   // the newest Rules apply to its messages in each dialect
 	Window   int    // how many messages it may have at once
 	Receiver Receiver

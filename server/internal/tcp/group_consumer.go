@@ -49,6 +49,9 @@ func (c *session) connectToGroup(f *messages.Frame, u *access.User) error {
 	if u != nil {
 		consumer.User = u.Login
 	}
+	if c.server.node.Dialect.Generation >= core.Generation20 { // older servers do not report it
+		consumer.Name = c.name
+	}
 	result, err := c.server.groups.Connect(stream, dotnet.DecodeUTF8(m.GetSubscriptionId()), &consumer.Member, func(key string, again bool) error {
 		confirmation, err := c.groupConfirmation(stream, key)
 		if err != nil {

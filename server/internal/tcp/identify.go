@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -18,6 +19,7 @@ func (c *session) identify(f *messages.Frame) {
 	}
 	version := byte(m.GetVersion())
 	c.version.Store(uint32(version))
+	c.name = dotnet.DecodeUTF8(m.GetConnectionName())
 	c.log.LogAttrs(context.Background(), slog.LevelDebug, "client identified",
 		slog.Int("version", int(version)), slog.String("connection_name", m.GetConnectionName()))
 	c.sendText(messages.ClientIdentified, f.ID, "")

@@ -36,6 +36,7 @@ type session struct {
 	// idleSince is about when the last request came, in nanoseconds since 1970. The heartbeat goroutine sets it.
 	idleSince atomic.Int64
 	version   atomic.Uint32 // of IdentifyClient: 0 has 32-bit event numbers, 1 has 64-bit ones, others are unknown
+	name      string        // of IdentifyClient. Only the goroutine that serves requests uses it
 
 	cause   atomic.Pointer[error]
 	stop    chan struct{}  // closed by end
