@@ -35,10 +35,11 @@ const readyTime = time.Minute
 // The nodes are numbered from 0 to nodes-1. See [server.Cluster] for details.
 func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 	tb.Helper()
-	cfg := config{network: loopback{}}
-	for _, o := range opts {
-		o.apply(&cfg)
+	cfg := newConfig(opts)
+	if cfg.external != nil && *cfg.external != "" {
+		tb.Fatalf("eventstoretest: Cluster always starts embedded nodes; remove External, or use Run")
 	}
+	logIgnored(tb, "Cluster")
 	s := &ClusterServer{tb: tb, network: cfg.network, overGRPC: cfg.overGRPC()}
 	err := cfg.configureServer()
 	if err != nil {

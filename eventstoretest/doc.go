@@ -8,8 +8,9 @@
 //	}
 //
 // By default, [Run] starts the embedded server of package [server] in the test's process and stops it when the test
-// ends. To run the same test against a real server, set the environment variable GOEVENTSTORE_TEST_TCP to its
-// connection string. With a kurrentdb:// connection string, the clients use gRPC.
+// ends. To run the same test against a real server, pass its connection string to [External]. The environment variable
+// GOEVENTSTORE_TEST_TCP does that for all tests without an option of the embedded server, such as [Dev]. With a
+// kurrentdb:// connection string, the clients use gRPC.
 //
 // Two more variables apply to every embedded server, regardless of its options. GOEVENTSTORE_TEST_DISK=1 stores events
 // in a temporary directory instead of in memory. GOEVENTSTORE_TEST_GRPC=26.1, 26.0 or 23.10 makes [Server.URL] and

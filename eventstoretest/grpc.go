@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/base/localcert"
 	"github.com/goeventstore/eventstore/internal/client/target"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
@@ -21,8 +22,9 @@ func NoAuth() Option { return option(func(c *config) { c.noAuth = true }) }
 // Without TLS, official clients send no credentials, so use [NoAuth].
 //
 // Connections go through the proxy, which forwards their bytes unchanged, so Cut, Pause, Refuse and SlowReads work but
-// Intercept does not. With a real server, the proxy forwards to GOEVENTSTORE_TEST_HTTP, and the connection string
-// enables TLS if that is an https:// URL. GRPCURL fails the test immediately if [Server.HTTPURL] is empty.
+// Intercept does not. With an external server, the proxy forwards to [Server.HTTPURL], and the connection string keeps
+// that server's TLS settings. Official clients ignore its key tlsServerName, so for them the certificate must be valid
+// for 127.0.0.1. GRPCURL fails the test immediately if HTTPURL is empty.
 func (s *Server) GRPCURL() string {
 	s.tb.Helper()
 	text, err := s.grpc()
@@ -34,16 +36,56 @@ func (s *Server) GRPCURL() string {
 
 // openGRPC opens a port of the proxy that leads to the HTTP port of the server, and returns its target.
 func (s *Server) openGRPC() (string, error) {
-	web, err := url.Parse(s.http)
-	if err != nil || web.Host == "" {
-		return "", fmt.Errorf("gRPC needs the HTTP address of the server, got %q; for a real server, set %s", s.http, testenv.HTTP)
+	address, err := url.Parse(s.http)
+	if err != nil || address.Host == "" {
+		return "", fmt.Errorf("gRPC needs the HTTP address of the server; for an external server, use a gRPC connection string "+
+			"or set %s to an http:// or https:// URL", testenv.HTTP)
 	}
-	at := &port{server: upstream{addr: net.JoinHostPort(web.Hostname(), cmp.Or(web.Port(), "2113"))}, raw: true}
-	if err := s.proxy.open(at); err != nil {
+	settings, err := s.tlsOfGRPC()
+	if err != nil {
+		return "", err
+	}
+	at := &port{server: upstream{addr: net.JoinHostPort(address.Hostname(), cmp.Or(address.Port(), "2113"))}, raw: true}
+	err = s.proxy.open(at)
+	if err != nil {
 		return "", fmt.Errorf("start the proxy for gRPC: %w", err)
 	}
-	useTLS := web.Scheme == "https" || s.Embedded() && s.identity != nil
-	return target.ForOfficialClients(s.direct.User, at.addr, useTLS, cmp.Or(web.Query().Get("tlsCA"), s.direct.Query().Get("tlsCA"))), nil
+	return target.ForOfficialClients(s.direct.User, at.addr, settings), nil
+}
+
+// tlsOfGRPC returns the TLS settings for a client that reaches the HTTP address through the proxy. What that address
+// does not say comes from the server's connection string.
+func (s *Server) tlsOfGRPC() (target.TLS, error) {
+	if s.Embedded() {
+		return trusting(s.identity), nil
+	}
+	asTCP, _ := target.FromHTTP(s.http)
+	web, err := target.Parse(asTCP)
+	if err != nil {
+		return target.TLS{}, fmt.Errorf("%s: %w", testenv.HTTP, err)
+	}
+	direct, err := target.Parse(s.DirectURL())
+	if err != nil {
+		return target.TLS{}, err
+	}
+	settings, named := tlsOf(&web), tlsOf(&direct)
+	if settings.CA == "" && !settings.SkipVerify {
+		settings.CA, settings.SkipVerify = named.CA, named.SkipVerify
+	}
+	if settings.UserCert == "" {
+		settings.UserCert, settings.UserKey = named.UserCert, named.UserKey
+	}
+	host, _, _ := net.SplitHostPort(web.Addr)
+	settings.ServerName = cmp.Or(settings.ServerName, named.ServerName, host)
+	return settings, nil
+}
+
+// trusting returns the TLS settings for a client of embedded nodes. id is nil without TLS.
+func trusting(id *localcert.Identity) target.TLS {
+	if id == nil {
+		return target.TLS{}
+	}
+	return target.TLS{On: true, CA: id.CAFile}
 }
 
 // GRPCURL returns the cluster's connection string for official clients, which discover the leader through gossip. With
@@ -51,9 +93,5 @@ func (s *Server) openGRPC() (string, error) {
 // [NoAuth].
 func (s *ClusterServer) GRPCURL() string {
 	_, seeds, _ := strings.Cut(s.Cluster.URL(), "://")
-	ca := ""
-	if s.identity != nil {
-		ca = s.identity.CAFile
-	}
-	return target.ForOfficialClients(url.UserPassword("admin", "changeit"), seeds, s.identity != nil, ca)
+	return target.ForOfficialClients(url.UserPassword("admin", "changeit"), seeds, trusting(s.identity))
 }

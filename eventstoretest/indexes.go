@@ -5,7 +5,7 @@ package eventstoretest
 func (s *Server) HoldIndexes() (release func()) {
 	s.tb.Helper()
 	if s.embedded == nil {
-		s.tb.Fatalf("eventstoretest: the indexes of a real server cannot be held; use the ForceEmbedded option")
+		s.tb.Fatalf("eventstoretest: the indexes of a real server cannot be held; use the ForceEmbedded option, without External")
 	}
 	return s.embedded.HoldIndexes()
 }
@@ -25,7 +25,7 @@ func (s *ClusterServer) HoldIndexes(id int) (release func()) {
 func (s *Server) HoldProjections() (release func()) {
 	s.tb.Helper()
 	if s.embedded == nil {
-		s.tb.Fatalf("eventstoretest: the projections of a real server cannot be held; use the ForceEmbedded option")
+		s.tb.Fatalf("eventstoretest: the projections of a real server cannot be held; use the ForceEmbedded option, without External")
 	}
 	return s.embedded.HoldProjections()
 }

@@ -183,6 +183,8 @@ func (t *tb) Errorf(format string, args ...any) {
 
 func (t *tb) Log(args ...any) { t.logged = append(t.logged, fmt.Sprint(args...)) }
 
+func (t *tb) Logf(format string, args ...any) { t.Log(fmt.Sprintf(format, args...)) }
+
 // run runs f like a test, with its cleanup functions.
 func (t *tb) run(f func()) {
 	done := make(chan struct{})

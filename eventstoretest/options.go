@@ -24,9 +24,19 @@ type config struct {
 	newID       func() uuid.UUID // nil: the default of server
 	projections bool             // also if server.Projections is false
 	noAuth      bool             // also if server.NoAuth is false
-	embedded    bool
 	useTLS      bool
 	dev         bool
+
+	external     *string  // the argument of External; nil without that option
+	embeddedOnly []string // the names of the options that only the embedded server can obey
+}
+
+func newConfig(opts []Option) *config {
+	cfg := &config{network: loopback{}}
+	for _, o := range opts {
+		o.apply(cfg)
+	}
+	return cfg
 }
 
 type option func(*config)
@@ -48,7 +58,7 @@ type Network interface {
 func InMemory() Option {
 	return option(func(c *config) {
 		c.network = memnet.New()
-		c.embedded = true
+		c.embeddedOnly = append(c.embeddedOnly, "InMemory")
 	})
 }
 
@@ -57,14 +67,16 @@ func InMemory() Option {
 func OnNetwork(n Network) Option { return option(func(c *config) { c.network = n }) }
 
 // ForceEmbedded uses the embedded server even if GOEVENTSTORE_TEST_TCP names a real one.
-func ForceEmbedded() Option { return option(func(c *config) { c.embedded = true }) }
+func ForceEmbedded() Option {
+	return option(func(c *config) { c.embeddedOnly = append(c.embeddedOnly, "ForceEmbedded") })
+}
 
 // WithServer configures the embedded server and implies [ForceEmbedded]. cfg.Listen is ignored; use [OnNetwork]
 // instead. The [Clock] and [IDs] options override cfg.Now and cfg.NewID.
 func WithServer(cfg server.Config) Option {
 	return option(func(c *config) {
 		c.server = cfg
-		c.embedded = true
+		c.embeddedOnly = append(c.embeddedOnly, "WithServer")
 	})
 }
 
@@ -73,7 +85,7 @@ func WithServer(cfg server.Config) Option {
 func Clock(now func() time.Time) Option {
 	return option(func(c *config) {
 		c.now = now
-		c.embedded = true
+		c.embeddedOnly = append(c.embeddedOnly, "Clock")
 	})
 }
 
@@ -90,7 +102,7 @@ func IDs(seed uint64) Option {
 			id[8] = id[8]&0x3F | 0x80 // variant of RFC 9562
 			return id
 		}
-		c.embedded = true
+		c.embeddedOnly = append(c.embeddedOnly, "IDs")
 	})
 }
 
@@ -100,8 +112,8 @@ func IDs(seed uint64) Option {
 //	client := eventstoretest.Run(t, eventstoretest.Dev()).Client(t)
 //
 // Combined with [TLS], the server authenticates users and checks their permissions. A dialect set through [WithServer]
-// overrides the newest one. Dev implies [ForceEmbedded].
-func Dev() Option { return option(func(c *config) { c.dev, c.embedded = true, true }) }
+// overrides the newest one. Dev implies [ForceEmbedded], unless [External] names a server.
+func Dev() Option { return option(func(c *config) { c.dev = true }) }
 
 // overGRPC reports whether the clients of an embedded server use gRPC.
 func (cfg *config) overGRPC() bool { return cfg.dev || overgrpc.Embedded() }

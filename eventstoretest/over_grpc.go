@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
-// This file is for servers whose methods URL and Client use gRPC, because a variable of the environment says so.
+// This file is for servers whose methods URL and Client use gRPC.
 
 // grpcScheme is the scheme of one node that is reached over gRPC.
 const grpcScheme = "kurrentdb"
@@ -40,6 +40,14 @@ func realOverGRPC(t *target.Target) *url.URL {
 		u.User = url.UserPassword(t.User, t.Password)
 	}
 	return u
+}
+
+// httpOfGRPC returns the HTTP address for a result of realOverGRPC. A server has one port for both.
+func httpOfGRPC(direct *url.URL) string {
+	if direct.Query().Get("tls") == "false" {
+		return "http://" + direct.Host
+	}
+	return "https://" + direct.Host
 }
 
 // encodeQuery avoids +, which is not a space in the connection strings of gRPC.

@@ -165,7 +165,7 @@ func TestBadEnvironment(t *testing.T) {
 		{"no URL", "tcp://admin:secret@127.0.0.1:port", "not a valid URL"},
 		{"cluster", "gossip://admin:secret@127.0.0.1:2113", "want the connection string of a single node"},
 		{"certificate", "tls://admin:secret@" + nobody + "?tlsCA=missing.pem", "missing.pem"},
-		{"nobody", "tcp://admin:secret@" + nobody, "cannot connect"},
+		{"certificate of gRPC", "kurrentdb://admin:secret@" + nobody + "?tlsCAFile=missing.pem", "missing.pem"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Setenv(environment, c.target)

@@ -1,7 +1,6 @@
 package eventstoretest
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,14 +20,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/cli/devserver"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
-	"github.com/goeventstore/eventstore/internal/client/target"
 	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
-
-// probeTime is the timeout of the first connection to a real server.
-const probeTime = 10 * time.Second
 
 // Server is a test's server together with the proxy in front of it. Its methods are safe for concurrent use.
 type Server struct {
@@ -44,32 +39,21 @@ type Server struct {
 	grpc     func() (string, error) // opens the port for gRPC at its first call, and returns the target
 }
 
-// Run starts an embedded server with a proxy in front of it. If the environment variable GOEVENTSTORE_TEST_TCP holds
-// the connection string of a real server, the proxy forwards to that server instead. Both are ready when Run returns,
-// and are closed when the test ends, after the clients from [Server.Client]. If the server cannot be started, Run calls
-// tb.Fatal.
+// Run starts an embedded server with a proxy in front of it. Both are ready when Run returns, and are closed when the
+// test ends, after the clients from [Server.Client]. If the server cannot be started, Run calls tb.Fatal.
 //
-// A real server keeps the events of all tests, so use unique stream names in tests that may run against one.
+// With the option [External], the proxy forwards to that server instead. Without it, the environment variable
+// GOEVENTSTORE_TEST_TCP can name a server for all tests that have no option which implies [ForceEmbedded]. Run logs when
+// it ignores the variable. Such a server keeps the events of all tests, so use unique stream names.
+//
+// Run waits until an external server answers a request, and "access denied" is an answer. If that has not happened a
+// minute after the process first tried this connection string, Run fails the test with the last cause, and later tests
+// try once. A wrong port or certificate fails the test immediately.
 func Run(tb testing.TB, opts ...Option) *Server {
 	tb.Helper()
-	cfg := config{network: loopback{}}
-	for _, o := range opts {
-		o.apply(&cfg)
-	}
+	cfg := newConfig(opts)
 	s := &Server{tb: tb, network: cfg.network}
-	var err error
-	if cfg.useTLS || cfg.server.Dialect.TLS {
-		if s.identity, err = localcert.New(tb.TempDir()); err != nil {
-			tb.Fatalf("eventstoretest: %v", err)
-		}
-	}
-	var to upstream
-	if target := testenv.TCP.Get(); target == "" || cfg.embedded {
-		to, err = s.startEmbedded(&cfg)
-	} else {
-		s.http = strings.TrimSuffix(testenv.HTTP.Get(), "/")
-		s.direct, to, err = findReal(tb.Context(), cfg.network, target)
-	}
+	to, err := s.start(cfg)
 	if err != nil {
 		tb.Fatalf("eventstoretest: %v", err)
 	}
@@ -78,10 +62,31 @@ func Run(tb testing.TB, opts ...Option) *Server {
 	if s.direct.Scheme == grpcScheme {
 		s.front, s.frames = &port{server: to, raw: true}, s.newProxy()
 	}
-	if err := s.proxy.open(s.front); err != nil {
+	err = s.proxy.open(s.front)
+	if err != nil {
 		tb.Fatalf("eventstoretest: start the proxy: %v", err)
 	}
 	return s
+}
+
+// start starts the embedded server or waits for an external one. It returns how the proxy connects to it.
+func (s *Server) start(cfg *config) (upstream, error) {
+	s.tb.Helper()
+	named, err := cfg.chooseServer(s.tb)
+	if err != nil {
+		return upstream{}, err
+	}
+	if cfg.useTLS || cfg.server.Dialect.TLS {
+		s.identity, err = localcert.New(s.tb.TempDir())
+		if err != nil {
+			return upstream{}, err
+		}
+	}
+	if named == nil {
+		return s.startEmbedded(cfg)
+	}
+	s.direct, s.http = named.direct, named.http
+	return named.to, named.await(s.tb.Context(), cfg.network)
 }
 
 // newProxy returns a proxy that ends with the test.
@@ -163,42 +168,8 @@ func (s *Server) target(user *url.Userinfo, addr string) *url.URL {
 	return u
 }
 
-// findReal parses the target and checks that the server accepts a connection. Through the proxy, a missing server
-// would look like a server that closes its connections.
-func findReal(ctx context.Context, n Network, text string) (direct *url.URL, to upstream, err error) {
-	parsed, err := target.Parse(text)
-	if err != nil {
-		return nil, to, fmt.Errorf("%s: %w", testenv.TCP, err)
-	}
-	if parsed.Scheme != "tcp" && parsed.Scheme != grpcScheme {
-		return nil, to, fmt.Errorf("%s=%s: want the connection string of a single node, starting with tcp://, tls:// or kurrentdb://", testenv.TCP, parsed)
-	}
-	if parsed.Scheme == grpcScheme {
-		direct = realOverGRPC(&parsed)
-	} else if direct, err = url.Parse(text); err != nil {
-		return nil, to, fmt.Errorf("%s=%s is not a valid URL", testenv.TCP, parsed)
-	}
-	direct.Host, to.addr = parsed.Addr, parsed.Addr
-	var settings target.Options
-	if parsed.Apply(&settings); settings.TargetTLS.On && !settings.GRPC { // for gRPC the proxy does not decrypt
-		if to.tls, err = settings.TargetTLS.Config(); err != nil {
-			return nil, to, fmt.Errorf("%s=%s: %w", testenv.TCP, parsed, err)
-		}
-		host, _, _ := net.SplitHostPort(parsed.Addr)
-		to.tls.ServerName = cmp.Or(to.tls.ServerName, host)
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
-	defer cancel()
-	c, err := to.dial(ctx, n)
-	if err != nil {
-		return nil, to, fmt.Errorf("%s=%s: cannot connect: %w", testenv.TCP, parsed, err)
-	}
-	_ = c.Close()
-	return direct, to, nil
-}
-
 // URL returns the connection string for clients. It points to the proxy and includes the admin credentials, or those
-// from GOEVENTSTORE_TEST_TCP.
+// of the external server's connection string.
 func (s *Server) URL() string {
 	if s.front.raw {
 		u := *s.direct
@@ -212,30 +183,43 @@ func (s *Server) URL() string {
 // a client that faults must not affect, or to send bytes that are not valid frames.
 func (s *Server) DirectURL() string { return s.direct.String() }
 
-// HTTPURL returns the server's HTTP address, such as http://127.0.0.1:49152. It is empty if HTTP is disabled, or if the
-// server is real and GOEVENTSTORE_TEST_HTTP is not set. HTTP requests bypass the proxy.
+// HTTPURL returns the server's HTTP address, such as http://127.0.0.1:49152. It is empty if HTTP is disabled, or if an
+// external server is reached over TCP and GOEVENTSTORE_TEST_HTTP is not set. HTTP requests bypass the proxy.
 func (s *Server) HTTPURL() string { return s.http }
 
 // Admin returns an admin client for [Server.HTTPURL], with the same credentials as [Server.URL]. It calls tb.Fatal if
 // HTTPURL is empty.
 func (s *Server) Admin(tb testing.TB, opts ...eventstore.Option) *admin.Admin {
 	tb.Helper()
+	address, err := s.adminURL()
+	if err != nil {
+		tb.Fatalf("eventstoretest: %v", err)
+	}
+	a, err := admin.New(address, append([]eventstore.Option{eventstore.WithDialer(s.Dial)}, opts...)...)
+	if err != nil {
+		tb.Fatalf("eventstoretest: %v", err)
+	}
+	return a
+}
+
+// adminURL returns the HTTP address with the credentials and the TLS settings of the server's connection string.
+func (s *Server) adminURL() (string, error) {
 	if s.http == "" {
-		tb.Fatalf("eventstoretest: the server has no HTTP address; for a real server, set %s", testenv.HTTP)
+		return "", fmt.Errorf("the server has no HTTP address; for an external server, use a gRPC connection string or set %s", testenv.HTTP)
+	}
+	hasOneAddress := !s.Embedded() && s.front.raw && s.http == httpOfGRPC(s.direct)
+	if hasOneAddress {
+		return s.DirectURL(), nil
 	}
 	u, err := url.Parse(s.http)
 	if err != nil {
-		tb.Fatalf("eventstoretest: %s is not a valid URL: %v", s.http, err)
+		return "", fmt.Errorf("%s is not a valid URL", testenv.HTTP)
 	}
 	u.User = s.direct.User
 	if u.Scheme == "https" && u.RawQuery == "" {
 		u.RawQuery = s.direct.RawQuery // the certificate to trust
 	}
-	a, err := admin.New(u.String(), append([]eventstore.Option{eventstore.WithDialer(s.Dial)}, opts...)...)
-	if err != nil {
-		tb.Fatalf("eventstoretest: %v", err)
-	}
-	return a
+	return u.String(), nil
 }
 
 // Dial connects to an address over the server's network. Pass it to [eventstore.WithDialer], or use it for raw

@@ -16,7 +16,7 @@ import (
 // Its private key is never written to disk.
 //
 // The embedded server also gets a TLS port with the same certificate, which [Server.DirectURL] returns. The option does
-// not affect how the proxy connects to a real server, which depends on the connection string in GOEVENTSTORE_TEST_TCP.
+// not affect how the proxy connects to a real server, which depends on its connection string.
 //
 // Dialects 20.10 and later use TLS on every port, so they do not need this option.
 func TLS() Option { return option(func(c *config) { c.useTLS = true }) }

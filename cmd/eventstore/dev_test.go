@@ -47,7 +47,14 @@ func startDev(t *testing.T, args ...string) (lines func() string, stop func() st
 	}
 }
 
-func TestDevPrintsOneConnectionString(t *testing.T) {
+// tcpTarget returns the connection string in the line that eventstore dev prints to standard error.
+func tcpTarget(t *testing.T, line string) string {
+	t.Helper()
+	require.Regexp(t, `^TCP: (tcp|tls)://`, line)
+	return strings.TrimPrefix(line, "TCP: ")
+}
+
+func TestDevPrintsItsConnectionStrings(t *testing.T) {
 	t.Parallel()
 	line, stop := startDev(t)
 	target := line()
@@ -60,6 +67,8 @@ func TestDevPrintsOneConnectionString(t *testing.T) {
 	parsed, err := eventstore.ParseTarget(target)
 	require.NoError(t, err)
 	require.Contains(t, get(t, "http://"+parsed.Addr+"/info"), `"26.1.0"`)
+	_, stdout, _ = runProgram(t, "read", "account-7", "--connect", tcpTarget(t, line()))
+	require.Contains(t, stdout, "Zoë")
 	require.Empty(t, stop())
 }
 
@@ -81,7 +90,7 @@ func TestDevWithTLSAndFaults(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, reply.Body.Close())
 	require.Equal(t, http.StatusOK, reply.StatusCode)
-	code, _, stderr = runWith(t, "{}", "append", "account-7", "--expected", "none", "--connect", target)
+	code, _, stderr = runWith(t, "{}", "append", "account-7", "--expected", "none", "--connect", tcpTarget(t, line()))
 	require.Zero(t, code, stderr)
 	require.Contains(t, get(t, routes), `{"connectionString":"`+target+`","leader":0,"nodes":[{"id":0,"address":"127.0.0.1:`)
 
@@ -98,6 +107,7 @@ func TestDevKeepsEventsInAFolder(t *testing.T) {
 		line, stop := startDev(t, "--db", folder)
 		code, _, stderr := runWith(t, "{}", "append", "account-7", "--expected", expected, "--connect", line())
 		require.Zero(t, code, stderr)
+		tcpTarget(t, line())
 		require.Empty(t, stop())
 	}
 }

@@ -17,7 +17,7 @@ exports.start = async ({ timeout = 60_000, port = 0, ...options } = {}) => {
 
   let [stdout, stderr] = ["", ""];
   child.stderr.setEncoding("utf8").on("data", (text) => {
-    process.stderr.write(text);
+    process.stderr.write(text.replace(/^TCP: .*\n/m, "")); // every server prints that address
     stderr = (stderr + text).slice(-65_536);
   });
   let timer;

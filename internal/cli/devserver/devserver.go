@@ -119,10 +119,21 @@ func (s *Server) startNodes() error {
 func (s *Server) ConnectionString() string {
 	hosts := strings.Join(s.addresses, ",")
 	if s.identity == nil {
-		return target.ForOfficialClients(nil, hosts, false, "")
+		return target.ForOfficialClients(nil, hosts, target.TLS{})
 	}
 	hosts = strings.ReplaceAll(hosts, loopbackIP, hostWithTLS)
-	return target.ForOfficialClients(url.UserPassword("admin", "changeit"), hosts, true, s.identity.CAFile)
+	return target.ForOfficialClients(url.UserPassword("admin", "changeit"), hosts, target.TLS{On: true, CA: s.identity.CAFile})
+}
+
+// TCPConnectionString returns the connection string for the TCP protocol of the first node, and whether its port is the
+// standard one.
+func (s *Server) TCPConnectionString() (text string, isStandard bool) {
+	u := url.URL{Scheme: "tcp", Host: s.server.TCP}
+	if s.identity != nil {
+		u.Scheme, u.User = "tls", url.UserPassword("admin", "changeit")
+		u.RawQuery = url.Values{"tlsCA": {s.identity.CAFile}}.Encode()
+	}
+	return u.String(), s.server.TCP == loopback(standardTCPPort)
 }
 
 // Address returns the address of the first node for gRPC and HTTP, such as 127.0.0.1:2113.

@@ -181,12 +181,22 @@ func officialPause(v string) (string, error) {
 	return milliseconds(v)
 }
 
-// ForOfficialClients returns a connection string that all official clients accept. user may be nil. ca is the file with
-// the certificate to trust, if there is one.
-func ForOfficialClients(user *url.Userinfo, hosts string, useTLS bool, ca string) string {
-	u := url.URL{Scheme: "kurrentdb", User: user, Host: hosts, RawQuery: "tls=" + strconv.FormatBool(useTLS)}
-	if useTLS && ca != "" {
-		u.RawQuery += "&tlsCAFile=" + pathEscaper.Replace(ca)
+// ForOfficialClients returns a connection string that all official clients accept. user may be nil. Official clients
+// have no key for ServerName, so it appears only if the certificate is verified for another name than that of the host.
+func ForOfficialClients(user *url.Userinfo, hosts string, settings TLS) string {
+	u := url.URL{Scheme: "kurrentdb", User: user, Host: hosts, RawQuery: "tls=" + strconv.FormatBool(settings.On)}
+	add := func(key, value string) {
+		if settings.On && value != "" {
+			u.RawQuery += "&" + key + "=" + pathEscaper.Replace(value)
+		}
+	}
+	add("tlsCAFile", settings.CA)
+	add("userCertFile", settings.UserCert)
+	add("userKeyFile", settings.UserKey)
+	if settings.SkipVerify {
+		add("tlsVerifyCert", "false")
+	} else if settings.ServerName != u.Hostname() {
+		add("tlsServerName", settings.ServerName)
 	}
 	return u.String()
 }

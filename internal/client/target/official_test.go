@@ -123,7 +123,7 @@ func TestTheNameOfTheCertificateIsEscapedOnlyWhereItMustBe(t *testing.T) {
 		`C:\Users\Zoë O'Neil\ca.pem`: `C:\Users\Zoë O'Neil\ca.pem`,
 		"/a@b/%&=+#?;,/ca.pem":       "/a@b/%25%26%3D%2B%23%3F%3B%2C/ca.pem",
 	} {
-		text := ForOfficialClients(url.UserPassword("admin", "changeit"), "a:1,b:2", true, file)
+		text := ForOfficialClients(url.UserPassword("admin", "changeit"), "a:1,b:2", TLS{On: true, CA: file})
 		require.Equal(t, "kurrentdb://admin:changeit@a:1,b:2?tls=true&tlsCAFile="+want, text)
 		parsed, err := Parse(text)
 		require.NoError(t, err)

@@ -57,6 +57,8 @@ class Server:
 
     def _forward_stderr(self) -> None:
         for line in self._process.stderr or ():
+            if line.startswith(b"TCP: "):  # every server prints that address
+                continue
             self._messages.append(line.decode(errors="replace"))
             with contextlib.suppress(Exception):  # the pipe must be drained even if sys.stderr is closed
                 sys.stderr.write(self._messages[-1])

@@ -1,0 +1,91 @@
+package eventstoretest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+const (
+	startTime     = time.Minute            // how long an external server may take to start
+	probeTime     = 10 * time.Second       // the timeout of one attempt
+	probeInterval = 200 * time.Millisecond // the pause between two attempts
+)
+
+// startDeadlines has the time.Time until which tests wait, by connection string. Without it, a hundred tests would take
+// a hundred minutes to report that their server is down.
+var startDeadlines sync.Map
+
+// await returns once the server answers a request. An open port is not enough: Docker accepts connections before the
+// server does, and a new server refuses its administrator for a moment.
+func (e *external) await(ctx context.Context, n Network) error {
+	stored, _ := startDeadlines.LoadOrStore(e.direct.String(), time.Now().Add(startTime))
+	deadline, _ := stored.(time.Time)
+	waiting, cancel := context.WithTimeout(ctx, min(time.Until(deadline), startTime)) // a synctest bubble has another clock
+	defer cancel()
+
+	last := e.probe(ctx, n)
+	for last != nil {
+		if errors.Is(last, eventstore.ErrRefused) || errors.Is(last, eventstore.ErrArgument) {
+			return fmt.Errorf("%s: cannot connect: %w", e, last)
+		}
+		if pause.For(waiting, probeInterval) != nil {
+			return fmt.Errorf("%s: cannot connect, and tests wait only for the first %.0f seconds; check that the server runs: %w",
+				e, startTime.Seconds(), last)
+		}
+		err := e.probe(waiting, n)
+		if err == nil || waiting.Err() == nil { // an interrupted attempt does not tell the cause
+			last = err
+		}
+	}
+	return nil
+}
+
+// probe makes one connection, without the proxy, and one request. Through the proxy, a missing server would look like
+// a server that closes its connections.
+func (e *external) probe(ctx context.Context, n Network) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	client, err := eventstore.Connect(ctx, e.direct.String(),
+		eventstore.WithDialer(n.Dial), eventstore.WithHooks(dialOnce(fail)), eventstore.WithLogger(slog.New(slog.DiscardHandler)))
+	if err == nil {
+		_, err = client.ReadEvent(ctx, "eventstoretest_probe", eventstore.Start, eventstore.RequireLeader(false))
+		_ = client.Close()
+	}
+	switch {
+	case e.isAnswer(err):
+		return nil
+	case errors.Is(ctx.Err(), context.Canceled):
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// isAnswer reports whether the result of a read comes from a server that has started.
+func (e *external) isAnswer(err error) bool {
+	switch {
+	case errors.Is(err, eventstore.ErrNotAuthenticated):
+		return e.direct.User == nil
+	case errors.Is(err, messages.ErrMalformed): // a test may have named a stand-in, which replies with frames of its own
+		return true
+	}
+	return err == nil || errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrAccessDenied)
+}
+
+// dialOnce is a hook that cancels a context at the first connection that fails, so that the client does not retry.
+type dialOnce context.CancelCauseFunc
+
+func (fail dialOnce) OnDial(info eventstore.DialInfo) {
+	if info.Err != nil {
+		fail(info.Err)
+	}
+}
