@@ -28,7 +28,7 @@ func (b *balancer) newHeadWork(runCtx context.Context) shares.Work {
 		b.tracker.Problems().ForgetAll() // another instance may have split it
 		b.tracker.SetError(nil)
 		switch {
-		case errors.Is(err, runner.ErrSplit):
+		case errors.Is(err, errkind.ErrSplit):
 			b.hasStarted.Store(true)
 		case err != nil && isHandedOver(ctx, runCtx):
 			b.tracker.Problems().Report(problems.SaveFails, err)

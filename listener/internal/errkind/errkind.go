@@ -39,6 +39,9 @@ var ErrCheckpointMoved = errors.New("a failover of the store or another process 
 // ErrGiveWay ends the work under a lease, so that a standby can acquire it.
 var ErrGiveWay = errors.New("a standby may try")
 
+// ErrSplit ends the runner under Config.Name of a listener with partitions, because those continue. It is no failure.
+var ErrSplit = errors.New("the listener has partitions")
+
 // ErrPartitions means that Config.Partitions differs from the stored number.
 var ErrPartitions = fmt.Errorf("%w: the number of partitions cannot change", eventstore.ErrArgument)
 

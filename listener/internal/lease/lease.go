@@ -154,7 +154,7 @@ func (h *Holder) hold(ctx context.Context) error {
 		h.gaveWay = time.Now()
 	}
 	if !errors.Is(err, errkind.ErrNoLease) {
-		hasFailed := err != nil && !errors.Is(err, errkind.ErrGiveWay)
+		hasFailed := err != nil && !errors.Is(err, errkind.ErrGiveWay) && !errors.Is(err, errkind.ErrSplit)
 		release(context.WithValue(ctx, failedKey{}, hasFailed), lease)
 	}
 	return err

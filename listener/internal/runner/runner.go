@@ -37,9 +37,6 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// ErrSplit ends the runner under Config.Name of a listener with partitions, because those continue.
-var ErrSplit = errors.New("the listener has partitions")
-
 // stableAfter is how long a run must last before the next failure begins with the shortest wait again.
 const stableAfter = 10 * time.Second
 
@@ -175,7 +172,7 @@ func (r *Runner) runOnce(ctx, deliveryCtx context.Context, store settings.Store,
 		if err != nil {
 			return timing.UnlessEnded(deliveryCtx, errkind.FromStore(fmt.Errorf("create the partitions: %w", err))), nil
 		}
-		return ErrSplit, nil
+		return errkind.ErrSplit, nil
 	}
 
 	if r.cfg.Parallel > 1 {
@@ -203,7 +200,7 @@ func (r *Runner) load(ctx, deliveryCtx context.Context, store settings.Store, to
 	}
 	switch {
 	case own.Layout.IsSplit() && !r.cfg.IsPartition():
-		return own, ErrSplit
+		return own, errkind.ErrSplit
 	case !own.Layout.IsSplit() && r.cfg.IsPartition(): // a reset has removed the partitions
 		return own, errkind.ErrCheckpointMoved
 	case own.Missing != nil:
