@@ -33,7 +33,7 @@ const (
 	StoreFails
 	StreamFails
 	HandlerHangs
-	SaveHangs
+	StoreHangs
 	HoldsTooMany
 	HandlerFails
 	SaveFails
@@ -51,7 +51,7 @@ var texts = [kinds]struct{ what, next string }{
 	HandlerHangs: {"the handler hangs", "the listener waits for the handler to return"},
 	StoreFails:   {"the store cannot be used", "the listener retries until the store recovers"},
 	SaveFails:    {"the checkpoint cannot be saved", "the listener keeps handling events and retries the save"},
-	SaveHangs:    {"the store hangs", "the listener waits until the checkpoint is saved"},
+	StoreHangs:   {"the store hangs", "the listener waits for the store to answer"},
 	RenewFails:   {"the lease cannot be renewed", "the listener retries, and stops handling events before the lease expires"},
 	LeaseTaken:   {"the listener waits for the lease", "the listener will start once it has acquired the lease"},
 	LeaseFails:   {"this instance has no lease", "the listener handles no events until it has acquired the lease"},

@@ -107,7 +107,7 @@ func (c *calls) anyEvent() string {
 
 // do calls a handler. If it returns ErrStoreUnavailable, the error is a store error, which is no failure of an event.
 func (c *calls) do(handler func() error) error {
-	c.active.Add(1)
+	c.begin()
 	defer c.end()
 	err := invoke.Handler(handler)
 	if errors.Is(err, errkind.ErrStoreUnavailable) {
@@ -115,6 +115,8 @@ func (c *calls) do(handler func() error) error {
 	}
 	return err
 }
+
+func (c *calls) begin() { c.active.Add(1) }
 
 func (c *calls) end() {
 	c.active.Add(-1)

@@ -186,6 +186,8 @@ func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
 	if n.Kind == subscription.NoticeFellBehind {
 		r.isCaughtUp = false
 	}
+	r.sinks.calls.begin() // a callback that hangs keeps the events waiting, as a handler would
+	defer r.sinks.calls.end()
 	if r.host.OnNotice != nil {
 		r.host.OnNotice(n)
 	}

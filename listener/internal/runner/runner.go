@@ -51,7 +51,6 @@ type Runner struct {
 	holder  *holder
 
 	host       Host                // of the present call of Run
-	saves      calls               // of the checkpoint
 	trouble    resubscribe.Trouble // of the subscriptions and leases
 	strainedAt time.Time           // when it last offered the lease because of a strain
 }
@@ -102,12 +101,14 @@ func (r *Runner) follow(ctx context.Context, store settings.Store) error {
 		return timing.UnlessEnded(ctx, fmt.Errorf("OnInit: %w", err))
 	}
 
+	stopWatching := r.watchStore(ctx)
+	defer stopWatching()
 	waits := pause.Endless(r.cfg.Backoff())
 	var pastEnd pastEndWatch
 	for {
 		deliveryCtx, err := r.pauses.AwaitDelivery(ctx)
 		if err != nil {
-			return nil //nolint:nilerr // Run returns nil when ctx has ended
+			return nil // Run returns nil when ctx has ended
 		}
 		began := time.Now()
 		err, saveErr := r.runUnlessStrained(ctx, deliveryCtx, store, to)
@@ -185,7 +186,7 @@ func (r *Runner) runOnce(ctx, deliveryCtx context.Context, store settings.Store,
 
 // load returns the stored state, and gives its held events to the holder.
 func (r *Runner) load(ctx, deliveryCtx context.Context, store settings.Store, to sink) (states.Own, error) {
-	own, err := r.keeper.LoadOwn(deliveryCtx, r.cfg, store)
+	own, err := r.loadOwn(deliveryCtx, store)
 	if err == nil && own.NeedsRaise() {
 		own, err = r.raiseEpoch(deliveryCtx, store, to, &own)
 	}
@@ -211,6 +212,13 @@ func (r *Runner) load(ctx, deliveryCtx context.Context, store settings.Store, to
 		return own, errkind.FromStore(err)
 	}
 	return own, nil
+}
+
+// loadOwn counts as a call of the store, which can hang.
+func (r *Runner) loadOwn(ctx context.Context, store settings.Store) (states.Own, error) {
+	r.sinks.storeCalls.begin()
+	defer r.sinks.storeCalls.end()
+	return r.keeper.LoadOwn(ctx, r.cfg, store)
 }
 
 // subscribe opens the subscription at the loaded position. It calls end if the server's history does not fit that position.

@@ -89,8 +89,8 @@ func (r *run) save(ctx context.Context) error {
 	if !r.isUnsaved {
 		return nil
 	}
-	r.saves.active.Add(1)
-	defer r.saves.end()
+	r.sinks.storeCalls.begin()
+	defer r.sinks.storeCalls.end()
 	// A failover of the store may have lost the last save together with the rows of its events. A blind save would cover that up.
 	err := r.saved.check(ctx)
 	if err != nil {

@@ -57,7 +57,9 @@ type sinks struct {
 	lease   *lease.Holder
 	handler Handler
 	txSize  *txSize
-	calls   calls // of the handler
+
+	calls      calls // of the handler, and of the program's other functions that keep events waiting
+	storeCalls calls // without the time in which a transaction runs the handler
 }
 
 // open returns a sink that stores its state under this name.
@@ -96,6 +98,8 @@ func (*sinkBase) skipTo(ctx context.Context, expected states.Expected, to histor
 }
 
 func (s *sinkBase) save(ctx context.Context, next states.Entry) error {
+	s.storeCalls.begin()
+	defer s.storeCalls.end()
 	err := s.keeper.Save(ctx, s.store, s.name, next)
 	if err != nil {
 		return errkind.FromStore(fmt.Errorf("save the checkpoint %v: %w", next.State.Encode(), err))

@@ -109,5 +109,5 @@ func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, 
 	if err != nil {
 		return states.Own{}, err
 	}
-	return r.keeper.LoadOwn(ctx, r.cfg, store)
+	return r.loadOwn(ctx, store)
 }

@@ -70,7 +70,7 @@ func (s *txSink[T]) begin(ctx context.Context, own *states.Own, start history.Po
 
 func (s *txSink[T]) replace(ctx context.Context, next states.Entry, isExpected func(checkpoints.State) bool) error {
 	var refusal error
-	err := states.Change(ctx, s.keeper, s.tx, s.name, func(_ T, stored checkpoints.State) (states.Entry, error) {
+	err := s.change(ctx, func(_ T, stored checkpoints.State) (states.Entry, error) {
 		refusal = nil
 		if !isExpected(stored) {
 			refusal = states.Moved(stored)
@@ -231,7 +231,7 @@ func (s *txSink[T]) inTx(ctx context.Context, expected states.Expected, do func(
 	var p result
 	var cause error // of the callback
 	var earlier, this *committed
-	err := states.Change(longer, s.keeper, s.tx, s.name, func(tx T, stored checkpoints.State) (states.Entry, error) {
+	err := s.change(longer, func(tx T, stored checkpoints.State) (states.Entry, error) {
 		// The reply to the last commit may have been lost. The stored state shows whether it took effect.
 		if s.unsure != nil && s.unsure.state == stored {
 			earlier = s.unsure
@@ -252,17 +252,36 @@ func (s *txSink[T]) inTx(ctx context.Context, expected states.Expected, do func(
 		return next, cause
 	})
 	if earlier != nil {
-		earlier.afterCommit.Run(ctx, s.cfg.Logger, s.cfg.Name)
+		s.runAfterCommit(ctx, earlier)
 	}
 	err = explainTx(err, cause, this != nil)
 	if err == nil {
-		this.afterCommit.Run(ctx, s.cfg.Logger, s.cfg.Name)
+		s.runAfterCommit(ctx, this)
 		return p, nil
 	}
 	if cause == nil && p.handled > 0 && errkind.IsStoreError(err) {
 		s.unsure = this
 	}
 	return result{}, err
+}
+
+// change is states.Change, and counts as a call of the store before and after do. There a transaction can wait for a lock: on the
+// checkpoint, or on a row that a queued statement writes with the commit. While do runs, it is the handler that would hang.
+func (s *txSink[T]) change(ctx context.Context, do func(T, checkpoints.State) (states.Entry, error)) error {
+	s.storeCalls.begin()
+	defer s.storeCalls.end()
+	return states.Change(ctx, s.keeper, s.tx, s.name, func(tx T, stored checkpoints.State) (states.Entry, error) {
+		s.storeCalls.end()
+		defer s.storeCalls.begin()
+		return do(tx, stored)
+	})
+}
+
+// runAfterCommit counts as a call of the handler, because the next event waits for it.
+func (s *txSink[T]) runAfterCommit(ctx context.Context, c *committed) {
+	s.calls.begin()
+	defer s.calls.end()
+	c.afterCommit.Run(ctx, s.cfg.Logger, s.cfg.Name)
 }
 
 // errBadStore ends Run, because the store will refuse the transaction of every event.

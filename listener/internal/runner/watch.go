@@ -36,7 +36,6 @@ func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (s
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
 	var watchers sync.WaitGroup
 	watchers.Go(func() { r.watchCalls(ctx, &r.sinks.calls, problems.HandlerHangs, errHangs) })
-	watchers.Go(func() { r.watchCalls(ctx, &r.saves, problems.SaveHangs, errSaveHangs) })
 	watchers.Go(func() { r.tracker.WatchEnd(ctx) })
 	_, isLeased := r.saved.store.(settings.Lease)
 	every := r.cfg.LeaseTTL / 3
@@ -66,9 +65,20 @@ func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (s
 	}
 }
 
+// watchStore reports a call of the store that hangs, until stop is called. That includes the load before a run.
+func (r *Runner) watchStore(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the store can also hang when the work ends
+	var watcher sync.WaitGroup
+	watcher.Go(func() { r.watchCalls(ctx, &r.sinks.storeCalls, problems.StoreHangs, errStoreHangs) })
+	return func() {
+		cancel()
+		watcher.Wait()
+	}
+}
+
 var (
-	errHangs     = fmt.Errorf("no handler call has returned for %v", timing.Hang)
-	errSaveHangs = fmt.Errorf("the store has not saved the checkpoint within %v", timing.Hang)
+	errHangs      = fmt.Errorf("no handler call has returned for %v", timing.Hang)
+	errStoreHangs = fmt.Errorf("no call of the store has returned for %v; look for a lock that another transaction holds", timing.Hang)
 )
 
 // watchCalls reports the problem p with err while the calls hang, until ctx ends.
