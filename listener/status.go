@@ -76,8 +76,8 @@ type Status struct {
 	Behind time.Duration
 	// Progress is the part of the stream that is handled, from 0 to 1. It counts events, and on $all bytes of the log.
 	Progress float64
-	// Remaining estimates how long a catch-up will take at the speed of the last 10 to 20 s. It is 0 if the listener has
-	// caught up or is making no progress.
+	// Remaining estimates how long a catch-up will take, from how fast the lag has shrunk in the last 10 to 20 s. It is 0 if the
+	// listener has caught up, is making no progress, or gets new events faster than it handles them.
 	Remaining time.Duration
 	Heard     time.Time // when data last arrived from the server; zero while not subscribed
 	Rate      float64   // events handled per second over the last 10 s

@@ -67,7 +67,7 @@ func (t *Tracker) NoteMeasured(before *Snapshot, m *Measurement) {
 		return
 	}
 	t.backlog = backlog{oldest: m.Oldest, first: m.First, end: m.End, isEmpty: m.IsEmpty}
-	t.speed.note(m.Model.At.Checkpoint)
+	t.speed.note(m.Model.At.Checkpoint, m.End)
 }
 
 // describeBacklog sets Heard, Lag, Behind, Progress and Remaining, and what was measured. t.mu must be locked.
@@ -99,7 +99,10 @@ func (t *Tracker) describeBacklog(s *Status) {
 	}
 	s.Progress = 1
 	if !isCaughtUp {
-		s.Progress, s.Remaining = Fraction(at, end), t.speed.remaining(at, end)
+		s.Progress = Fraction(at, end)
+	}
+	if !isCaughtUp && !t.hasLostGround() {
+		s.Remaining = t.speed.remaining(at, end)
 	}
 	if !isCaughtUp && !b.oldest.IsZero() {
 		s.Behind = max(0, time.Since(b.oldest))
@@ -188,11 +191,9 @@ const endInterval = 5 * time.Second
 func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
-		t.mu.Lock()
-		t.speed.note(t.now.At.Checkpoint)
-		t.mu.Unlock()
 		end := eventstore.Start
-		if t.Status().Behind >= endInterval {
+		// Behind is 0 for a moment between two live events. A sample with the end of before would show a gain that there is not.
+		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // the client's hooks can panic
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)
 				return err

@@ -41,13 +41,14 @@ func (r *rate) perSecond() float64 {
 // speedWindow is the shortest time over which the speed is averaged, once it was watched for that long.
 const speedWindow = 10 * time.Second
 
-// speed says how fast a checkpoint moves.
-type speed struct{ older, newer sample }
+// speed says how fast the distance to the end of the stream shrinks. The speed of the checkpoint alone would promise an end to a
+// listener whose stream grows faster than that.
+type speed struct{ older, newer, last sample }
 
-// sample is the offset of a checkpoint at some time.
+// sample is the offset of a checkpoint, and its distance to the end, at a time when the end was just read.
 type sample struct {
-	offset float64
-	time   time.Time
+	offset, left float64
+	time         time.Time
 }
 
 // offsetOf returns how many events of a stream, or bytes of the log, are before a checkpoint.
@@ -59,23 +60,25 @@ func offsetOf(at eventstore.Checkpoint) float64 {
 	return float64(ordering.NextNumber(at))
 }
 
-func (v *speed) note(at eventstore.Checkpoint) {
-	now := sample{offsetOf(at), time.Now()}
+func (v *speed) note(at, end eventstore.Checkpoint) {
+	now := sample{offsetOf(at), offsetOf(end) - offsetOf(at), time.Now()}
 	switch {
 	case v.newer.time.IsZero(), now.offset < v.newer.offset: // the read model is rebuilt
 		v.older, v.newer = now, now
 	case now.time.Sub(v.newer.time) >= speedWindow:
 		v.older, v.newer = v.newer, now
 	}
+	v.last = now
 }
 
-// remaining returns Status.Remaining.
+// remaining returns Status.Remaining. It takes the speed from the samples only: between two of them the checkpoint moves and the
+// known end does not, so every listener would seem to gain.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
-	moved, left := offsetOf(at)-v.older.offset, offsetOf(end)-offsetOf(at)
-	if moved <= 0 || left <= 0 || v.older.time.IsZero() {
+	gained, left := v.older.left-v.last.left, offsetOf(end)-offsetOf(at)
+	if gained <= 0 || left <= 0 || time.Since(v.last.time) > speedWindow {
 		return 0
 	}
-	return time.Duration(min(float64(time.Since(v.older.time))*left/moved, math.MaxInt64/2))
+	return time.Duration(min(float64(v.last.time.Sub(v.older.time))*left/gained, math.MaxInt64/2))
 }
 
 // Fraction returns Status.Progress for a checkpoint and the end of its stream.

@@ -101,6 +101,7 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 		sum.Status.State = Paused
 	}
 	var sets []*held.Set
+	isEndless := false // a partition is not catching up, so the estimates of the others say nothing
 	for _, part := range parts {
 		a := part.Activity()
 		if !a.IsSubscribed { // it counts from when the partition left this instance
@@ -110,6 +111,12 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 		sum.Passed = ordering.Earlier(sum.Passed, a.Passed)
 		sum.IsSubscribed = sum.IsSubscribed && a.IsSubscribed
 		sets = append(sets, a.Status.Held)
+		if a.Status.Remaining == 0 && part.IsBehind() {
+			isEndless = true
+		}
+	}
+	if isEndless {
+		sum.Status.Remaining = 0
 	}
 	if sum.IsSubscribed {
 		sum.Status.Held = held.Union(sets)

@@ -23,8 +23,8 @@ func (t *Tracker) noteTrend() {
 		return
 	}
 	stats := t.sub.Stats()
-	now := lag{at: offsetOf(t.now.At.Checkpoint), age: time.Since(t.backlog.oldest)}
-	now.left = offsetOf(ordering.Later(t.backlog.end, stats.End)) - now.at
+	t.speed.note(t.now.At.Checkpoint, ordering.Later(t.backlog.end, stats.End))
+	now := lag{at: t.speed.last.offset, left: t.speed.last.left, age: time.Since(t.backlog.oldest)}
 	if !t.hasOldEvents(&stats) {
 		t.trend = nil
 		return
@@ -34,6 +34,12 @@ func (t *Tracker) noteTrend() {
 }
 
 const trendLength = int(strainTime/endInterval) + 1
+
+// hasLostGround reports whether the lag has grown during the trend. If events arrive in bursts, it shrinks between two of them
+// although the runner never catches up. t.mu must be locked.
+func (t *Tracker) hasLostGround() bool {
+	return len(t.trend) > 0 && t.trend[len(t.trend)-1].left > t.trend[0].left
+}
 
 // hasOldEvents reports whether an event has been waiting for more than a moment. Held events do not count. t.mu must be locked.
 func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {

@@ -184,7 +184,7 @@ func (t *Tracker) NoteSubscribed(sub settings.Source, at history.Point, firstMar
 		t.now.HasCheckpoint = true
 		t.now.HasSubscribed = true
 		t.useSource(sub)
-		t.speed.note(at.Checkpoint)
+		t.speed.note(at.Checkpoint, sub.Stats().End)
 	})
 }
 
