@@ -16,9 +16,14 @@ import (
 )
 
 const (
-	refreshTimeout  = time.Second // half of it is for the store
+	refreshTimeout = time.Second
+	// partitionsTimeout is for a report and for a refresh in the background. The layout is loaded first, and then each partition. If
+	// those loads never fitted into the limit, a listener that works would keep its last known position, and be called stalled.
+	partitionsTimeout = 8 * time.Second
+
 	refreshInterval = time.Second
-	refreshRest     = 5 // after a slow refresh, the next one waits this many times as long as it took
+	refreshRest     = 5 // after a slow refresh, the next one waits this many times as long as it took, up to longestRest
+	longestRest     = 5 * time.Second
 
 	// outageWait is how long Status waits for a refresh during an outage. A store that still works can answer in that time.
 	outageWait = time.Millisecond
@@ -35,22 +40,28 @@ var (
 //
 // A health page calls it for one listener after the other, and is needed most during an outage. So it does not wait for a refresh
 // that would probably time out. That runs in the background, and the next call gets its result.
-func (v *View) Status() progress.Status { return v.activity(v.knowsOfOutage).Status }
+//
+//nolint:contextcheck,nolintlint // it has a time limit instead of a context; contextcheck reads this line itself
+func (v *View) Status() progress.Status {
+	return v.activity(context.Background(), refreshTimeout, v.knowsOfOutage).Status
+}
 
 // Activity is Status for a report, which can wait.
-func (v *View) Activity() progress.Activity { return v.activity(func() bool { return false }) }
+func (v *View) Activity(ctx context.Context) progress.Activity {
+	return v.activity(ctx, v.patience(), func() bool { return false })
+}
 
 // activity measures the read model unless this instance runs all of it.
-func (v *View) activity(mustNotWait func() bool) progress.Activity {
+func (v *View) activity(ctx context.Context, limit time.Duration, mustNotWait func() bool) progress.Activity {
 	if len(v.parts) == 0 {
-		v.refresh(mustNotWait)
+		v.refresh(ctx, limit, mustNotWait)
 		return v.OwnActivity()
 	}
 	own := v.OwnActivity()
 	if own.IsSubscribed {
 		return own
 	}
-	v.refresh(mustNotWait)
+	v.refresh(ctx, limit, mustNotWait)
 	return own.WithModelOf(v.head.Tracker)
 }
 
@@ -67,7 +78,7 @@ func (v *View) OwnActivity() progress.Activity {
 }
 
 // refresh measures the read model, unless the listener is subscribed or another call has just done that.
-func (v *View) refresh(mustNotWait func() bool) {
+func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
 		return
@@ -82,18 +93,18 @@ func (v *View) refresh(mustNotWait func() bool) {
 	}
 	if !mustNotWait() {
 		defer v.refreshing.Unlock()
-		v.refreshNow(context.Background(), &now)
+		v.refreshNow(ctx, limit, &now)
 		return
 	}
 
 	v.head.Tracker.NoteMeasured(&now, &progress.Measurement{Oldest: time.Now(), Failed: true}) // until the refresh says otherwise
-	waiting, end := context.WithTimeout(context.Background(), outageWait)
+	waiting, end := context.WithTimeout(ctx, outageWait)
 	go func() {
 		defer end()
 		defer v.refreshing.Unlock()
-		_ = timing.WhileOpen(context.Background(), v.cfg.Client, func(ctx context.Context) error {
-			_ = v.publish(ctx, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded }) // the server may work
-			v.refreshNow(ctx, &now)
+		_ = timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
+			_ = v.publish(ctx, limit, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded }) // the server may work
+			v.refreshNow(ctx, v.patience(), &now)
 			return nil
 		})
 	}()
@@ -111,25 +122,41 @@ func (v *View) knowsOfOutage() bool {
 func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == eventstore.Reconnecting }
 
 // refreshNow measures the read model, and notes how that went. v.refreshing must be locked.
-func (v *View) refreshNow(ctx context.Context, now *progress.Snapshot) {
+func (v *View) refreshNow(ctx context.Context, limit time.Duration, now *progress.Snapshot) {
 	began := time.Now()
-	err := v.publish(ctx, now, v.loadModel)
+	err := v.publish(ctx, limit, now, v.loadModel)
 	took := time.Since(began)
 	v.hasTimedOut = err != nil && took >= refreshTimeout/2
 	v.endedAt = time.Now()
 	v.state = now.Changed
-	v.freshUntil = time.Now().Add(max(refreshInterval, refreshRest*took))
+	v.freshUntil = time.Now().Add(min(max(refreshInterval, refreshRest*took), longestRest))
+}
+
+// storeShare returns how much of the time of a refresh the store may use. The rest is left for the server.
+func (v *View) storeShare(limit time.Duration) time.Duration {
+	if len(v.parts) == 0 {
+		return limit / 2
+	}
+	return limit * 3 / 4
+}
+
+// patience returns the limit of a refresh for which Status does not wait.
+func (v *View) patience() time.Duration {
+	if len(v.parts) == 0 {
+		return refreshTimeout
+	}
+	return partitionsTimeout
 }
 
 // publish gives the tracker a measurement. If load fails it uses the last known model, so that Status.Behind still grows with new
 // events.
-func (v *View) publish(ctx context.Context, now *progress.Snapshot, load func(context.Context) (*progress.Model, error)) error {
+func (v *View) publish(ctx context.Context, limit time.Duration, now *progress.Snapshot, load func(context.Context) (*progress.Model, error)) error {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var loadErr error
 	m, err := v.measure(ctx, func(ctx context.Context) (model *progress.Model, _ error) {
-		ctx, cancel := context.WithTimeout(ctx, refreshTimeout/2)
+		ctx, cancel := context.WithTimeout(ctx, v.storeShare(limit))
 		defer cancel()
 		model, loadErr = load(ctx)
 		if loadErr != nil {

@@ -94,7 +94,7 @@ func observeRunner(head observe.Runner) observation {
 }
 
 // observeListener describes all partitions, if there are any. An instance that leaves that to another one is like a standby.
-func observeListener(v *observe.View) observation {
+func observeListener(ctx context.Context, v *observe.View) observation {
 	head := v.Head()
 	if head.Settings.Partitions == 0 {
 		return observeRunner(head)
@@ -106,7 +106,7 @@ func observeListener(v *observe.View) observation {
 		seen.at = nil
 		return seen
 	}
-	a := v.Activity()
+	a := v.Activity(ctx)
 	s := a.Status
 	d := describeFollowed(head.Settings)
 	addTrouble(&d, &s) // also in the state Waiting, which here only says that this instance has no partition

@@ -68,7 +68,7 @@ func Start(ctx context.Context, v *observe.View) (end func(error)) {
 		defer cancel()
 		stop()
 		loop.Wait()
-		seen := observeListener(v)
+		seen := observeListener(writing, v)
 		last, cancelLast := context.WithTimeout(context.WithoutCancel(running), lastReport)
 		defer cancelLast()
 		if r.cfg.Partitions == 0 { // otherwise observing the partitions may have used up the time
@@ -88,7 +88,7 @@ func AfterReset(ctx context.Context, v *observe.View, at eventstore.Checkpoint) 
 	if !r.cfg.Report || v.Head().Tracker.Snapshot().IsRunning {
 		return
 	}
-	seen := observation{Listener: observeListener(v).Listener, at: &at}
+	seen := observation{Listener: observeListener(ctx, v).Listener, at: &at}
 	seen.State = checkpoints.Exited
 	seen.Handled = nil
 	r.write(ctx, &seen, true)
@@ -104,7 +104,7 @@ func (r *reporter) reportChange(ctx context.Context) {
 		}
 		return
 	}
-	seen := observeListener(r.view)
+	seen := observeListener(ctx, r.view)
 	s := &seen.status
 	isIdle := seen.State == "" && !seen.isBusy && seen.Problem == r.reported.problem && seen.handled == r.reported.handled
 	switch {
