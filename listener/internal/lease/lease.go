@@ -76,11 +76,13 @@ func (h *Holder) Run(ctx context.Context) error {
 	for {
 		began := time.Now()
 		err := h.hold(ctx)
+		problem := problems.LeaseFails
 		isOtherConfig := errors.Is(err, errkind.ErrPartitions) || errors.Is(err, errkind.ErrKey)
 		if isOtherConfig && h.hasWaited {
 			// The active instance has stored a state that this one cannot continue. A rolling deployment is about to replace one of
 			// the two, so this one keeps standing by instead of failing.
 			err = fmt.Errorf("%w: %w", errkind.ErrNoLease, err)
+			problem = problems.ConfigDiffers
 		}
 		if h.givesWay(err) {
 			err = h.giveWay(ctx)
@@ -97,7 +99,7 @@ func (h *Holder) Run(ctx context.Context) error {
 		}
 		h.tracker.SetError(err)
 		h.tracker.SetState(progress.Waiting)
-		h.problems.Report(problems.LeaseFails, err)
+		h.problems.Report(problem, err)
 		if time.Since(began) > h.cfg.LeaseTTL {
 			waits = pause.Endless(h.cfg.Backoff()) // the losses were not in quick succession
 		}
@@ -187,7 +189,7 @@ func (h *Holder) standBy(ctx context.Context) {
 	for wait := shortWait; pause.For(ctx, wait) == nil; wait = max(h.cfg.LeaseTTL, shortWait) {
 		h.hasWaited = true
 		// These problems are those of the other instance now.
-		h.problems.Forget(problems.HandlerFails, problems.HoldsTooMany, problems.EventsHeld)
+		h.problems.Forget(problems.HandlerFails, problems.HoldsTooMany, problems.EventsHeld, problems.ConfigDiffers)
 		err := h.checkStore(ctx)
 		switch {
 		case ctx.Err() != nil:

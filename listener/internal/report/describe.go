@@ -69,7 +69,9 @@ func observeRunner(head observe.Runner) observation {
 	a := head.Tracker.Activity()
 	s := a.Status
 	d := describeFollowed(head.Settings)
-	if s.State != progress.Waiting { // otherwise the problem is the lease, which it gets with this record
+	// An instance that has had the lease and refused the stored state is no standby. No other one may be left to say why nothing happens.
+	isStandby := s.State == progress.Waiting && s.Problem != problems.ConfigDiffers.String()
+	if !isStandby { // otherwise the problem is the lease, which it gets with this record
 		addTrouble(&d, &s)
 	}
 	switch {
@@ -86,7 +88,7 @@ func observeRunner(head observe.Runner) observation {
 		}
 		addProgress(&d, &s, handled)
 	}
-	seen := observation{Listener: d, status: s, handled: s.Handled, isStandby: s.State == progress.Waiting, isBusy: a.IsBusy}
+	seen := observation{Listener: d, status: s, handled: s.Handled, isStandby: isStandby, isBusy: a.IsBusy}
 	if a.HasCheckpoint {
 		seen.at = &s.Checkpoint
 	}

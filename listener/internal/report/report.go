@@ -112,7 +112,7 @@ func (r *reporter) reportChange(ctx context.Context) {
 		seen.State = checkpoints.Waiting
 		seen.Problem = problems.LeaseFails.String()
 		seen.Error = shortError(s.LastError)
-	case seen.isStandby:
+	case seen.isStandby, seen.Problem == problems.ConfigDiffers.String():
 		seen.State = checkpoints.Waiting
 	case isIdle && r.reported.state == checkpoints.CaughtUp: // it is passing events that are left out, or reconnecting
 		seen.State = checkpoints.CaughtUp

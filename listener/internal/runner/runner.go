@@ -258,6 +258,7 @@ func (r *run) subscribe(ctx context.Context, end context.CancelCauseFunc) error 
 	r.trouble.Over()
 	r.problems.Solved(problems.StreamFails)
 	r.problems.Solved(problems.StoreFails)
+	r.problems.Solved(problems.ConfigDiffers)
 	r.point = trail.Point
 	if loaded.Checkpoint.IsEnd() {
 		r.point = trail.Identify(r.deliveryCtx)
