@@ -17,7 +17,7 @@ type Seat struct {
 	Pauses     bool   `json:"pauses,omitzero"`     // it asks all instances to pause
 	IsPaused   bool   `json:"paused,omitzero"`     // it has ended all its workers
 	HasProblem bool   `json:"problem,omitzero"`    // only with Config.Report
-	Handled    int64  `json:"handled,omitzero"`    // Status.Handled
+	Handled    int64  `json:"handled,omitzero"`    // Status.Handled and Status.GivenUp
 
 	// 2c300d75 ignores these:
 	Strain Strain `json:"strain,omitzero"`

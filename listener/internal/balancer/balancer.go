@@ -246,7 +246,7 @@ func (b *balancer) nextSeat(isPaused bool) seat {
 		default:
 			part.Tracker().Problems().ForgetAll()
 		}
-		next.Handled += status.Handled
+		next.Handled += status.Finished()
 		next.IsPaused = next.IsPaused && !isRunning
 	}
 	next.Partitions = slices.Concat(healthy, lagging, failing, leaving)

@@ -43,6 +43,9 @@ type Status struct {
 	Held                       *held.Set // never nil
 }
 
+// Finished returns how many events were handled or given up.
+func (s *Status) Finished() int64 { return s.Handled + s.GivenUp }
+
 // Activity is a Status with the facts of the same moment that a report needs.
 type Activity struct {
 	Status Status

@@ -63,7 +63,7 @@ type Snapshot struct {
 type Crew struct {
 	IsPaused bool  // one of them has asked for it
 	Reports  bool  // this one writes the reports: it is the first that has a problem, or else the first
-	Handled  int64 // by all of them
+	Handled  int64 // or given up, by all of them
 }
 
 // NewTracker returns the tracker of a runner that has not started.

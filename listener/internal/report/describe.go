@@ -59,7 +59,7 @@ type observation struct {
 
 	status    progress.Status
 	at        *eventstore.Checkpoint // nil if this instance does not know how far the listener is
-	handled   int64                  // by all instances
+	handled   int64                  // or given up, by all instances
 	isStandby bool                   // another instance describes the listener
 	isBusy    bool
 }
@@ -88,7 +88,7 @@ func observeRunner(head observe.Runner) observation {
 		}
 		addProgress(&d, &s, handled)
 	}
-	seen := observation{Listener: d, status: s, handled: s.Handled, isStandby: isStandby, isBusy: a.IsBusy}
+	seen := observation{Listener: d, status: s, handled: s.Finished(), isStandby: isStandby, isBusy: a.IsBusy}
 	if a.HasCheckpoint {
 		seen.at = &s.Checkpoint
 	}

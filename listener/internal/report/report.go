@@ -35,7 +35,8 @@ type reporter struct {
 	cfg  *settings.Settings
 	view *observe.View
 
-	reported   activity    // at the last report, even if that was left to another instance
+	reported   activity // at the last report, even if that was left to another instance
+	reportedAt time.Time
 	checked    time.Time   // when that was, or when the last report was read
 	seen       observation // the last one
 	observedAt time.Time
@@ -45,6 +46,7 @@ type reporter struct {
 // activity is what causes a report when it changes.
 type activity struct {
 	handled, failures          int64
+	held                       int // the events of a held key move the checkpoint, although none is handled or fails
 	since                      time.Time
 	at                         eventstore.Checkpoint // zero if it has caught up, because it then only passes events that are left out
 	state, problem, stuck, err string
@@ -121,7 +123,7 @@ func (r *reporter) reportChange(ctx context.Context) {
 		seen.Progress, seen.Remaining = 0, 0
 	}
 	r.observedAt = time.Now()
-	now := activity{handled: seen.handled, since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}
+	now := activity{handled: seen.handled, held: s.Held.Len(), since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}
 	if seen.State != checkpoints.CaughtUp {
 		now.at = s.Checkpoint
 	}
@@ -138,6 +140,9 @@ func (r *reporter) reportChange(ctx context.Context) {
 	if isWritten {
 		r.reported, r.checked = now, time.Now()
 	}
+	if isWritten && hasChanged {
+		r.reportedAt = time.Now()
+	}
 }
 
 // isCalm reports whether the last report said that all is well, and still holds as far as this instance can tell without a request.
@@ -147,8 +152,14 @@ func (r *reporter) isCalm() bool {
 		return false
 	}
 	s := r.view.OwnActivity().Status
-	isReporter := r.cfg.Partitions == 0 || r.view.Head().Tracker.Snapshot().Crew.Reports
-	return isReporter && s.Since.Equal(r.reported.since) && keepsUp(&s)
+	handled, isReporter := s.Finished(), true
+	if r.cfg.Partitions > 0 {
+		crew := r.view.Head().Tracker.Snapshot().Crew
+		handled, isReporter = crew.Handled, crew.Reports
+	}
+	// A monitor believes a report only for the interval. After an idle spell, it would count the newly handled events as waiting.
+	isBelieved := handled == r.reported.handled || time.Since(r.reportedAt) < checkpoints.CalmReportInterval
+	return isReporter && isBelieved && s.Since.Equal(r.reported.since) && keepsUp(&s)
 }
 
 func keepsUp(s *progress.Status) bool {
