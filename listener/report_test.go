@@ -50,17 +50,19 @@ func TestIdleListenersReportNothing(t *testing.T) {
 			{Name: "replica", Stream: "s"},
 			{Name: "empty", Stream: "$ce-none"},
 			{Name: "filter", Stream: all, Where: eventstore.StreamPrefix("s")},
-			{Name: "pick", Stream: all, Pick: pick},
-			{Name: "holds", Stream: all, Pick: pick, OnFailure: listener.RetryThenHold(1)},
+			{Name: "filter and pick", Stream: all, Where: eventstore.StreamPrefix("s"), Pick: pick},
+			{Name: "filter and holds", Stream: all, Where: eventstore.StreamPrefix("s"), Pick: pick, OnFailure: listener.RetryThenHold(1)},
 		}
 		unfiltered := []listener.Config{
+			{Name: "pick", Stream: all, Pick: pick},
+			{Name: "holds", Stream: all, Pick: pick, OnFailure: listener.RetryThenHold(1)},
 			{Name: "all", Stream: all},
 			{Name: "parallel", Stream: all, Parallel: 2},
 			{Name: "no system events", Stream: all, Where: eventstore.ExcludeSystemEvents()},
 		}
 		for _, cfg := range append(unfiltered, filtered...) {
 			stop := startReporter(t, c, cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
-				if cfg.Name == "holds" {
+				if strings.HasSuffix(cfg.Name, "holds") {
 					return errors.New("no such column")
 				}
 				o := e.Original()
@@ -95,8 +97,10 @@ func TestIdleListenersReportNothing(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		require.Equal(t, idle, numbers())
-		_, number := lastReport(t, c, "all")
-		require.InDelta(t, 5, number, 1, "a listener that keeps up reports every 30 s")
+		for _, name := range []string{"all", "pick", "holds"} {
+			_, number := lastReport(t, c, name)
+			require.InDelta(t, 5, number, 1, "%s: a listener that keeps up reports every 30 s, also if Pick leaves out the events", name)
+		}
 		for range 300 {
 			appendTo(t, c, "other", "other")
 			time.Sleep(time.Second)

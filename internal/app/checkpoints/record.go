@@ -38,6 +38,9 @@ type Listener struct {
 	From   eventstore.Checkpoint `json:"from,omitzero"` // where it begins without a checkpoint
 	Filter *Filter               `json:"filter,omitempty"`
 	Picks  bool                  `json:"picks,omitempty"` // it leaves out further events, which Filter does not describe
+	// ReportsLeftOut says that a new report passes such events within CalmReportInterval, so they wait for longer only if the listener
+	// does not work. c9b1ce90 does not write it.
+	ReportsLeftOut bool `json:"reportsLeftOut,omitempty"`
 
 	Failures string `json:"failures,omitempty"` // the stream for listener.Failures, if its policy has one
 
@@ -98,11 +101,11 @@ type Filter struct {
 	Categories []string `json:"categories,omitempty"` // if there are several; older programs use Prefixes instead
 }
 
-// maxFilter is how many bytes the strings of a Filter may have, because each record repeats them.
+// maxFilter is how many bytes the strings of a Filter may have next to a checkpoint, because each save and each renewal repeats them.
 const maxFilter = 1024
 
-// FilterOf converts a valid filter, which may be nil. It returns false if the filter is too large for a record.
-func FilterOf(f *eventstore.Filter) (*Filter, bool) {
+// FilterOf converts a valid filter, which may be nil. isSmall says that the record of a checkpoint has room for it.
+func FilterOf(f *eventstore.Filter) (stored *Filter, isSmall bool) {
 	if f == nil {
 		return nil, true
 	}
@@ -112,11 +115,9 @@ func FilterOf(f *eventstore.Filter) (*Filter, bool) {
 		size += len(text) + len(`"",`)
 	}
 	categories := filters.CategoriesOf(f)
-	stored := new(Filter)
+	stored = new(Filter)
 	stored.ByType = m.GetContext() == pb.Filter_EventType
 	switch {
-	case size > maxFilter:
-		return nil, false
 	case len(categories) == 1:
 		stored.Category = categories[0]
 	case m.GetType() != pb.Filter_Regex:
@@ -126,7 +127,7 @@ func FilterOf(f *eventstore.Filter) (*Filter, bool) {
 	default:
 		stored.Regexp = m.GetData()[0]
 	}
-	return stored, true
+	return stored, size <= maxFilter
 }
 
 // Where returns the filter for a read. It is zero if f is nil.

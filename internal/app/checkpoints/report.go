@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/backlog"
 )
 
 const (
@@ -24,6 +25,15 @@ const HeldType = "listener-held"
 // RemovedType is the type of a failure record whose event the server has removed. It has the data of a link, but must not be one:
 // the system projections of real servers up to 5.0 fault on a link to a deleted stream when they restart.
 const RemovedType = "$listener-removed"
+
+// Waiting selects the events after a checkpoint that a monitor counts as waiting for the listener. With Picks, some of them are not.
+func (l *Listener) Waiting(from eventstore.Checkpoint) backlog.Query {
+	q := backlog.Query{Stream: l.Stream, From: from, Where: l.Filter.Where()}
+	if l.Stream == eventstore.AllStreams {
+		q.Keep = func(e *eventstore.Event) bool { return !IsBookkeeping(e) && e.Stream != l.Failures }
+	}
+	return q
+}
 
 // IsBookkeeping reports whether an event of $all belongs to a report, a list of held events or such a record. No listener receives
 // those.

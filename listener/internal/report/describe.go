@@ -37,7 +37,7 @@ func Describe(ctx context.Context, name string, last, next *checkpoints.Record, 
 	head, isListener := ctx.Value(describedKey{name}).(observe.Runner)
 	switch {
 	case isListener:
-		d = observeRunner(head).Listener
+		d = observeRunner(head, describeForStore(head.Settings)).Listener
 		if hasFailed {
 			d.State = checkpoints.Failed
 		}
@@ -64,11 +64,19 @@ type observation struct {
 	isBusy    bool
 }
 
-// observeRunner describes the runner under Config.Name, and makes no request.
-func observeRunner(head observe.Runner) observation {
+// position returns how far the listener is, or Start if this instance does not know that.
+func (o *observation) position() eventstore.Checkpoint {
+	if o.Handled == nil {
+		return *cmp.Or(o.at, new(eventstore.Checkpoint))
+	}
+	return *o.Handled
+}
+
+// observeRunner adds the runner under Config.Name to what it follows, and makes no request.
+func observeRunner(head observe.Runner, followed *checkpoints.Listener) observation {
 	a := head.Tracker.Activity()
 	s := a.Status
-	d := describeFollowed(head.Settings)
+	d := *followed
 	// An instance that has had the lease and refused the stored state is no standby. No other one may be left to say why nothing happens.
 	isStandby := s.State == progress.Waiting && s.Problem != problems.ConfigDiffers.String()
 	if !isStandby { // otherwise the problem is the lease, which it gets with this record
@@ -98,34 +106,52 @@ func observeRunner(head observe.Runner) observation {
 // observeListener describes all partitions, if there are any. An instance that leaves that to another one is like a standby.
 func observeListener(ctx context.Context, v *observe.View) observation {
 	head := v.Head()
+	d := describeForReport(head.Settings)
 	if head.Settings.Partitions == 0 {
-		return observeRunner(head)
+		return observeRunner(head, d)
 	}
 	crew := head.Tracker.Snapshot().Crew
 	if !crew.Reports {
-		seen := observeRunner(head)
+		seen := observeRunner(head, d)
 		seen.isStandby = true
 		seen.at = nil
 		return seen
 	}
 	a := v.Activity(ctx)
 	s := a.Status
-	d := describeFollowed(head.Settings)
-	addTrouble(&d, &s) // also in the state Waiting, which here only says that this instance has no partition
+	addTrouble(d, &s) // also in the state Waiting, which here only says that this instance has no partition
 	if d.State == "" && s.Progress == 1 {
 		d.State = checkpoints.CaughtUp
 	}
-	addProgress(&d, &s, a.Passed)
-	return observation{Listener: d, status: s, at: &s.Checkpoint, handled: crew.Handled, isBusy: d.State == ""}
+	addProgress(d, &s, a.Passed)
+	return observation{Listener: *d, status: s, at: &s.Checkpoint, handled: crew.Handled, isBusy: d.State == ""}
 }
 
 // describeFollowed says what the listener follows.
-func describeFollowed(cfg *settings.Settings) checkpoints.Listener {
-	filter, fits := checkpoints.FilterOf(cfg.Filter)
-	return checkpoints.Listener{
-		Name: cfg.Name, Stream: cfg.Stream, From: cfg.From, Filter: filter, Picks: !fits || cfg.Pick != nil, Failures: cfg.OnFailure.Stream,
+func describeFollowed(cfg *settings.Settings, filter *checkpoints.Filter) *checkpoints.Listener {
+	return &checkpoints.Listener{
+		Name: cfg.Name, Stream: cfg.Stream, From: cfg.From, Filter: filter, Picks: cfg.Pick != nil, Failures: cfg.OnFailure.Stream,
 		Partitions: cfg.Partitions,
 	}
+}
+
+// describeForStore leaves out a large filter. The lease in the same record shows whether the listener is alive.
+func describeForStore(cfg *settings.Settings) *checkpoints.Listener {
+	filter, isSmall := checkpoints.FilterOf(cfg.Filter)
+	d := describeFollowed(cfg, filter)
+	if !isSmall {
+		d.Filter = nil
+		d.Picks = true
+	}
+	return d
+}
+
+// describeForReport keeps a filter of any size, because only the events that wait can show that a reporter is dead.
+func describeForReport(cfg *settings.Settings) *checkpoints.Listener {
+	filter, _ := checkpoints.FilterOf(cfg.Filter)
+	d := describeFollowed(cfg, filter)
+	d.ReportsLeftOut = d.Picks
+	return d
 }
 
 // addTrouble says what keeps the listener from following.

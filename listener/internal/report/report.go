@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/backlog"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
@@ -28,6 +30,10 @@ const (
 	reportRecheck  = 10 * time.Second // how often an instance without a change reads the last report
 	reportLimit    = 10 * time.Second // for one report
 	lastReport     = time.Second      // how long the reports may delay the end of Run
+
+	// A search for events that were left out ends after so many events or so much time. A report is cheaper than a longer one.
+	searchLimit = 1000
+	searchTime  = time.Second
 )
 
 // reporter implements Config.Report for one call of Run. One goroutine uses it at a time.
@@ -40,6 +46,7 @@ type reporter struct {
 	checked    time.Time   // when that was, or when the last report was read
 	seen       observation // the last one
 	observedAt time.Time
+	searched   eventstore.Checkpoint // up to which the last report has passed all events that a monitor counts
 	failing    throttle.Reminder
 }
 
@@ -130,7 +137,7 @@ func (r *reporter) reportChange(ctx context.Context) {
 	if seen.Stuck != "" { // each retry shows that it is alive, and keeps its report where a search finds it
 		now.failures = s.Failures
 	}
-	hasChanged := now != r.reported
+	hasChanged := now != r.reported || r.hasLeftOut(ctx, &seen)
 	r.seen = seen
 	isDue := hasChanged || time.Since(r.checked) >= reportRecheck
 	if !isDue {
@@ -141,8 +148,36 @@ func (r *reporter) reportChange(ctx context.Context) {
 		r.reported, r.checked = now, time.Now()
 	}
 	if isWritten && hasChanged {
-		r.reportedAt = time.Now()
+		r.reportedAt, r.searched = time.Now(), seen.position()
 	}
+}
+
+// hasLeftOut reports whether the listener has passed events since its last report that a monitor counts as waiting. A monitor cannot
+// call Config.Pick, so without a new report it could not tell this listener from a dead one. That the position has moved is not
+// enough: on $all each report moves it, and would cause the next one.
+func (r *reporter) hasLeftOut(ctx context.Context, seen *observation) bool {
+	position := seen.position()
+	isDue := seen.Picks && !seen.isStandby && time.Since(r.reportedAt) >= checkpoints.CalmReportInterval
+	if !isDue || !ordering.After(position, r.searched) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportLimit)
+	defer cancel()
+	q := seen.Waiting(r.searched)
+	q.To = position
+	q.Limit = searchLimit
+	q.Until = time.Now().Add(searchTime)
+	q.Options = []eventstore.ReadOption{r.cfg.Call()}
+	var found backlog.Backlog
+	err := invoke.Handler(func() (err error) { // the client's hooks can panic
+		found, err = backlog.Count(ctx, r.cfg.Client, q)
+		return err
+	})
+	if err != nil || found.Events > 0 || found.IsLowerBound {
+		return true
+	}
+	r.searched = position
+	return false
 }
 
 // isCalm reports whether the last report said that all is well, and still holds as far as this instance can tell without a request.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/app/backlog"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
@@ -59,6 +58,9 @@ func (l *stored) isStopped() bool {
 
 // standbyTurn is how long the lease of a stuck listener may be free, so that a standby can try.
 const standbyTurn = 30 * time.Second
+
+// calmTime is how long a listener that keeps up can take to report its progress.
+const calmTime = checkpoints.CalmReportInterval + 2*watchTime
 
 // isReplacedBy reports whether a listener has both a report and a checkpoint, and the other one is more recent.
 func (l *stored) isReplacedBy(other stored) bool { //nolint:gocritic // for slices.ContainsFunc
@@ -214,22 +216,18 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	isRunning := l.isReport() || l.isHeld()
 	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == ""
 	// Such a listener reports a lag or a problem at once, but its progress only from time to time.
-	isCalm := l.isReport() && d.Problem == "" && time.Since(l.written) < checkpoints.CalmReportInterval+2*watchTime
+	isCalm := l.isReport() && d.Problem == "" && time.Since(l.written) < calmTime
+	isVouchedFor := d.Picks && l.isHeld() // it has just said so with its lease, and nobody else can count its events
 	switch {
 	case d.State == checkpoints.Starting && l.Checkpoint == nil: // it may be a feed, whose generations have the checkpoints
 		return s
-	case d.Picks && isCaughtUp, isCalm && isCaughtUp:
+	case isVouchedFor && isCaughtUp, isCalm && isCaughtUp:
 		s.Lag = new(int64)
 		return s
 	case isCaughtUp:
 		s.progressed = l.written
 	}
-	q := backlog.Query{Stream: d.Stream, From: l.Position(), Where: d.Filter.Where()}
-	if d.Stream == eventstore.AllStreams {
-		q.Keep = func(e *eventstore.Event) bool {
-			return !checkpoints.IsBookkeeping(e) && e.Stream != d.Failures
-		}
-	}
+	q := d.Waiting(l.Position())
 	b, err := k.count(ctx, q)
 	if err == nil && b.Events == 0 && b.IsLowerBound && l.isReport() {
 		// An idle listener does not report the events that it leaves out, so those that wait can be far from its position.
@@ -239,9 +237,14 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 			s.progressed = time.Now()
 		}
 	}
-	if err != nil {
+	mayBeLeftOut := d.Picks && isCaughtUp && b.Events > 0
+	switch {
+	case err != nil:
 		k.noteUnknown("The lag", &s.Item, err)
-	} else {
+	case mayBeLeftOut && time.Since(b.Oldest) < calmTime: // the report that passes them is not due yet
+		s.Lag = new(int64)
+	case mayBeLeftOut && !d.ReportsLeftOut: // an earlier release stays silent about them, whether it is alive or dead
+	default:
 		s.addBacklog(&b)
 	}
 	return s
