@@ -68,6 +68,9 @@ const (
 	Waiting  = "waiting" // the instance has lost or released its lease. Only in a report
 )
 
+// EventsHeld is the Listener.Problem of a listener that holds the events of some keys, and handles the others.
+const EventsHeld = "events are held"
+
 // IsInactive reports whether the instance had stopped working when it wrote the record.
 func (l *Listener) IsInactive() bool {
 	return l.State == Failed || l.State == Exited || l.State == Waiting

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/logtopic"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -48,7 +49,7 @@ const (
 var texts = [kinds]struct{ what, next string }{
 	HandlerFails:  {"the handler fails", "the listener retries according to Config.OnFailure"},
 	HoldsTooMany:  {"too many events are held", "the listener waits until the handler accepts held events; deploy a fix"},
-	EventsHeld:    {"events are held", "the listener handles the other keys, and retries the held ones every minute"},
+	EventsHeld:    {checkpoints.EventsHeld, "the listener handles the other keys, and retries the held ones every minute"},
 	HandlerHangs:  {"the handler hangs", "the listener waits for the handler to return"},
 	StoreFails:    {"the store cannot be used", "the listener retries until the store recovers"},
 	SaveFails:     {"the checkpoint cannot be saved", "the listener keeps handling events and retries the save"},

@@ -59,7 +59,7 @@ type observation struct {
 
 	status    progress.Status
 	at        *eventstore.Checkpoint // nil if this instance does not know how far the listener is
-	handled   int64                  // or given up, by all instances
+	handled   int64                  // see finished
 	isStandby bool                   // another instance describes the listener
 	isBusy    bool
 }
@@ -124,8 +124,12 @@ func observeListener(ctx context.Context, v *observe.View) observation {
 		d.State = checkpoints.CaughtUp
 	}
 	addProgress(d, &s, a.Passed)
-	return observation{Listener: *d, status: s, at: &s.Checkpoint, handled: crew.Handled, isBusy: d.State == ""}
+	return observation{Listener: *d, status: s, at: &s.Checkpoint, handled: finished(&s, crew), isBusy: d.State == ""}
 }
+
+// finished returns a number that changes when any instance handles an event or gives it up. The own events count too, because
+// they take seconds to arrive in crew, which is zero without partitions.
+func finished(own *progress.Status, crew progress.Crew) int64 { return own.Finished() + crew.Handled }
 
 // describeFollowed says what the listener follows.
 func describeFollowed(cfg *settings.Settings, filter *checkpoints.Filter) *checkpoints.Listener {

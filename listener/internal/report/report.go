@@ -187,13 +187,10 @@ func (r *reporter) isCalm() bool {
 		return false
 	}
 	s := r.view.OwnActivity().Status
-	handled, isReporter := s.Finished(), true
-	if r.cfg.Partitions > 0 {
-		crew := r.view.Head().Tracker.Snapshot().Crew
-		handled, isReporter = crew.Handled, crew.Reports
-	}
+	crew := r.view.Head().Tracker.Snapshot().Crew
+	isReporter := r.cfg.Partitions == 0 || crew.Reports
 	// A monitor believes a report only for the interval. After an idle spell, it would count the newly handled events as waiting.
-	isBelieved := handled == r.reported.handled || time.Since(r.reportedAt) < checkpoints.CalmReportInterval
+	isBelieved := finished(&s, crew) == r.reported.handled || time.Since(r.reportedAt) < checkpoints.CalmReportInterval
 	return isReporter && isBelieved && s.Since.Equal(r.reported.since) && keepsUp(&s)
 }
 

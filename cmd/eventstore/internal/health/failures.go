@@ -42,18 +42,17 @@ func (r *ListenerReport) addFailure(kind string, e *FailedEvent, err string) {
 
 // checkFailures adds the error of a listener, and the events that it has set aside. It reads those from their stream, so that they
 // disappear as soon as they are handled.
-func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpoints.Listener) {
+func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpoints.Listener) (found finding) {
 	if d.Stuck != "" {
 		r.addFailure(stuck, &FailedEvent{Name: d.Stuck}, d.Error)
 	} else if d.Error != "" {
 		r.addFailure("error", &FailedEvent{}, d.Error)
 	}
 	if d.Failures == "" {
-		return
+		return found
 	}
 	ctx, cancel := context.WithTimeout(ctx, failuresLimit)
 	defer cancel()
-	verdict, advice := "", ""
 	var read, events int64
 	for f, err := range listener.Failures(ctx, k.Client, d.Failures, eventstore.Options(k.CallOptions...)) {
 		read++
@@ -71,24 +70,19 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 		if f.Listener != d.Name {
 			continue
 		}
-		verdict, advice = judgeFailure(&f, d)
+		found = judgeFailure(&f, d)
 		events += int64(max(f.Held, 1))
 		r.Held += int64(f.Held)
-		if verdict == Skipped {
+		if found.verdict == Skipped {
 			r.Skipped++
 		}
-		r.addFailure(verdict, failedEvent(&f, d), f.Error)
+		r.addFailure(found.verdict, failedEvent(&f, d), f.Error)
 	}
-	if events == 0 {
-		return
+	if events > 0 {
+		r.Parked = &events
+		r.ParkedIsLowerBound = r.FailuresErr != nil
 	}
-	r.Parked = &events
-	r.ParkedIsLowerBound = r.FailuresErr != nil
-	if r.Problem {
-		r.Detail += " " + advice
-	} else {
-		r.set(verdict, true, "%s", advice)
-	}
+	return found
 }
 
 func failedEvent(f *listener.Failure, d *checkpoints.Listener) *FailedEvent {
@@ -105,13 +99,13 @@ func failedEvent(f *listener.Failure, d *checkpoints.Listener) *FailedEvent {
 	return e
 }
 
-func judgeFailure(f *listener.Failure, d *checkpoints.Listener) (verdict, advice string) {
+func judgeFailure(f *listener.Failure, d *checkpoints.Listener) finding {
 	const replay = "It has given up on events; fix the cause, then rebuild its read model or call ReplayFailed."
 	switch {
 	case f.Held > 0:
-		return Held, "It holds the events of keys on which its handler fails; deploy a fix, and it will handle them."
+		return finding{Held, "It holds the events of keys on which its handler fails; deploy a fix, and it will handle them."}
 	case d.Failures == listener.SkippedStream(d.Name):
-		return Skipped, replay
+		return finding{Skipped, replay}
 	}
-	return Parked, replay
+	return finding{Parked, replay}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -189,14 +188,18 @@ func (k *check) checkListener(ctx context.Context, first stored) ListenerReport 
 	if s.Lag != nil && !l.isStopped() {
 		p = k.watch(ctx, &s, again)
 	}
-	judgeListener(&s.Item, l, p)
 	r := ListenerReport{Item: s.Item}
-	r.describe(l)
+	var failures finding
 	if l.Listener != nil {
-		k.limited(func() { k.checkFailures(ctx, &r, l.Listener) })
+		k.limited(func() { failures = k.checkFailures(ctx, &r, l.Listener) })
 		r.rankCauses()
+	}
+	judgeListener(&r.Item, l, p)
+	r.addFinding(failures)
+	if l.Listener != nil {
 		addProgress(&r.Item, l.Listener)
 	}
+	r.describe(l)
 	if d := l.Listener; d != nil && d.Picks && r.mayWait() { // the count includes events that the listener leaves out
 		r.Lag, r.LagIsLowerBound, r.OldestWaiting = nil, false, time.Time{}
 		k.noteUnknown("The lag", &r.Item, errors.New("only the listener knows which events its Pick function selects"))
@@ -248,64 +251,4 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 		s.addBacklog(&b)
 	}
 	return s
-}
-
-func judgeListener(item *Item, l *stored, p pace) {
-	d := l.Listener
-	if d == nil {
-		d = &checkpoints.Listener{}
-	}
-	who := fmt.Sprintf("It is running as %.100q", l.Owner)
-	trouble, advice := "", "look for a handler that hangs"
-	if !l.isHeld() {
-		who, advice = fmt.Sprintf("It was last seen %s ago", Age(time.Since(l.written))), "make sure that it is running, and "+advice
-	}
-	switch {
-	case d.State == checkpoints.Paused:
-		trouble, advice = "it is paused", "resume it"
-	case d.Problem != "":
-		trouble, advice = fmt.Sprintf("it reports that %.100s", d.Problem), "check its log"
-	}
-	switch {
-	case l.isStopped():
-		judgeStopped(item, l)
-	case item.Lag == nil:
-		item.set(Unknown, false, "%s, but its progress is unknown.", who)
-	case trouble == "":
-		item.setPace(p, fmt.Sprintf("%s, but is making no progress; %s.", who, advice))
-	default:
-		item.setPace(p, fmt.Sprintf("%s, but %s; %s.", who, trouble, advice))
-		if item.Verdict == OK {
-			item.Detail = fmt.Sprintf("No event has been waiting long, but %s.", trouble)
-		}
-	}
-}
-
-// addProgress adds how far a listener has got, unless only the last moments of its stream are missing.
-func addProgress(item *Item, d *checkpoints.Listener) {
-	isNearEnd := d.Progress >= 0.99 && d.Remaining == 0
-	if d.Progress == 0 || isNearEnd || !item.mayWait() {
-		return
-	}
-	item.Progress = d.Progress
-	item.Detail = strings.TrimSpace(fmt.Sprintf("%s It has handled %d%% of its stream.", item.Detail, int(d.Progress*100)))
-	if d.Remaining > 0 && d.Stuck == "" && item.Verdict != Stalled && item.Verdict != Stopped {
-		item.RemainingSeconds = d.Remaining
-		item.Detail += fmt.Sprintf(" The rest will take about %s.", Age(time.Duration(d.Remaining)*time.Second))
-	}
-}
-
-func judgeStopped(item *Item, l *stored) {
-	what := fmt.Sprintf("It exited %s ago", Age(time.Since(l.written)))
-	if l.Lease != uuid.Nil {
-		what = fmt.Sprintf("Its instance %.100q was last seen %s ago", l.Owner, Age(time.Since(l.written)))
-	}
-	switch {
-	case l.Listener != nil && l.Listener.State == checkpoints.Failed: // also with a checkpoint beyond the end, where nothing waits
-		item.set(Stopped, true, "%s with an error; check its log, fix the cause, and restart it.", what)
-	case item.mayWait():
-		item.set(Stopped, true, "%s; start it, or delete the stream %q if it is no longer needed.", what, l.stream)
-	default:
-		item.set(Stopped, false, "%s, but no events are waiting yet.", what)
-	}
 }

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -22,7 +23,7 @@ type ListenerReport struct {
 	IsReport   bool                  // its record comes from Config.Report, and not from a StreamStore
 	Written    time.Time             // of that record
 	Owner      string                // the instance that has written it, if the record names one
-	State      string                // at that time, such as "caught up"; empty if it is not known
+	State      string                // at that time, such as "caught up"; empty if it is not known, or no longer true
 	Checkpoint eventstore.Checkpoint // how far it has got; with partitions, the slowest one
 	Partitions int                   // 0 if it has none, or an earlier release has written the record
 
@@ -87,7 +88,7 @@ func (r *ListenerReport) describe(l *stored) {
 	r.IsReport = l.isReport()
 	r.Written = l.written
 	r.Owner = l.Owner
-	r.State = l.state()
+	r.State = l.state(r.Verdict)
 	switch {
 	case l.Listener != nil:
 		r.Checkpoint = checkpoints.WithoutSuffix(l.Position())
@@ -98,8 +99,9 @@ func (r *ListenerReport) describe(l *stored) {
 	}
 }
 
-// state also names the states for which a record has no word.
-func (l *stored) state() string {
+// state also names the states for which a record has no word. It is empty if the record says that all is well, and the verdict
+// has disproved that.
+func (l *stored) state(verdict string) string {
 	d := l.Listener
 	switch {
 	case d != nil && d.IsInactive():
@@ -108,10 +110,12 @@ func (l *stored) state() string {
 		return Stopped
 	case d == nil:
 		return ""
-	case d.State != "":
+	case d.State != "" && d.State != checkpoints.CaughtUp:
 		return d.State
-	case d.Stuck != "":
+	case d.State == "" && d.Stuck != "":
 		return stuck
+	case verdict == Stalled:
+		return ""
 	}
-	return "working"
+	return cmp.Or(d.State, "working")
 }

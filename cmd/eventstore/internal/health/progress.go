@@ -131,14 +131,18 @@ func (i *Item) setPace(p pace, advice string) {
 	case keepsUp:
 		i.Verdict = OK
 	case catchesUp:
-		i.set(Behind, false, "It is catching up on older events; check that the age of the oldest waiting event is decreasing.")
-		if i.LagIsLowerBound && i.LagAtMost == nil {
-			i.Detail += " The actual lag can be much higher than shown."
-		}
+		i.setBehind("It is catching up on older events; check that the age of the oldest waiting event is decreasing.")
 	case stalls:
 		i.set(Stalled, true, "%s", advice)
 	case isUnclear:
 		i.set(Unknown, false, "No progress was observed, but how long events have been waiting is unknown; run the check again.")
+	}
+}
+
+func (i *Item) setBehind(advice string) {
+	i.set(Behind, false, "%s", advice)
+	if i.LagIsLowerBound && i.LagAtMost == nil {
+		i.Detail += " The actual lag can be much higher than shown."
 	}
 }
 

@@ -1,0 +1,96 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+)
+
+// checkAlive is the first advice for a listener that has gone silent. Whatever it said last, it may have been killed since.
+const checkAlive = "make sure that it is running and connected"
+
+// judgeListener sets the verdict for a listener's progress. item already has its held events.
+func judgeListener(item *Item, l *stored, p pace) {
+	d := cmp.Or(l.Listener, new(checkpoints.Listener))
+	trouble, advice := "", "look for a handler or a store that hangs"
+	switch {
+	case d.State == checkpoints.Paused:
+		trouble, advice = "it is paused", "resume it"
+	case d.Problem != "" && d.Problem != checkpoints.EventsHeld: // held keys do not stop the others, so they explain no stall
+		trouble, advice = fmt.Sprintf("it reports that %.100s", d.Problem), "check its log"
+	}
+	who := fmt.Sprintf("It is running as %.100q", l.Owner)
+	if !l.isHeld() {
+		who = fmt.Sprintf("It was last seen %s ago", Age(time.Since(l.written)))
+	}
+	hasJustExplained := trouble != "" && time.Since(l.written) < calmTime
+	if !l.isHeld() && !hasJustExplained {
+		advice = checkAlive + ", and " + advice
+	}
+	switch {
+	case l.isStopped():
+		judgeStopped(item, l)
+	case item.Lag == nil && l.isHeld():
+		item.set(Unknown, false, "%s, but its progress is unknown.", who)
+	case item.Lag == nil:
+		item.set(Unknown, false, "%s, but its progress is unknown; %s.", who, checkAlive)
+	case p == keepsUp && trouble != "":
+		item.set(OK, false, "No event has been waiting long, but %s.", trouble)
+	case p == catchesUp && d.Remaining == 0:
+		item.setBehind("It makes progress, but may not be catching up; if the oldest waiting event gets older, speed up its handler.")
+	default:
+		item.setPace(p, fmt.Sprintf("%s, but %s; %s.", who, cmp.Or(trouble, "is making no progress"), advice))
+	}
+}
+
+func judgeStopped(item *Item, l *stored) {
+	what, advice := fmt.Sprintf("It exited %s ago", Age(time.Since(l.written))), "start it"
+	hasVanished := l.Lease != uuid.Nil
+	if hasVanished {
+		what = fmt.Sprintf("Its instance %.100q was last seen %s ago", l.Owner, Age(time.Since(l.written)))
+		advice = checkAlive
+	}
+	switch {
+	case l.Listener != nil && l.Listener.State == checkpoints.Failed: // also with a checkpoint beyond the end, where nothing waits
+		item.set(Stopped, true, "%s with an error; check its log, fix the cause, and restart it.", what)
+	case item.mayWait(), hasVanished && item.Held > 0:
+		item.set(Stopped, true, "%s; %s, or delete the stream %q if it is no longer needed.", what, advice, l.stream)
+	case item.Held > 0: // it may have been stopped for the fix, so the held keys remain the problem
+		item.set(Stopped, false, "%s; %s.", what, advice)
+	default:
+		item.set(Stopped, false, "%s, but no events are waiting yet.", what)
+	}
+}
+
+// finding is the verdict and the advice for the events that a listener has set aside. It is zero if there are none.
+type finding struct{ verdict, advice string }
+
+// addFinding keeps what is said about the listener itself in front, because no fix helps one that does not run.
+func (i *Item) addFinding(f finding) {
+	if f.verdict == "" {
+		return
+	}
+	i.Detail = strings.TrimSpace(i.Detail + " " + f.advice)
+	if !i.Problem {
+		i.Verdict, i.Problem = f.verdict, true
+	}
+}
+
+// addProgress adds how far a listener has got, unless only the last moments of its stream are missing.
+func addProgress(item *Item, d *checkpoints.Listener) {
+	isNearEnd := d.Progress >= 0.99 && d.Remaining == 0
+	if d.Progress == 0 || isNearEnd || !item.mayWait() {
+		return
+	}
+	item.Progress = d.Progress
+	item.Detail = strings.TrimSpace(fmt.Sprintf("%s It has handled %d%% of its stream.", item.Detail, int(d.Progress*100)))
+	if d.Remaining > 0 && d.Stuck == "" && item.Verdict != Stalled && item.Verdict != Stopped {
+		item.RemainingSeconds = d.Remaining
+		item.Detail += fmt.Sprintf(" The rest will take about %s.", Age(time.Duration(d.Remaining)*time.Second))
+	}
+}
