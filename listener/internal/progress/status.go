@@ -89,7 +89,17 @@ func (t *Tracker) status() Status {
 		s.Stuck = first.Stuck
 	}
 	t.describeBacklog(&s)
+	s.Behind = max(s.Behind, s.cutOffFor())
 	return s
+}
+
+// cutOffFor returns how long the listener has not reached the event store. One that gets its events from a fan-out, as
+// partitions do, learns of a lost connection only with the next one, and would seem caught up until then.
+func (s *Status) cutOffFor() time.Duration {
+	if s.Problem != problems.ServerFails.String() {
+		return 0
+	}
+	return time.Since(s.ProblemSince)
 }
 
 // Sum combines the partitions of this instance. head is the tracker under Config.Name. Unless all partitions are subscribed here,
@@ -97,7 +107,7 @@ func (t *Tracker) status() Status {
 func Sum(head *Tracker, parts []*Tracker) Activity {
 	own := head.Status()
 	sum := Activity{Passed: eventstore.End, HasCheckpoint: true, IsSubscribed: true, Status: Status{
-		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1, Held: held.None,
+		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1, Held: held.None, Behind: own.cutOffFor(),
 		LastError: own.LastError, Problem: own.Problem, ProblemSince: own.ProblemSince, Next: own.Next,
 	}}
 	if own.State == Waiting && head.Snapshot().Crew.IsPaused {
