@@ -52,7 +52,7 @@ type reporter struct {
 
 // activity is what causes a report when it changes.
 type activity struct {
-	handled, failures          int64
+	handled                    int64
 	held                       int // the events of a held key move the checkpoint, although none is handled or fails
 	since                      time.Time
 	at                         eventstore.Checkpoint // zero if it has caught up, because it then only passes events that are left out
@@ -134,10 +134,13 @@ func (r *reporter) reportChange(ctx context.Context) {
 	if seen.State != checkpoints.CaughtUp {
 		now.at = s.Checkpoint
 	}
-	if seen.Stuck != "" { // each retry shows that it is alive, and keeps its report where a search finds it
-		now.failures = s.Failures
+	// A listener in trouble repeats its report. Otherwise one that was killed meanwhile would look the same, and on a busy log a search
+	// would no longer find the report.
+	isInTrouble := seen.Problem != "" && seen.Problem != checkpoints.EventsHeld && seen.State != checkpoints.CaughtUp
+	hasChanged := now != r.reported
+	if !hasChanged && time.Since(r.reportedAt) >= checkpoints.CalmReportInterval {
+		hasChanged = isInTrouble || r.hasLeftOut(ctx, &seen)
 	}
-	hasChanged := now != r.reported || r.hasLeftOut(ctx, &seen)
 	r.seen = seen
 	isDue := hasChanged || time.Since(r.checked) >= reportRecheck
 	if !isDue {
@@ -157,8 +160,7 @@ func (r *reporter) reportChange(ctx context.Context) {
 // enough: on $all each report moves it, and would cause the next one.
 func (r *reporter) hasLeftOut(ctx context.Context, seen *observation) bool {
 	position := seen.position()
-	isDue := seen.Picks && !seen.isStandby && time.Since(r.reportedAt) >= checkpoints.CalmReportInterval
-	if !isDue || !ordering.After(position, r.searched) {
+	if !seen.Picks || seen.isStandby || !ordering.After(position, r.searched) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportLimit)
