@@ -4,7 +4,7 @@ const assert = require('node:assert/strict');
 
 const hostile = '<img src=x onerror=alert(1)>/ü?%#&\\u001b\\u202e'; // as the page shows it
 
-module.exports = async function listeners({site, page, text, texts, until, see, go, open, press, click, signIn, look, append}) {
+module.exports = async function listeners({site, page, text, texts, until, see, go, open, press, click, signIn, look, loudest, append}) {
   const openReport = (name, wanted) => open(`listener?stream=listener_report-${name}`, wanted);
   const keys = () => texts('td[data-title=Key]');
 
@@ -77,11 +77,25 @@ module.exports = async function listeners({site, page, text, texts, until, see, 
   await openReport('stuck', 'Stuck at 3@invoices');
   assert.match((await texts('.warning code'))[0], /^the database has refused/);
   await look('listener-stuck');
+
+  // Nothing of a dead listener looks well, whatever its last report says.
+  const greens = () => page.$$eval('main *', all => all.filter(e => {
+    const {color, backgroundColor, stroke, fill} = getComputedStyle(e);
+    return [color, backgroundColor, stroke, fill].map(c => c.match(/\d+/g)?.map(Number) ?? []).some(([r, g, b]) => g > r + 12 && g >= b);
+  }).map(e => e.tagName));
+  await openReport('dead', 'make sure that it is running');
+  assert.equal(await loudest(), 'stalled');
+  assert.doesNotMatch(await text(), /working|caught up|left/i);
+  assert.deepEqual(await greens(), []);
+  assert.deepEqual(await texts('nav [aria-current]'), ['Listeners']);
+  await look('listener-dead');
+
   await openReport('failed', 'OnInit: no such table');
   assert.match(await text(), /with an error;.*Last report\s+failed, /s);
   await look('listener-failed');
   await openReport('rebuilds', 'about 3 min 20 s left');
   assert.match(await text(), /Lag\s+5\s.*Progress\s+37%.*It has 4 partitions.*None holds keys/s);
+  assert((await greens()).includes('PROGRESS'));
   await look('listener-rebuilds');
   await openReport('unknown', 'no listener has a report or a checkpoint in "listener_report-unknown"');
   await look('listener-unknown');

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,7 +29,14 @@ func stageListeners(t *testing.T, grpc bool) (web, api string) {
 	t.Helper()
 	_, err := os.ReadFile("listeners.js") // so that go test does not use a cached result after it has changed
 	require.NoError(t, err)
-	s := incidents.New(t, incidents.Options{GRPC: grpc, Server: []eventstoretest.Option{eventstoretest.WithServer(serverConfig(grpc))}})
+	var age atomic.Int64 // of what is written
+	cfg := serverConfig(grpc)
+	cfg.Now = func() time.Time { return time.Now().Add(-time.Duration(age.Load())) }
+	s := incidents.New(t, incidents.Options{GRPC: grpc, Server: []eventstoretest.Option{eventstoretest.WithServer(cfg)}})
+	age.Store(int64(incidents.Age))
+	s.Append("refunds", 8)
+	s.Report("dead", incidents.Object{"stream": "refunds", "handled": "after 2", "progress": 0.375, "remainingSeconds": 200, "problem": "events are held"})
+	age.Store(0)
 	require.NoError(t, s.Admin.CreateUser(t.Context(), admin.NewUser{Login: "guest", FullName: "Guest", Password: "welcome"}))
 	for n := range 12 {
 		s.Append(fmt.Sprint("sale-", 1040+n), 1+n%3)

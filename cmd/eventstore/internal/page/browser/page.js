@@ -46,6 +46,12 @@ async function visit(browser, device, options) {
     assert(await page.evaluate(() => document.documentElement.scrollWidth) <= options.viewport.width, `${name} is wider than the screen`);
     if (settings.shots) await page.screenshot({path: `${settings.shots}/${device}-${name}.png`, fullPage: await page.evaluate(() => document.body.scrollHeight < 2200 && !document.querySelector('dialog, .held:not([hidden])'))});
   };
+  // loudest returns the text that has the largest font, if only one has it.
+  const loudest = () => page.evaluate(() => {
+    const size = e => parseFloat(getComputedStyle(e).fontSize);
+    const [first, second] = [...document.querySelectorAll('body *')].filter(e => e.innerText).sort((a, b) => size(b) - size(a));
+    return size(first) > size(second) && first.textContent;
+  });
   const enter = async (selector, value, wanted) => {
     await page.fill(selector, value);
     await go(() => page.keyboard.press('Enter'), wanted);
@@ -68,7 +74,7 @@ async function visit(browser, device, options) {
   try {
     const elsewhere = settings.full ? [] : {desktop: [lookups, live], phone: [jumps, proxies]}[device]; // the fast lane takes these once
     for (const tour of [status, events, jumps, lookups, names, live, groups, proxies, listeners].filter(t => !elsewhere.includes(t))) {
-      await tour({device, site, page, text, texts, until, see, go, open, press, click, enter, look, signIn, append});
+      await tour({device, site, page, text, texts, until, see, go, open, press, click, enter, look, loudest, signIn, append});
     }
   } catch (error) {
     problems.push(`${error.stack}\nThe page shows:\n${(await text()).slice(0, 2000)}`);
@@ -256,7 +262,7 @@ async function live({page, texts, until, see, open, press, click, look, append})
 }
 
 // Parked messages are replayed or discarded only after the question.
-async function groups({device, page, text, texts, until, see, go, open, press, click, look}) {
+async function groups({device, page, text, texts, until, see, go, open, press, click, look, loudest}) {
   await open('groups', 'billing');
   assert(await page.locator('td[data-title=Consumers]').first().isVisible());
   await look('groups');
@@ -267,6 +273,9 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   await see('Messages are parked;');
   assert.match(await text(), /billing\s+parked .*Parked messages.*Checkpoint/s, 'the verdict and the parked messages are first');
   assert.deepEqual(await texts('.heading .danger'), ['Discard all…']);
+  assert.equal(await loudest(), 'parked');
+  const [replay, discard] = await page.$$eval('.heading button', all => all.map(getComputedStyle).map(s => [s.backgroundColor, s.borderColor, s.fontWeight]));
+  assert.deepEqual(discard, replay, 'Discard all is louder than Replay all');
   await press('Replay all…');
   await see('Replay 5 messages?');
   assert.doesNotMatch(await text(), /Warning: no consumer/);
@@ -309,7 +318,7 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
 }
 
 // The first screen names each incident, and nothing else. This tour is the first, before messages of the scene time out.
-async function status({site, page, text, texts, see, go, press, signIn, look}) {
+async function status({site, page, text, texts, see, go, press, click, signIn, look, loudest}) {
   await page.goto(site.Incidents);
   await see('Sign in to check more.');
   assert.match(await text(), /Not checked/);
@@ -322,7 +331,12 @@ async function status({site, page, text, texts, see, go, press, signIn, look}) {
   assert.match(await text(), /billing.*?Consumers\s+0\s+Parked\s+0\s+Lag\s+30\s+Oldest waiting\s+1\d min.*Everything else.*stock.*totals/s);
   assert.equal(await page.getAttribute('a:text-is("balances")', 'href'), '#listener?stream=checkpoint-balances');
   assert.match((await texts('.system'))[0], /^System projections: ok .*\$by_event_type, /);
+  assert.equal(await loudest(), '5 problems');
   await look('status');
+  await go(() => click('Listeners'), '1 problem');
+  assert.deepEqual(await texts('.problems h3 > a, .items td:first-child > a'), ['balances', 'search', 'totals']);
+  await look('listeners');
+  await go(() => click('Status'), '5 problems');
   await go(() => press('emails'), 'the address is not valid');
 
   // A lag that is a lower bound is marked, and the error of a handler stays text.

@@ -4,10 +4,10 @@ import {correlation} from './correlation.js';
 import {fill, h, heading, note} from './dom.js';
 import {group, groups} from './groups.js';
 import {listener} from './listener.js';
-import {status} from './status.js';
+import {listeners, status} from './status.js';
 import {all, event, stream, streams} from './streams.js';
 
-const views = new Map(Object.entries({status, streams, stream, all, event, correlation, groups, group, listener}));
+const views = new Map(Object.entries({status, streams, stream, all, event, correlation, groups, group, listeners, listener}));
 const main = document.querySelector('main');
 let leaving = new AbortController();
 
@@ -72,7 +72,7 @@ async function route() {
   const {signal} = leaving = new AbortController();
   const [, path, search] = location.hash.match(/^#?([^?]*)\??(.*)$/s);
   const name = path || 'status';
-  const section = {stream: 'streams', group: 'groups', listener: 'status'}[name] ?? name;
+  const section = {stream: 'streams', group: 'groups', listener: 'listeners'}[name] ?? name;
   for (const a of document.querySelectorAll('header nav a')) a.ariaCurrent = a.hash === '#' + section ? 'page' : null;
   main.ariaBusy = 'true';
   let user, content;

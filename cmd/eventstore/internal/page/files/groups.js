@@ -3,7 +3,7 @@ import {get, repeat} from './api.js';
 import {chart, rateText, record} from './chart.js';
 import {checkpointLink, count, fact, h, heading, lag, link, note, number, parkedCount, refill, streamLink, table, tile} from './dom.js';
 import {parkedPart} from './parked.js';
-import {verdict} from './status.js';
+import {judgment} from './status.js';
 import {age} from './time.js';
 
 const maxGroups = 500; // rows of the list
@@ -48,11 +48,11 @@ function consumers({consumers, connections = []}) {
 
 // verdictLine shows what the status view says about a group. The check can take seconds, so the view does not wait for it.
 function verdictLine({stream, name}, signal) {
-  const line = h('p.note.judged', null, 'Checking the group…');
+  const line = h('div', null, note('Checking the group…'));
   const update = async () => {
     const report = await get('status', {}, signal).catch(() => ({items: []})); // the view itself reports failures
     const item = report.items.find(item => item.kind === 'group' && item.stream === stream && item.name === name);
-    refill(line, item ? [verdict(item), ' ', item.detail] : 'The status view has no verdict for this group.');
+    refill(line, item ? judgment(item) : note('The status view has no verdict for this group.'));
   };
   update().then(() => repeat(10_000, signal, h('p'), update));
   return {line, update};

@@ -3,7 +3,7 @@ import {get, repeat} from './api.js';
 import {chart, record} from './chart.js';
 import {checkpointLink, fact, h, heading, lag, link, number, refill, streamLink, tile} from './dom.js';
 import {failuresPart, ownError, partitions} from './failures.js';
-import {notChecked, verdict} from './status.js';
+import {judgment, notChecked} from './status.js';
 import {age, duration} from './time.js';
 
 function facts(l) {
@@ -32,12 +32,14 @@ export async function listener(params, signal, progress) {
   const [above, below] = [h('div'), h('div')];
   const status = h('p.error', {role: 'alert'});
   const failures = failuresPart(params);
+  const view = h('div', null, above, failures.element, below);
 
   async function update() {
     const l = await get('listener', {stream: params.stream}, signal);
     const samples = record(l.checkpointStream, l);
+    view.classList.toggle('troubled', l.isProblem || l.verdict === 'unknown');
     refill(above,
-      h('p.note.judged', null, verdict(l), ' ', l.detail || 'No event has been waiting long.'), ownError(l), facts(l),
+      judgment(l), ownError(l), facts(l),
       h('div.tiles', null, tile('Lag', lag(l) ?? '?', chart(samples, 'lag')), progressTile(l)));
     failures.update(l);
     refill(below, partitions(l, params), notChecked(l.notes));
@@ -47,5 +49,5 @@ export async function listener(params, signal, progress) {
   progress('Checking the listener…');
   const {name} = await update();
   repeat(5000, signal, status, update);
-  return [heading('Listener', name), status, above, failures.element, below];
+  return [heading('Listener', name), status, view];
 }

@@ -1,17 +1,22 @@
-// The first view: what is wrong right now. The verdicts and the figures are those of the report.
+// The first view, which shows what is wrong right now, and its part about listeners. The verdicts and the figures are those of the report.
 import {get, repeat, sessionKey} from './api.js';
-import {count, h, heading, lag, link, number, parkedCount, refill, streamLink, table} from './dom.js';
+import {count, h, heading, lag, link, note, number, parkedCount, refill, streamLink, table} from './dom.js';
 import {age, time} from './time.js';
 
 const kinds = {node: 'Nodes', group: 'Groups', projection: 'Projections', listener: 'Listeners'};
-const quiet = {ok: 'span.verdict.good', disabled: 'span.verdict.off'};
+const quiet = {ok: 'good', disabled: 'off'};
 
 function nameOf({kind, name, stream, checkpointStream}) {
   if (kind === 'group') return link(name, 'group', {stream, name});
   return checkpointStream ? link(name, 'listener', {stream: checkpointStream}) : h('bdi', null, name);
 }
 
-export const verdict = item => h(item.isProblem ? 'span.verdict.bad' : quiet[item.verdict] ?? 'span.verdict.notable', null, item.verdict);
+const tone = item => item.isProblem ? 'bad' : quiet[item.verdict] ?? 'notable';
+const verdict = item => h(`span.verdict.${tone(item)}`, null, item.verdict);
+
+// judgment is the banner at the top of the view of a group or a listener.
+export const judgment = item => h(`p.judged.${tone(item)}`, null, h('strong', null, item.verdict), ' ',
+  h('span', null, item.detail || 'No event has been waiting long.'));
 
 // unhandled returns the figures of the events that a listener holds or has given up on.
 function unhandled({parked = 0, held = 0, skipped = 0, parkedIsLowerBound}) {
@@ -82,12 +87,28 @@ function content(report) {
   ];
 }
 
-export async function status(_, signal, progress) {
+// listenersOnly is content for the listeners of a report. That none was found is no good news.
+function listenersOnly(report) {
+  const items = report.items.filter(item => item.kind === 'listener');
+  const problems = items.filter(item => item.isProblem).length;
+  const isCut = report.items.length < report.total;
+  return [
+    items.length > 0 ? content({...report, items, problems, total: items.length, incomplete: report.incomplete || isCut})
+      : [note(report.hint || 'No listener was found.'), notChecked(report.notes)],
+    isCut && h('p.foot', null, 'The server has too many items to show every listener. Run eventstore status to list them all.'),
+  ];
+}
+
+// reportView returns a view that shows a part of the report, and keeps it up to date.
+const reportView = (title, part) => async (_, signal, progress) => {
   const report = h('div.report');
   const error = h('p.error', {role: 'alert'});
-  const update = async () => refill(report, content(await get('status', {}, signal)));
+  const update = async () => refill(report, part(await get('status', {}, signal)));
   progress('Checking the server…');
   await update();
   repeat(10_000, signal, error, update);
-  return [heading('', 'Status'), error, report];
-}
+  return [heading('', title), error, report];
+};
+
+export const status = reportView('Status', content);
+export const listeners = reportView('Listeners', listenersOnly);
