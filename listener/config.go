@@ -87,8 +87,9 @@ type Config struct {
 	OnNotice func(subscription.Notice)
 	// Report makes the listener write its state to the stream "listener_report-" followed by Name, so that "eventstore
 	// status" and the web UI show it whatever its Store is. Name must then be unique on the server. The active instance
-	// reports a lag or a problem every 2 s, its progress every 30 s while it keeps up, and nothing while it is idle. A failure to
-	// report is only logged. No listener on $all receives reports as events.
+	// reports a lag or a new problem within 2 s, and nothing while it is idle. Every 30 s it repeats a problem that stops it, and
+	// reports its progress while it keeps up, also past events that Pick leaves out. A failure to report is only logged. No
+	// listener on $all receives reports as events.
 	Report bool
 	// Logger receives the listener's log messages. Default: the client's logger.
 	Logger *slog.Logger

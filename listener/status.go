@@ -77,7 +77,8 @@ type Status struct {
 	// Progress is the part of the stream that is handled, from 0 to 1. It counts events, and on $all bytes of the log.
 	Progress float64
 	// Remaining estimates how long a catch-up will take, from how fast the lag has shrunk in the last 10 to 20 s. It is 0 if the
-	// listener has caught up, is making no progress, or gets new events faster than it handles them.
+	// listener has caught up, is making no progress, or gets new events faster than it handles them. On $all the lag is in
+	// bytes of the log, including events that the listener leaves out.
 	Remaining time.Duration
 	Heard     time.Time // when data last arrived from the server; zero while not subscribed
 	Rate      float64   // events handled per second over the last 10 s
