@@ -43,6 +43,9 @@ type Status struct {
 	Held                       *held.Set // never nil
 }
 
+// Finished returns how many events were handled or given up.
+func (s *Status) Finished() int64 { return s.Handled + s.GivenUp }
+
 // Activity is a Status with the facts of the same moment that a report needs.
 type Activity struct {
 	Status Status
@@ -86,7 +89,17 @@ func (t *Tracker) status() Status {
 		s.Stuck = first.Stuck
 	}
 	t.describeBacklog(&s)
+	s.Behind = max(s.Behind, s.cutOffFor())
 	return s
+}
+
+// cutOffFor returns how long the listener has not reached the event store. One that gets its events from a fan-out, as
+// partitions do, learns of a lost connection only with the next one, and would seem caught up until then.
+func (s *Status) cutOffFor() time.Duration {
+	if s.Problem != problems.ServerFails.String() {
+		return 0
+	}
+	return time.Since(s.ProblemSince)
 }
 
 // Sum combines the partitions of this instance. head is the tracker under Config.Name. Unless all partitions are subscribed here,
@@ -94,13 +107,14 @@ func (t *Tracker) status() Status {
 func Sum(head *Tracker, parts []*Tracker) Activity {
 	own := head.Status()
 	sum := Activity{Passed: eventstore.End, HasCheckpoint: true, IsSubscribed: true, Status: Status{
-		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1, Held: held.None,
+		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1, Held: held.None, Behind: own.cutOffFor(),
 		LastError: own.LastError, Problem: own.Problem, ProblemSince: own.ProblemSince, Next: own.Next,
 	}}
 	if own.State == Waiting && head.Snapshot().Crew.IsPaused {
 		sum.Status.State = Paused
 	}
 	var sets []*held.Set
+	isEndless := false // a partition is not catching up, so the estimates of the others say nothing
 	for _, part := range parts {
 		a := part.Activity()
 		if !a.IsSubscribed { // it counts from when the partition left this instance
@@ -110,6 +124,12 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 		sum.Passed = ordering.Earlier(sum.Passed, a.Passed)
 		sum.IsSubscribed = sum.IsSubscribed && a.IsSubscribed
 		sets = append(sets, a.Status.Held)
+		if a.Status.Remaining == 0 && part.IsBehind() {
+			isEndless = true
+		}
+	}
+	if isEndless {
+		sum.Status.Remaining = 0
 	}
 	if sum.IsSubscribed {
 		sum.Status.Held = held.Union(sets)

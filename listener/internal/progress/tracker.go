@@ -63,7 +63,7 @@ type Snapshot struct {
 type Crew struct {
 	IsPaused bool  // one of them has asked for it
 	Reports  bool  // this one writes the reports: it is the first that has a problem, or else the first
-	Handled  int64 // by all of them
+	Handled  int64 // or given up, by all of them
 }
 
 // NewTracker returns the tracker of a runner that has not started.
@@ -184,7 +184,7 @@ func (t *Tracker) NoteSubscribed(sub settings.Source, at history.Point, firstMar
 		t.now.HasCheckpoint = true
 		t.now.HasSubscribed = true
 		t.useSource(sub)
-		t.speed.note(at.Checkpoint)
+		t.speed.note(at.Checkpoint, sub.Stats().End)
 	})
 }
 

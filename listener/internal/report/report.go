@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/backlog"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
@@ -28,6 +30,10 @@ const (
 	reportRecheck  = 10 * time.Second // how often an instance without a change reads the last report
 	reportLimit    = 10 * time.Second // for one report
 	lastReport     = time.Second      // how long the reports may delay the end of Run
+
+	// A search for events that were left out ends after so many events or so much time. A report is cheaper than a longer one.
+	searchLimit = 1000
+	searchTime  = time.Second
 )
 
 // reporter implements Config.Report for one call of Run. One goroutine uses it at a time.
@@ -35,16 +41,19 @@ type reporter struct {
 	cfg  *settings.Settings
 	view *observe.View
 
-	reported   activity    // at the last report, even if that was left to another instance
+	reported   activity // at the last report, even if that was left to another instance
+	reportedAt time.Time
 	checked    time.Time   // when that was, or when the last report was read
 	seen       observation // the last one
 	observedAt time.Time
+	searched   eventstore.Checkpoint // up to which the last report has passed all events that a monitor counts
 	failing    throttle.Reminder
 }
 
 // activity is what causes a report when it changes.
 type activity struct {
-	handled, failures          int64
+	handled                    int64
+	held                       int // the events of a held key move the checkpoint, although none is handled or fails
 	since                      time.Time
 	at                         eventstore.Checkpoint // zero if it has caught up, because it then only passes events that are left out
 	state, problem, stuck, err string
@@ -68,7 +77,7 @@ func Start(ctx context.Context, v *observe.View) (end func(error)) {
 		defer cancel()
 		stop()
 		loop.Wait()
-		seen := observeListener(v)
+		seen := observeListener(writing, v)
 		last, cancelLast := context.WithTimeout(context.WithoutCancel(running), lastReport)
 		defer cancelLast()
 		if r.cfg.Partitions == 0 { // otherwise observing the partitions may have used up the time
@@ -88,7 +97,7 @@ func AfterReset(ctx context.Context, v *observe.View, at eventstore.Checkpoint) 
 	if !r.cfg.Report || v.Head().Tracker.Snapshot().IsRunning {
 		return
 	}
-	seen := observation{Listener: observeListener(v).Listener, at: &at}
+	seen := observation{Listener: observeListener(ctx, v).Listener, at: &at}
 	seen.State = checkpoints.Exited
 	seen.Handled = nil
 	r.write(ctx, &seen, true)
@@ -104,7 +113,7 @@ func (r *reporter) reportChange(ctx context.Context) {
 		}
 		return
 	}
-	seen := observeListener(r.view)
+	seen := observeListener(ctx, r.view)
 	s := &seen.status
 	isIdle := seen.State == "" && !seen.isBusy && seen.Problem == r.reported.problem && seen.handled == r.reported.handled
 	switch {
@@ -112,7 +121,7 @@ func (r *reporter) reportChange(ctx context.Context) {
 		seen.State = checkpoints.Waiting
 		seen.Problem = problems.LeaseFails.String()
 		seen.Error = shortError(s.LastError)
-	case seen.isStandby:
+	case seen.isStandby, seen.Problem == problems.ConfigDiffers.String():
 		seen.State = checkpoints.Waiting
 	case isIdle && r.reported.state == checkpoints.CaughtUp: // it is passing events that are left out, or reconnecting
 		seen.State = checkpoints.CaughtUp
@@ -121,14 +130,17 @@ func (r *reporter) reportChange(ctx context.Context) {
 		seen.Progress, seen.Remaining = 0, 0
 	}
 	r.observedAt = time.Now()
-	now := activity{handled: seen.handled, since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}
+	now := activity{handled: seen.handled, held: s.Held.Len(), since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}
 	if seen.State != checkpoints.CaughtUp {
 		now.at = s.Checkpoint
 	}
-	if seen.Stuck != "" { // each retry shows that it is alive, and keeps its report where a search finds it
-		now.failures = s.Failures
-	}
+	// A listener in trouble repeats its report. Otherwise one that was killed meanwhile would look the same, and on a busy log a search
+	// would no longer find the report.
+	isInTrouble := seen.Problem != "" && seen.Problem != checkpoints.EventsHeld && seen.State != checkpoints.CaughtUp
 	hasChanged := now != r.reported
+	if !hasChanged && time.Since(r.reportedAt) >= checkpoints.CalmReportInterval {
+		hasChanged = isInTrouble || r.hasLeftOut(ctx, &seen)
+	}
 	r.seen = seen
 	isDue := hasChanged || time.Since(r.checked) >= reportRecheck
 	if !isDue {
@@ -138,6 +150,36 @@ func (r *reporter) reportChange(ctx context.Context) {
 	if isWritten {
 		r.reported, r.checked = now, time.Now()
 	}
+	if isWritten && hasChanged {
+		r.reportedAt, r.searched = time.Now(), seen.position()
+	}
+}
+
+// hasLeftOut reports whether the listener has passed events since its last report that a monitor counts as waiting. A monitor cannot
+// call Config.Pick, so without a new report it could not tell this listener from a dead one. That the position has moved is not
+// enough: on $all each report moves it, and would cause the next one.
+func (r *reporter) hasLeftOut(ctx context.Context, seen *observation) bool {
+	position := seen.position()
+	if !seen.Picks || seen.isStandby || !ordering.After(position, r.searched) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportLimit)
+	defer cancel()
+	q := seen.Waiting(r.searched)
+	q.To = position
+	q.Limit = searchLimit
+	q.Until = time.Now().Add(searchTime)
+	q.Options = []eventstore.ReadOption{r.cfg.Call()}
+	var found backlog.Backlog
+	err := invoke.Handler(func() (err error) { // the client's hooks can panic
+		found, err = backlog.Count(ctx, r.cfg.Client, q)
+		return err
+	})
+	if err != nil || found.Events > 0 || found.IsLowerBound {
+		return true
+	}
+	r.searched = position
+	return false
 }
 
 // isCalm reports whether the last report said that all is well, and still holds as far as this instance can tell without a request.
@@ -147,8 +189,11 @@ func (r *reporter) isCalm() bool {
 		return false
 	}
 	s := r.view.OwnActivity().Status
-	isReporter := r.cfg.Partitions == 0 || r.view.Head().Tracker.Snapshot().Crew.Reports
-	return isReporter && s.Since.Equal(r.reported.since) && keepsUp(&s)
+	crew := r.view.Head().Tracker.Snapshot().Crew
+	isReporter := r.cfg.Partitions == 0 || crew.Reports
+	// A monitor believes a report only for the interval. After an idle spell, it would count the newly handled events as waiting.
+	isBelieved := finished(&s, crew) == r.reported.handled || time.Since(r.reportedAt) < checkpoints.CalmReportInterval
+	return isReporter && isBelieved && s.Since.Equal(r.reported.since) && keepsUp(&s)
 }
 
 func keepsUp(s *progress.Status) bool {

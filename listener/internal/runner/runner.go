@@ -37,9 +37,6 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// ErrSplit ends the runner under Config.Name of a listener with partitions, because those continue.
-var ErrSplit = errors.New("the listener has partitions")
-
 // stableAfter is how long a run must last before the next failure begins with the shortest wait again.
 const stableAfter = 10 * time.Second
 
@@ -54,7 +51,6 @@ type Runner struct {
 	holder  *holder
 
 	host       Host                // of the present call of Run
-	saves      calls               // of the checkpoint
 	trouble    resubscribe.Trouble // of the subscriptions and leases
 	strainedAt time.Time           // when it last offered the lease because of a strain
 }
@@ -105,12 +101,14 @@ func (r *Runner) follow(ctx context.Context, store settings.Store) error {
 		return timing.UnlessEnded(ctx, fmt.Errorf("OnInit: %w", err))
 	}
 
+	stopWatching := r.watchStore(ctx)
+	defer stopWatching()
 	waits := pause.Endless(r.cfg.Backoff())
 	var pastEnd pastEndWatch
 	for {
 		deliveryCtx, err := r.pauses.AwaitDelivery(ctx)
 		if err != nil {
-			return nil //nolint:nilerr // Run returns nil when ctx has ended
+			return nil // Run returns nil when ctx has ended
 		}
 		began := time.Now()
 		err, saveErr := r.runUnlessStrained(ctx, deliveryCtx, store, to)
@@ -175,7 +173,7 @@ func (r *Runner) runOnce(ctx, deliveryCtx context.Context, store settings.Store,
 		if err != nil {
 			return timing.UnlessEnded(deliveryCtx, errkind.FromStore(fmt.Errorf("create the partitions: %w", err))), nil
 		}
-		return ErrSplit, nil
+		return errkind.ErrSplit, nil
 	}
 
 	if r.cfg.Parallel > 1 {
@@ -188,7 +186,7 @@ func (r *Runner) runOnce(ctx, deliveryCtx context.Context, store settings.Store,
 
 // load returns the stored state, and gives its held events to the holder.
 func (r *Runner) load(ctx, deliveryCtx context.Context, store settings.Store, to sink) (states.Own, error) {
-	own, err := r.keeper.LoadOwn(deliveryCtx, r.cfg, store)
+	own, err := r.loadOwn(deliveryCtx, store)
 	if err == nil && own.NeedsRaise() {
 		own, err = r.raiseEpoch(deliveryCtx, store, to, &own)
 	}
@@ -203,7 +201,7 @@ func (r *Runner) load(ctx, deliveryCtx context.Context, store settings.Store, to
 	}
 	switch {
 	case own.Layout.IsSplit() && !r.cfg.IsPartition():
-		return own, ErrSplit
+		return own, errkind.ErrSplit
 	case !own.Layout.IsSplit() && r.cfg.IsPartition(): // a reset has removed the partitions
 		return own, errkind.ErrCheckpointMoved
 	case own.Missing != nil:
@@ -214,6 +212,13 @@ func (r *Runner) load(ctx, deliveryCtx context.Context, store settings.Store, to
 		return own, errkind.FromStore(err)
 	}
 	return own, nil
+}
+
+// loadOwn counts as a call of the store, which can hang.
+func (r *Runner) loadOwn(ctx context.Context, store settings.Store) (states.Own, error) {
+	r.sinks.storeCalls.begin()
+	defer r.sinks.storeCalls.end()
+	return r.keeper.LoadOwn(ctx, r.cfg, store)
 }
 
 // subscribe opens the subscription at the loaded position. It calls end if the server's history does not fit that position.
@@ -253,6 +258,7 @@ func (r *run) subscribe(ctx context.Context, end context.CancelCauseFunc) error 
 	r.trouble.Over()
 	r.problems.Solved(problems.StreamFails)
 	r.problems.Solved(problems.StoreFails)
+	r.problems.Solved(problems.ConfigDiffers)
 	r.point = trail.Point
 	if loaded.Checkpoint.IsEnd() {
 		r.point = trail.Identify(r.deliveryCtx)

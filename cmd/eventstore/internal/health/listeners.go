@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/app/backlog"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
@@ -59,6 +57,9 @@ func (l *stored) isStopped() bool {
 
 // standbyTurn is how long the lease of a stuck listener may be free, so that a standby can try.
 const standbyTurn = 30 * time.Second
+
+// calmTime is how long a listener that keeps up can take to report its progress.
+const calmTime = checkpoints.CalmReportInterval + 2*watchTime
 
 // isReplacedBy reports whether a listener has both a report and a checkpoint, and the other one is more recent.
 func (l *stored) isReplacedBy(other stored) bool { //nolint:gocritic // for slices.ContainsFunc
@@ -187,14 +188,18 @@ func (k *check) checkListener(ctx context.Context, first stored) ListenerReport 
 	if s.Lag != nil && !l.isStopped() {
 		p = k.watch(ctx, &s, again)
 	}
-	judgeListener(&s.Item, l, p)
 	r := ListenerReport{Item: s.Item}
-	r.describe(l)
+	var failures finding
 	if l.Listener != nil {
-		k.limited(func() { k.checkFailures(ctx, &r, l.Listener) })
+		k.limited(func() { failures = k.checkFailures(ctx, &r, l.Listener) })
 		r.rankCauses()
+	}
+	judgeListener(&r.Item, l, p)
+	r.addFinding(failures)
+	if l.Listener != nil {
 		addProgress(&r.Item, l.Listener)
 	}
+	r.describe(l)
 	if d := l.Listener; d != nil && d.Picks && r.mayWait() { // the count includes events that the listener leaves out
 		r.Lag, r.LagIsLowerBound, r.OldestWaiting = nil, false, time.Time{}
 		k.noteUnknown("The lag", &r.Item, errors.New("only the listener knows which events its Pick function selects"))
@@ -214,22 +219,18 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	isRunning := l.isReport() || l.isHeld()
 	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == ""
 	// Such a listener reports a lag or a problem at once, but its progress only from time to time.
-	isCalm := l.isReport() && d.Problem == "" && time.Since(l.written) < checkpoints.CalmReportInterval+2*watchTime
+	isCalm := l.isReport() && d.Problem == "" && time.Since(l.written) < calmTime
+	isVouchedFor := d.Picks && l.isHeld() // it has just said so with its lease, and nobody else can count its events
 	switch {
 	case d.State == checkpoints.Starting && l.Checkpoint == nil: // it may be a feed, whose generations have the checkpoints
 		return s
-	case d.Picks && isCaughtUp, isCalm && isCaughtUp:
+	case isVouchedFor && isCaughtUp, isCalm && isCaughtUp:
 		s.Lag = new(int64)
 		return s
 	case isCaughtUp:
 		s.progressed = l.written
 	}
-	q := backlog.Query{Stream: d.Stream, From: l.Position(), Where: d.Filter.Where()}
-	if d.Stream == eventstore.AllStreams {
-		q.Keep = func(e *eventstore.Event) bool {
-			return !checkpoints.IsBookkeeping(e) && e.Stream != d.Failures
-		}
-	}
+	q := d.Waiting(l.Position())
 	b, err := k.count(ctx, q)
 	if err == nil && b.Events == 0 && b.IsLowerBound && l.isReport() {
 		// An idle listener does not report the events that it leaves out, so those that wait can be far from its position.
@@ -239,70 +240,15 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 			s.progressed = time.Now()
 		}
 	}
-	if err != nil {
+	mayBeLeftOut := d.Picks && isCaughtUp && b.Events > 0
+	switch {
+	case err != nil:
 		k.noteUnknown("The lag", &s.Item, err)
-	} else {
+	case mayBeLeftOut && time.Since(b.Oldest) < calmTime: // the report that passes them is not due yet
+		s.Lag = new(int64)
+	case mayBeLeftOut && !d.ReportsLeftOut: // an earlier release stays silent about them, whether it is alive or dead
+	default:
 		s.addBacklog(&b)
 	}
 	return s
-}
-
-func judgeListener(item *Item, l *stored, p pace) {
-	d := l.Listener
-	if d == nil {
-		d = &checkpoints.Listener{}
-	}
-	who := fmt.Sprintf("It is running as %.100q", l.Owner)
-	trouble, advice := "", "look for a handler that hangs"
-	if !l.isHeld() {
-		who, advice = fmt.Sprintf("It was last seen %s ago", Age(time.Since(l.written))), "make sure that it is running, and "+advice
-	}
-	switch {
-	case d.State == checkpoints.Paused:
-		trouble, advice = "it is paused", "resume it"
-	case d.Problem != "":
-		trouble, advice = fmt.Sprintf("it reports that %.100s", d.Problem), "check its log"
-	}
-	switch {
-	case l.isStopped():
-		judgeStopped(item, l)
-	case item.Lag == nil:
-		item.set(Unknown, false, "%s, but its progress is unknown.", who)
-	case trouble == "":
-		item.setPace(p, fmt.Sprintf("%s, but is making no progress; %s.", who, advice))
-	default:
-		item.setPace(p, fmt.Sprintf("%s, but %s; %s.", who, trouble, advice))
-		if item.Verdict == OK {
-			item.Detail = fmt.Sprintf("No event has been waiting long, but %s.", trouble)
-		}
-	}
-}
-
-// addProgress adds how far a listener has got, unless only the last moments of its stream are missing.
-func addProgress(item *Item, d *checkpoints.Listener) {
-	isNearEnd := d.Progress >= 0.99 && d.Remaining == 0
-	if d.Progress == 0 || isNearEnd || !item.mayWait() {
-		return
-	}
-	item.Progress = d.Progress
-	item.Detail = strings.TrimSpace(fmt.Sprintf("%s It has handled %d%% of its stream.", item.Detail, int(d.Progress*100)))
-	if d.Remaining > 0 && d.Stuck == "" && item.Verdict != Stalled && item.Verdict != Stopped {
-		item.RemainingSeconds = d.Remaining
-		item.Detail += fmt.Sprintf(" The rest will take about %s.", Age(time.Duration(d.Remaining)*time.Second))
-	}
-}
-
-func judgeStopped(item *Item, l *stored) {
-	what := fmt.Sprintf("It exited %s ago", Age(time.Since(l.written)))
-	if l.Lease != uuid.Nil {
-		what = fmt.Sprintf("Its instance %.100q was last seen %s ago", l.Owner, Age(time.Since(l.written)))
-	}
-	switch {
-	case l.Listener != nil && l.Listener.State == checkpoints.Failed: // also with a checkpoint beyond the end, where nothing waits
-		item.set(Stopped, true, "%s with an error; check its log, fix the cause, and restart it.", what)
-	case item.mayWait():
-		item.set(Stopped, true, "%s; start it, or delete the stream %q if it is no longer needed.", what, l.stream)
-	default:
-		item.set(Stopped, false, "%s, but no events are waiting yet.", what)
-	}
 }
