@@ -37,8 +37,7 @@ func (e *external) await(ctx context.Context, n Network) error {
 			return fmt.Errorf("%s: cannot connect: %w", e, last)
 		}
 		if pause.For(waiting, probeInterval) != nil {
-			return fmt.Errorf("%s: cannot connect, and tests wait only for the first %.0f seconds; check that the server runs: %w",
-				e, startTime.Seconds(), last)
+			return e.giveUp(last)
 		}
 		err := e.probe(waiting, n)
 		if err == nil || waiting.Err() == nil { // an interrupted attempt does not tell the cause
@@ -46,6 +45,14 @@ func (e *external) await(ctx context.Context, n Network) error {
 		}
 	}
 	return nil
+}
+
+func (e *external) giveUp(last error) error {
+	advice := "check that the server runs"
+	if errors.Is(last, eventstore.ErrNotAuthenticated) {
+		advice = "check the user and the password"
+	}
+	return fmt.Errorf("%s: cannot connect, and tests wait only for the first %.0f seconds; %s: %w", e, startTime.Seconds(), advice, last)
 }
 
 // probe makes one connection, without the proxy, and one request. Through the proxy, a missing server would look like

@@ -20,7 +20,8 @@ import (
 //
 // The connection string names a single node and starts with kurrentdb://, esdb://, tcp:// or tls://. It overrides
 // GOEVENTSTORE_TEST_TCP, also if it is empty. [Run] waits up to a minute for a server that is starting. Faults work as
-// with the embedded server, and affect only the clients of this test.
+// with the embedded server, and affect only the clients of this test. Of a cluster, name the leader: a follower redirects
+// the clients to an address without the proxy, where no fault reaches them.
 //
 // [Dev], [Projections] and [NoAuth] configure only the embedded server, so start yours with the same settings.
 // [Clock], [ForceEmbedded], [IDs], [InMemory], [WithServer] and [Cluster] need the embedded server, and fail the test.
@@ -30,6 +31,7 @@ import (
 //
 // The server keeps the events of all tests. docs/how-to/test-in-docker.md shows how to keep tests apart.
 func External(connectionString string) Option {
+	connectionString = strings.TrimSpace(connectionString)
 	return option(func(c *config) { c.external = &connectionString })
 }
 
@@ -47,7 +49,7 @@ func (e *external) String() string { return e.source + "=" + e.shown }
 // chooseServer returns the external server of a test, or nil for the embedded one.
 func (cfg *config) chooseServer(tb testing.TB) (*external, error) {
 	tb.Helper()
-	named := testenv.TCP.Get()
+	named := strings.TrimSpace(testenv.TCP.Get())
 	if cfg.external != nil {
 		if named != *cfg.external {
 			logIgnored(tb, "External")
@@ -96,7 +98,7 @@ func (cfg *config) serverOfOption() (*external, error) {
 	if cfg.useTLS && strings.HasPrefix(e.http, "http://") {
 		return nil, fmt.Errorf("%s: the option TLS cannot add TLS to gRPC; remove it, or name a server with TLS", e)
 	}
-	named := testenv.TCP.Get()
+	named := strings.TrimSpace(testenv.TCP.Get())
 	isOfThisServer := named == "" || named == *cfg.external
 	if e.http == "" && isOfThisServer {
 		e.http = httpOfEnvironment()
@@ -104,7 +106,7 @@ func (cfg *config) serverOfOption() (*external, error) {
 	return e, nil
 }
 
-func httpOfEnvironment() string { return strings.TrimSuffix(testenv.HTTP.Get(), "/") }
+func httpOfEnvironment() string { return strings.TrimSuffix(strings.TrimSpace(testenv.HTTP.Get()), "/") }
 
 // parseExternal checks a connection string and loads its certificates. Its errors contain no password.
 func parseExternal(source, text string) (*external, error) {

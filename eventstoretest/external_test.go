@@ -63,7 +63,7 @@ func TestRunSaysWhenItIgnoresTheEnvironment(t *testing.T) {
 	}{
 		{eventstoretest.Dev(), true, "Dev"},
 		{eventstoretest.IDs(1), true, "IDs"},
-		{eventstoretest.External(""), true, "External"},
+		{eventstoretest.External("\r\n"), true, "External"},
 		{eventstoretest.External(other), false, "External"},
 		{eventstoretest.External(named), false, ""},
 		{eventstoretest.Projections(), false, ""},
@@ -141,7 +141,7 @@ func TestTheHTTPAddressOfAnotherServerIsNotUsed(t *testing.T) {
 	require.Equal(t, overGRPC.HTTPURL(), eventstoretest.Run(t, eventstoretest.External(overGRPC.DirectURL())).HTTPURL())
 
 	t.Setenv(environment, "")
-	t.Setenv(string(testenv.HTTP), overTCP.HTTPURL())
+	t.Setenv(string(testenv.HTTP), overTCP.HTTPURL()+"\r\n")
 	require.Equal(t, overTCP.HTTPURL(), eventstoretest.Run(t, eventstoretest.External(overTCP.URL())).HTTPURL())
 }
 
@@ -284,6 +284,7 @@ func TestAccessDeniedIsAnAnswerAndAWrongPasswordIsNot(t *testing.T) {
 
 				text := failure(t, c.options(t, url.UserPassword("admin", "secret"))...)
 				require.Contains(t, text, eventstore.ErrNotAuthenticated.Error())
+				require.Contains(t, text, "check the user and the password")
 				require.NotContains(t, text, "secret")
 			})
 		})
