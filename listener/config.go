@@ -81,7 +81,7 @@ type Config struct {
 	// 100 ms, doubling up to 30 s.
 	Backoff func() backoff.BackOff
 	// OnCaughtUp is called once all stored events have been handled, and again whenever the listener catches up after
-	// falling behind or reconnecting.
+	// falling behind or reconnecting. A panic in it or in OnNotice is not recovered.
 	OnCaughtUp func(ctx context.Context)
 	// OnNotice is called with the subscription's notices, each after all events before it have been handled.
 	OnNotice func(subscription.Notice)
@@ -106,7 +106,7 @@ type Config struct {
 	// Default: none.
 	Partitions int
 	// Key returns the ordering key of an event, for Parallel, Partitions and [RetryThenHold]. It must be safe for concurrent use.
-	// If it panics, the listener cannot pass the event.
+	// If it panics, the listener cannot pass the event, and with Partitions that ends Run.
 	//
 	// While there are partitions or held events, the keys must not change. Run refuses a Key that is added or removed then, but
 	// cannot see that one function has replaced another. Default: the event's stream, or for a link the stream of its target.

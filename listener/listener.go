@@ -175,8 +175,12 @@ func (l *Listener) Run(ctx context.Context) (err error) {
 		logEnd(l.cfg.Logger, err)
 		l.end(err)
 	}()
+	err = errPanicked // unless Run returns
 	return timing.WhileOpen(ctx, l.cfg.Client, l.run)
 }
+
+// errPanicked keeps the last report and the log from calling a crash a clean exit.
+var errPanicked = errors.New("a panic has ended Run, for example in OnCaughtUp or OnNotice")
 
 func (l *Listener) run(ctx context.Context) error {
 	release, err := claimName(l.cfg)

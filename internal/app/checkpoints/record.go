@@ -68,8 +68,12 @@ const (
 	Waiting  = "waiting" // the instance has lost or released its lease. Only in a report
 )
 
-// EventsHeld is the Listener.Problem of a listener that holds the events of some keys, and handles the others.
-const EventsHeld = "events are held"
+// The values of Listener.Problem that a monitor treats specially.
+const (
+	EventsHeld   = "events are held" // those of some keys; the listener handles the others
+	HandlerHangs = "the handler hangs"
+	StoreHangs   = "the store hangs"
+)
 
 // IsInactive reports whether the instance had stopped working when it wrote the record.
 func (l *Listener) IsInactive() bool {

@@ -230,6 +230,7 @@ func (r *reporter) replaceLast(ctx context.Context, stream string, seen *observa
 	isFirst := err != nil || e.Original().Decode(&last) != nil || last.Listener == nil
 	isOwn := last.Owner == r.cfg.Owner
 	switch {
+	case isFirst && seen.State == checkpoints.Failed: // a listener that fails at its first start would not be shown at all
 	case seen.isStandby && !isOwn:
 		return nil
 	case hasChanged, isFirst:

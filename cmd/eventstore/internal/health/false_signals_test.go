@@ -259,6 +259,39 @@ func TestEachCallThatHangsIsBlamedOnTheRightSide(t *testing.T) {
 	})
 }
 
+func TestAListenerThatHangsIsStalledDespiteRecentProgress(t *testing.T) {
+	inBubble(t, incidents.Options{Server: withoutProjections}, func(t *testing.T, s *incidents.Scene) {
+		s.Append("s", 1)
+		time.Sleep(70 * time.Second)
+		for name, problem := range map[string]string{"store": "the store hangs", "handler": "the handler hangs", "fails": "the handler fails"} {
+			s.Report(name, incidents.Object{"stream": "s", "problem": problem, "advancedAt": time.Now()})
+		}
+		r := check(t, new(health.Checker), s)
+		require.Equal(t, map[string]string{"store": "stalled!", "handler": "stalled!", "fails": "behind"}, verdicts(r, health.Listener))
+		require.Contains(t, itemOf(t, r, "fails").Detail, "it reports that the handler fails")
+	})
+}
+
+func TestACrashIsNoCleanExit(t *testing.T) {
+	inBubble(t, incidents.Options{Server: withoutProjections}, func(t *testing.T, s *incidents.Scene) {
+		panics, fails := reporting("panics", "s"), reporting("fails at once", "s")
+		panics.OnCaughtUp = func(context.Context) { panic("boom") }
+		l, err := listener.New(s.Client, panics, handling(0))
+		require.NoError(t, err)
+		require.Panics(t, func() { _ = l.Run(t.Context()) })
+
+		fails.Store = listener.StreamStore(s.Client, "db-")
+		fails.OnInit = func(context.Context) error { return errors.New("no such table") }
+		l, err = listener.New(s.Client, fails, handling(0))
+		require.NoError(t, err)
+		require.Error(t, l.Run(t.Context()))
+
+		r := check(t, new(health.Checker), s)
+		require.Equal(t, map[string]string{"panics": "stopped!", "fails at once": "stopped!"}, verdicts(r, health.Listener))
+		require.Contains(t, itemOf(t, r, "panics").Detail, "with an error")
+	})
+}
+
 func TestASplitIsNotRecordedAsAFailure(t *testing.T) {
 	inBubble(t, incidents.Options{Server: withoutProjections}, func(t *testing.T, s *incidents.Scene) {
 		s.Listen(listener.Config{Name: "l", Stream: "s", Partitions: 2}, nil)

@@ -32,6 +32,10 @@ func judgeListener(item *Item, l *stored, p pace) {
 	if !l.isHeld() && !hasJustExplained {
 		advice = checkAlive + ", and " + advice
 	}
+	isHanging := d.Problem == checkpoints.HandlerHangs || d.Problem == checkpoints.StoreHangs
+	if p == catchesUp && isHanging { // the progress was reported late, or is that of another partition
+		p = stalls
+	}
 	switch {
 	case l.isStopped():
 		judgeStopped(item, l)
@@ -41,8 +45,10 @@ func judgeListener(item *Item, l *stored, p pace) {
 		item.set(Unknown, false, "%s, but its progress is unknown; %s.", who, checkAlive)
 	case p == keepsUp && trouble != "":
 		item.set(OK, false, "No event has been waiting long, but %s.", trouble)
+	case p == catchesUp && trouble != "":
+		item.setBehind(fmt.Sprintf("It has made progress recently, but %s; %s.", trouble, advice))
 	case p == catchesUp && d.Remaining == 0:
-		item.setBehind("It makes progress, but may not be catching up; if the oldest waiting event gets older, speed up its handler.")
+		item.setBehind("It has made progress recently, but may not be catching up; if the oldest waiting event gets older, speed up its handler.")
 	default:
 		item.setPace(p, fmt.Sprintf("%s, but %s; %s.", who, cmp.Or(trouble, "is making no progress"), advice))
 	}

@@ -36,7 +36,7 @@ func TestTheSignalsOfAListener(t *testing.T) {
 		late      = "@order-1, is 1m"
 		holds     = `It holds the events of keys on which its handler fails; deploy a fix, and it will handle them\.`
 		catchesUp = `It is catching up on older events; [^.]*\.`
-		losing    = `It makes progress, but may not be catching up; [^.]*speed up its handler\.`
+		losing    = `It has made progress recently, but may not be catching up; [^.]*speed up its handler\.`
 		done      = ` It has handled \d+% of its stream\.`
 		rest      = ` The rest will take about \d+[sm]\.`
 		mayBeDone = "(" + done + ")?"
