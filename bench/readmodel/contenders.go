@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 const (
@@ -27,6 +28,11 @@ const (
 	batchCopy    = "txbatch-copy"
 	unqueued     = "sqlstore"
 
+	saving             = "save-pgx"
+	savingWithSQL      = "save-sql"
+	savingFewer        = "save-pgx-tenth"
+	savingFewerWithSQL = "save-sql-tenth"
+
 	queuedInParts      = "parts-queue"
 	reading            = "select"
 	readingInParts     = "parts-select"
@@ -36,17 +42,26 @@ const (
 // setups has what differs from one process that gets all events and has no partitions.
 var setups = map[string]struct {
 	partitions, moreProcesses int
-	share                     int // it gets so many times fewer events, because it needs round trips for each
+	share                     int // it gets so many times fewer events
 	reads                     bool
+	saves                     bool // it loads, changes and saves the rows of a batch
+	usesSQL                   bool
 }{
-	unqueued:           {share: 50},
+	unqueued:           {share: 50, usesSQL: true},
+	saving:             {saves: true},
+	savingWithSQL:      {saves: true, usesSQL: true},
+	savingFewer:        {share: 10, saves: true},
+	savingFewerWithSQL: {share: 10, saves: true, usesSQL: true},
 	queuedInParts:      {partitions: 8},
 	reading:            {share: 50, reads: true},
 	readingInParts:     {partitions: 8, share: 5, reads: true},
 	readingInProcesses: {partitions: 8, moreProcesses: 2, share: 5, reads: true},
 }
 
-var contenders = []string{handLoop, officialLoop, queued, handCopy, batchCopy, unqueued, queuedInParts, reading, readingInParts, readingInProcesses}
+var contenders = []string{
+	handLoop, officialLoop, queued, handCopy, batchCopy, unqueued, saving, savingWithSQL, savingFewer, savingFewerWithSQL,
+	queuedInParts, reading, readingInParts, readingInProcesses,
+}
 
 var warnings = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 
@@ -100,8 +115,8 @@ func newListener(ctx context.Context, client *eventstore.Client, t orders.Task, 
 	if cfg.Where.IsZero() {
 		cfg.Where = eventstore.StreamPrefix(orders.Prefix)
 	}
-	if t.Contender == unqueued {
-		return newSQLListener(ctx, client, t.Database, cfg)
+	if setups[t.Contender].usesSQL {
+		return newSQLListener(ctx, client, t, cfg)
 	}
 	cfg.Partitions = setups[t.Contender].partitions
 	if cfg.Partitions > 0 {
@@ -121,6 +136,8 @@ func newListener(ctx context.Context, client *eventstore.Client, t orders.Task, 
 	switch {
 	case t.Contender == batchCopy:
 		l, err = listener.NewTxBatch(client, cfg, store, copyEvents)
+	case setups[t.Contender].saves:
+		l, err = listener.NewTxBatch(client, cfg, store, typed.TxBatchHandler(orderEvents, loadAndSave))
 	case setups[t.Contender].reads:
 		l, err = listener.NewTx(client, cfg, store, selectAndExec)
 	default:
@@ -129,8 +146,8 @@ func newListener(ctx context.Context, client *eventstore.Client, t orders.Task, 
 	return l, pool.Close, err
 }
 
-func newSQLListener(ctx context.Context, client *eventstore.Client, source string, cfg listener.Config) (*listener.Listener, func(), error) {
-	db, err := sql.Open("pgx", source)
+func newSQLListener(ctx context.Context, client *eventstore.Client, t orders.Task, cfg listener.Config) (*listener.Listener, func(), error) {
+	db, err := sql.Open("pgx", t.Database)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -141,7 +158,12 @@ func newSQLListener(ctx context.Context, client *eventstore.Client, source strin
 	if err != nil {
 		return nil, nil, err
 	}
-	l, err := listener.NewTx(client, cfg, store, execEvent)
+	var l *listener.Listener
+	if setups[t.Contender].saves {
+		l, err = listener.NewTxBatch(client, cfg, store, typed.TxBatchHandler(orderEvents, loadAndSaveWithSQL))
+	} else {
+		l, err = listener.NewTx(client, cfg, store, execEvent)
+	}
 	return l, func() { _ = db.Close() }, err
 }
 

@@ -88,8 +88,9 @@ func (d *database) describe(ctx context.Context) (string, error) {
 
 // reset creates empty tables. Its CHECKPOINT keeps a run from paying for the writes of earlier ones.
 func (d *database) reset(ctx context.Context) error {
-	_, err := d.admin.Exec(ctx, `DROP TABLE IF EXISTS orders, history, positions, checkpoints;
+	_, err := d.admin.Exec(ctx, `DROP TABLE IF EXISTS orders, documents, history, positions, checkpoints;
 		CREATE TABLE orders (id text PRIMARY KEY, customer text NOT NULL, cents bigint NOT NULL, carrier text, parcels int NOT NULL DEFAULT 0);
+		CREATE TABLE documents (id text PRIMARY KEY, data jsonb NOT NULL);
 		CREATE TABLE history (id text NOT NULL, type text NOT NULL, customer text NOT NULL, cents bigint NOT NULL, carrier text NOT NULL);
 		CREATE TABLE positions (commit_position bigint, prepare_position bigint);
 		INSERT INTO positions VALUES (NULL, NULL)`)
@@ -104,6 +105,9 @@ func (d *database) reset(ctx context.Context) error {
 func (d *database) check(ctx context.Context, contender string, count int) error {
 	got := `SELECT id, customer, cents, carrier, parcels FROM orders`
 	want := `SELECT n::text, 'customer ' || n, 1000 + n + 250, 'post', 1 FROM generate_series(1, $1) n`
+	if setups[contender].saves {
+		got = `SELECT id, o.* FROM documents, jsonb_to_record(data) o (customer text, cents bigint, carrier text, parcels int)`
+	}
 	if contender == handCopy || contender == batchCopy {
 		got = `SELECT * FROM history`
 		want = fmt.Sprintf(`SELECT n::text, e.* FROM generate_series(1, $1) n,

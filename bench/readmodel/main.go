@@ -96,6 +96,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 			return err
 		}
 		reportRates(w, cases, results)
+		reportBatchTrips(w, results)
 	}
 	if len(liveCases) > 0 {
 		_, _ = fmt.Fprintln(w, "\ncase\tidle before\tround trips\trange\ttarget")

@@ -31,7 +31,7 @@ func TestEveryCase(t *testing.T) {
 	require.NoError(t, run(t.Context(), []string{"-events", "2100", "-rounds", "1", "-profile", profiles}, &out, io.Discard))
 	require.Contains(t, out.String(), "fsync on, synchronous_commit on")
 	for _, c := range (options{}).choose(networks, contenders) {
-		require.Regexp(t, `\n`+c.String()+` +(2100|420|42) +\d+ `, out.String())
+		require.Regexp(t, `\n`+c.String()+` +(2100|420|210|42) +\d+ `, out.String())
 		require.FileExists(t, filepath.Join(profiles, c.network+"-"+c.contender+"-0.prof"))
 	}
 	for _, network := range networks {
@@ -39,6 +39,7 @@ func TestEveryCase(t *testing.T) {
 			require.Regexp(t, `\n`+network+"/"+c.contender+` +`+c.base+` +\d+\.\d\d `, out.String())
 		}
 	}
+	require.Regexp(t, `1000 events.*(\n1ms/save-\w+ +[1-9].*){2}`, out.String())
 	require.Regexp(t, `(\nlive/\w+ +\S+ +[1-9].*){4}`, out.String())
 	require.Regexp(t, `(\nverify/\S+ +70 +[1-9].*){2}`, out.String())
 }

@@ -23,6 +23,12 @@ type benchCase struct{ network, contender string }
 
 func (c benchCase) String() string { return c.network + "/" + c.contender }
 
+// measurement is the result of one run.
+type measurement struct {
+	contend.Result
+	roundTrips int64 // including those that connect; 0 on loopback, where no proxy counts them
+}
+
 // arena runs contenders, each in a new process.
 type arena struct {
 	db       *database
@@ -31,7 +37,7 @@ type arena struct {
 }
 
 // measure returns the result of each case in each round.
-func measure(ctx context.Context, db *database, cases []benchCase, o options, progress io.Writer) (_ map[benchCase][]contend.Result, err error) {
+func measure(ctx context.Context, db *database, cases []benchCase, o options, progress io.Writer) (_ map[benchCase][]measurement, err error) {
 	dir, err := os.MkdirTemp("", "bench")
 	if err != nil {
 		return nil, err
@@ -54,7 +60,7 @@ func measure(ctx context.Context, db *database, cases []benchCase, o options, pr
 		}
 		defer func() { err = errors.Join(err, a.logs[share].stop()) }() //nolint:contextcheck // also after ctx has ended
 	}
-	results := map[benchCase][]contend.Result{}
+	results := map[benchCase][]measurement{}
 	for round := range o.rounds {
 		_, _ = fmt.Fprintf(progress, "round %d of %d\n", round+1, o.rounds)
 		for i := range cases {
@@ -75,13 +81,15 @@ func measure(ctx context.Context, db *database, cases []benchCase, o options, pr
 
 // run builds the read model from the start. It then starts the contender again, which changes no row if the first
 // process has saved its checkpoint.
-func (a *arena) run(ctx context.Context, c benchCase, profile string) (contend.Result, error) {
+func (a *arena) run(ctx context.Context, c benchCase, profile string) (measurement, error) {
 	log := a.logs[setups[c.contender].share]
 	if err := a.db.reset(ctx); err != nil {
-		return contend.Result{}, err
+		return measurement{}, err
 	}
 	task := orders.Task{Contender: c.contender, Server: log.target, Database: a.db.sources[c.network], Profile: profile}
-	result, err := a.startAll(ctx, task)
+	before := a.db.proxy.roundTrips.Load()
+	sum, err := a.startAll(ctx, task)
+	result := measurement{sum, a.db.proxy.roundTrips.Load() - before}
 	if err != nil {
 		return result, err
 	}

@@ -6,8 +6,6 @@ import (
 	"io"
 	"slices"
 	"strconv"
-
-	"github.com/goeventstore/eventstore/bench/contend"
 )
 
 // comparisons has the lowest ratio of rates that a contender should reach.
@@ -18,19 +16,26 @@ var comparisons = []struct {
 	{queued, handLoop, 1.1},
 	{queued, officialLoop, 1.5},
 	{batchCopy, handCopy, 0.95},
+	{saving, queued, 0.7},
+	{savingWithSQL, queued, 0.7},
+	{saving, savingFewer, 0.5},
+	{savingWithSQL, savingFewerWithSQL, 0.5},
 	{queuedInParts, queued, 0.8},
 	{readingInParts, reading, 6},
 	{readingInProcesses, reading, 6},
 }
+
+// mostTripsPerThousand is the target for the round trips that loading and saving needs for 1,000 events.
+const mostTripsPerThousand = 10
 
 // mostRoundTrips has the targets for one live event.
 var mostRoundTrips = map[string]int64{queued: 2, unqueued: 5}
 
 func median[T cmp.Ordered](values []T) T { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
-func rate(r contend.Result) float64 { return float64(r.Ops) / r.Elapsed.Seconds() }
+func rate(r measurement) float64 { return float64(r.Ops) / r.Elapsed.Seconds() }
 
-func each(rounds []contend.Result, figure func(contend.Result) float64) (figures []float64) {
+func each(rounds []measurement, figure func(measurement) float64) (figures []float64) {
 	for _, r := range rounds {
 		figures = append(figures, figure(r))
 	}
@@ -50,11 +55,11 @@ func verdict(isMet bool) string {
 	return "MISSED"
 }
 
-func reportRates(w io.Writer, cases []benchCase, results map[benchCase][]contend.Result) {
+func reportRates(w io.Writer, cases []benchCase, results map[benchCase][]measurement) {
 	_, _ = fmt.Fprintln(w, "\ncase\tevents\tevents/s\trange\tCPU us/event\tallocs/event")
 	for _, c := range cases {
-		cpu := each(results[c], func(r contend.Result) float64 { return r.Cost.CPU.Seconds() * 1e6 / float64(r.Ops) })
-		allocs := each(results[c], func(r contend.Result) float64 { return float64(r.Cost.Allocs) / float64(r.Ops) })
+		cpu := each(results[c], func(r measurement) float64 { return r.Cost.CPU.Seconds() * 1e6 / float64(r.Ops) })
+		allocs := each(results[c], func(r measurement) float64 { return float64(r.Cost.Allocs) / float64(r.Ops) })
 		_, _ = fmt.Fprintf(w, "%v\t%d\t%s\t%.2f\t%.1f\n", c, results[c][0].Ops, medianAndRange(each(results[c], rate), 0), median(cpu), median(allocs))
 	}
 	_, _ = fmt.Fprintln(w, "\ncase\tcompared with\tratio\trange\ttarget")
@@ -74,6 +79,20 @@ func reportRates(w io.Writer, cases []benchCase, results map[benchCase][]contend
 			}
 			_, _ = fmt.Fprintf(w, "%v\t%s\t%s\t%s\n", ours, c.base, medianAndRange(ratios, 2), target)
 		}
+	}
+}
+
+// reportBatchTrips prints the round trips of the contenders that load and save.
+func reportBatchTrips(w io.Writer, results map[benchCase][]measurement) {
+	heading := "\ncase\tround trips/1000 events\trange\ttarget\n"
+	for _, c := range []benchCase{{delayed, saving}, {delayed, savingWithSQL}} {
+		trips := each(results[c], func(r measurement) float64 { return float64(r.roundTrips) * 1000 / float64(r.Ops) })
+		if len(trips) == 0 {
+			continue
+		}
+		isMet := median(trips) <= mostTripsPerThousand
+		_, _ = fmt.Fprintf(w, "%s%v\t%s\t%d %s\n", heading, c, medianAndRange(trips, 1), mostTripsPerThousand, verdict(isMet))
+		heading = ""
 	}
 }
 
