@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
@@ -22,18 +23,26 @@ import (
 func writesFor(batch []eventstore.ResolvedEvent) ([]mongo.WriteModel, error) {
 	var writes []mongo.WriteModel
 	for _, e := range batch {
+		if e.Event.Type != "Deposited" {
+			continue
+		}
 		var data struct{ Amount int64 }
 		err := e.Event.Decode(&data)
 		if err != nil {
 			return nil, err
 		}
 		id, n := e.StreamKey(), e.Event.Number
+		// Encode now, because the handler could not tell such an error of BulkWrite from an outage.
+		update, err := bson.Marshal(bson.M{"$set": bson.M{"version": n}, "$inc": bson.M{"balance": data.Amount}})
+		if err != nil {
+			return nil, err
+		}
 		create := mongo.NewUpdateOneModel().SetUpsert(true).
 			SetFilter(bson.M{"_id": id}).
 			SetUpdate(bson.M{"$setOnInsert": bson.M{"balance": 0}})
 		change := mongo.NewUpdateOneModel().
 			SetFilter(bson.M{"_id": id, "version": bson.M{"$not": bson.M{"$gte": n}}}). // the guard
-			SetUpdate(bson.M{"$set": bson.M{"version": n}, "$inc": bson.M{"balance": data.Amount}})
+			SetUpdate(bson.Raw(update))
 		writes = append(writes, create, change)
 	}
 	return writes, nil
@@ -56,17 +65,21 @@ type collection interface {
 func newListener(client *eventstore.Client, accounts collection, cfg listener.Config) (*listener.Listener, error) {
 	return listener.NewBatch(client, cfg, func(ctx context.Context, batch []eventstore.ResolvedEvent) error {
 		writes, err := writesFor(batch)
-		if err != nil {
+		if err != nil || len(writes) == 0 { // BulkWrite fails without writes
 			return err
 		}
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		_, err = accounts.BulkWrite(ctx, writes, options.BulkWrite().SetOrdered(true))
 		var bulk mongo.BulkWriteException
-		isRefused := errors.As(err, &bulk) && len(bulk.WriteErrors) > 0
-		if err != nil && !isRefused { // an outage, which is not the event's fault
+		if errors.As(err, &bulk) && len(bulk.WriteErrors) > 0 {
+			// The message can quote personal data, and the listener stores the error in the event store.
+			slog.ErrorContext(ctx, "MongoDB has refused a write", "err", err)
+			return fmt.Errorf("MongoDB has refused a write with the code %d", bulk.WriteErrors[0].Code)
+		}
+		if err != nil { // an outage, which is not the event's fault
 			return fmt.Errorf("%w: %w", listener.ErrStoreUnavailable, err)
 		}
-		return err
+		return nil
 	})
 }

@@ -3,15 +3,19 @@
 package mongodb
 
 import (
+	"context"
 	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/listenertest"
 )
 
 // What the manual says about the guard, and about the cases that it does not cover.
@@ -39,6 +43,41 @@ func TestTheGuard(t *testing.T) {
 		}
 		require.NoError(t, instances.Wait())
 		require.NoError(t, f.check())
+	})
+
+	t.Run("the handler passes listenertest, also with an event that it ignores", func(t *testing.T) {
+		f := newFixture(t, set)
+		f.deposit("7", 1, 20)
+		_, err := f.client.AppendOne(t.Context(), "account-8", eventstore.NoStream, eventstore.JSONEvent("Renamed", "ann"))
+		require.NoError(t, err)
+		f.deposit("9", 300)
+		require.NoError(t, listenertest.Check(t.Context(), listenertest.Model{
+			New: func() (*listener.Listener, error) { return newListener(f.client, f.accounts, f.cfg) },
+			Empty: func(ctx context.Context) error {
+				_, err := f.accounts.DeleteMany(ctx, bson.M{})
+				return err
+			},
+			Dump: func(context.Context) ([]string, error) { return []string{fmt.Sprint(f.documents())}, nil }, //nolint:contextcheck // it has the test's
+		}))
+	})
+
+	t.Run("the stored error of a refused write quotes no value", func(t *testing.T) {
+		f := newFixture(t, set)
+		unique := mongo.IndexModel{Keys: bson.M{"balance": 1}, Options: options.Index().SetUnique(true)}
+		_, err := f.accounts.Indexes().CreateOne(t.Context(), unique)
+		require.NoError(t, err)
+		f.cfg.OnFailure = listener.RetryThenSkip(1)
+		f.deposit("7", 987654321)
+		f.deposit("8", 987654321)
+		f.catchUp()
+		var stored []string
+		for failure, err := range listener.Failures(t.Context(), f.client, listener.SkippedStream(f.cfg.Name)) {
+			require.NoError(t, err)
+			stored = append(stored, failure.Error)
+		}
+		require.Len(t, stored, 1)
+		require.Contains(t, stored[0], "the code 11000")
+		require.NotContains(t, stored[0], "987654321")
 	})
 
 	t.Run("a document without a version takes the next event", func(t *testing.T) {
@@ -78,9 +117,9 @@ func TestTheGuard(t *testing.T) {
 		f := newFixture(t, set)
 		f.cfg.Where = f.cfg.Where.Or("bonus")
 		f.deposit("7", 1)
-		_, err := f.client.AppendOne(t.Context(), "bonus-7", eventstore.NoStream, eventstore.JSONEvent("Granted", map[string]int{"amount": 20}))
+		_, err := f.client.AppendOne(t.Context(), "bonus-7", eventstore.NoStream, eventstore.JSONEvent("Deposited", map[string]int{"amount": 20}))
 		require.NoError(t, err)
-		_, err = f.client.AppendOne(t.Context(), "bonus-7", eventstore.Any, eventstore.JSONEvent("Granted", map[string]int{"amount": 300}))
+		_, err = f.client.AppendOne(t.Context(), "bonus-7", eventstore.Any, eventstore.JSONEvent("Deposited", map[string]int{"amount": 300}))
 		require.NoError(t, err)
 		f.catchUp()
 		require.Equal(t, account{"7", 1, 301}, f.documents()["7"])

@@ -18,13 +18,14 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/testkit/manual"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/server"
 )
 
 const (
-	adoptPage = "adopt.md"
+	adoptPage = "how-to/adopt.md"
 	adopter   = "billing" // the role and the user of the page
 	poison    = "poison"  // the type of the events on which the first release fails
 )
@@ -58,7 +59,7 @@ func TestTheTableOfThePageIsThatOfCreateTable(t *testing.T) {
 	require.NoError(t, pgxstore.CreateTable(t.Context(), pool, "checkpoints"))
 	want := describe()
 	require.Contains(t, want, "PRIMARY KEY (name)")
-	_, err := pool.Exec(t.Context(), "DROP TABLE checkpoints;"+codeOf(t, adoptPage, "CREATE TABLE"))
+	_, err := pool.Exec(t.Context(), "DROP TABLE checkpoints;"+manual.Code(t, adoptPage, "CREATE TABLE"))
 	require.NoError(t, err)
 	require.Equal(t, want, describe())
 }
@@ -131,7 +132,7 @@ func newAdoption(t *testing.T, s setting) *adoption {
 	a.exec(`REVOKE ALL ON SCHEMA public FROM PUBLIC;
 		CREATE TABLE balances (account text PRIMARY KEY, changes int NOT NULL);
 		INSERT INTO balances VALUES ('1', 2), ('2', 1)`)
-	a.exec(codeOf(t, adoptPage, "CREATE TABLE"))
+	a.exec(manual.Code(t, adoptPage, "CREATE TABLE"))
 
 	a.server = startDialect(t, s.dialect)
 	a.root = connectTo(t, targetOf(a.server, s.dialect), asAdmin)

@@ -32,6 +32,7 @@ type replica struct {
 	Target, Source string
 	Version        version
 	LeaseTTL       time.Duration
+	PodName        string   // if set, it reclaims its lease
 	IsAlwaysReady  bool     // the planted bug
 	Removal        []string // if set, the process executes these lines of the page instead, and waits to be killed
 }
@@ -131,11 +132,17 @@ func (r replica) newListener(ctx context.Context, client *eventstore.Client, poo
 	if err != nil {
 		return nil, err
 	}
-	return listener.NewTx(client, listener.Config{
+	cfg := listener.Config{
 		Name: r.Version.name(), Stream: eventstore.AllStreams, Where: eventstore.Category("room"),
 		OnFailure: listener.RetryThenHold(1), Report: true,
 		Owner: strconv.Itoa(os.Getpid()), LeaseTTL: r.LeaseTTL, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
-	}, store, r.handle)
+	}
+	if r.PodName != "" {
+		_ = os.Setenv("POD_NAME", r.PodName)
+		cfg.Owner = os.Getenv("POD_NAME")
+		cfg.ReclaimLease = cfg.Owner != ""
+	}
+	return listener.NewTx(client, cfg, store, r.handle)
 }
 
 // newHandler serves the probes and the totals. The parameter timeout shortens the time that a request may take.

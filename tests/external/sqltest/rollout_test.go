@@ -3,8 +3,6 @@ package sqltest
 import (
 	"context"
 	"fmt"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -13,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/manual"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
@@ -140,16 +139,5 @@ func (d *deployment) streamsOf(v version) (names []string) {
 // codeOfThePage returns the first block of code in the page about read models that contains a string.
 func codeOfThePage(t *testing.T, text string) string {
 	t.Helper()
-	return codeOf(t, "read-models.md", text)
-}
-
-// codeOf returns the first block of code in a how-to page that contains a string.
-func codeOf(t *testing.T, name, text string) string {
-	t.Helper()
-	page, err := os.ReadFile("../../../docs/how-to/" + name)
-	require.NoError(t, err)
-	blocks := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```").FindAllStringSubmatch(string(page), -1)
-	i := slices.IndexFunc(blocks, func(block []string) bool { return strings.Contains(block[1], text) })
-	require.GreaterOrEqual(t, i, 0, "%s has no code with %q", name, text)
-	return blocks[i][1]
+	return manual.Code(t, "how-to/read-models.md", text)
 }

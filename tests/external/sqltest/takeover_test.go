@@ -44,6 +44,40 @@ func TestTakeoverTimes(t *testing.T) {
 	}
 }
 
+// This test logs how long the only instance takes to continue after a kill if it reclaims its lease. It checks that the lease of an
+// hour does not hold it up, and that the table is right.
+func TestRestartTimes(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	t.Parallel()
+	const rounds = 7
+	for name, isInTransaction := range map[string]bool{"kill": false, "kill in a transaction": true} {
+		t.Run(name, func(t *testing.T) {
+			d := newDeployment(t, replica{PodName: "booking-7d4b9-x2x8k", LeaseTTL: time.Hour})
+			active := d.startReady(1)
+			var times []time.Duration
+			for range rounds {
+				d.write(1)
+				d.awaitCurrent(active)
+				openGate := func() {}
+				if isInTransaction {
+					openGate = d.closeGate(1)
+					d.awaitHandlerAtGate()
+				}
+				began := time.Now()
+				d.end(active, syscall.SIGKILL)
+				openGate()
+				d.write(1)
+				active = d.start(1)
+				d.awaitCurrent(active)
+				times = append(times, time.Since(began).Round(10*time.Millisecond))
+			}
+			require.NoError(t, d.err())
+			slices.Sort(times)
+			t.Logf("median %v of %v", times[rounds/2], times)
+		})
+	}
+}
+
 // takeOver starts a standby, and returns the time from a signal for the active pod until a query sees the next event.
 func (d *deployment) takeOver(signal syscall.Signal, isInTransaction bool) time.Duration {
 	active := d.active(1)

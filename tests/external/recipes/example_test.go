@@ -1,0 +1,153 @@
+package recipes
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"strings"
+
+	"gorm.io/driver/postgres"
+	"gorm.io/gorm"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/pgxstore"
+	"github.com/goeventstore/eventstore/listener/sqlstore"
+	"github.com/goeventstore/eventstore/tests/external/recipes/queries"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// The code of how-to/read-models.md, and the aggregate that it assumes.
+
+type (
+	OrderEvent any
+	ItemAdded  struct{ Cents int64 }
+	Deleted    struct{}
+)
+
+var orderEvents = typed.NewRegistry[OrderEvent](typed.JSON[ItemAdded]("item-added"), typed.JSON[Deleted]("deleted"))
+
+type Order struct {
+	Items     int
+	Cents     int64
+	IsDeleted bool
+}
+
+func evolve(o Order, e typed.Event[OrderEvent]) Order {
+	switch e := e.Value.(type) {
+	case ItemAdded:
+		o.Items++
+		o.Cents += e.Cents
+	case Deleted:
+		o.IsDeleted = true
+	}
+	return o
+}
+
+const (
+	loadOrders = `SELECT coalesce(json_object_agg(id, data), '{}') FROM orders_v1 WHERE id = ANY($1)`
+	saveOrders = `INSERT INTO orders_v1 SELECT * FROM jsonb_each($1) ON CONFLICT (id) DO UPDATE SET data = excluded.data`
+)
+
+func updateOrders(ctx context.Context, tx *pgxstore.Tx, batch []typed.Event[OrderEvent]) error {
+	var ids []string
+	for _, e := range batch {
+		ids = append(ids, e.StreamKey())
+	}
+	tx.Queue(`SET LOCAL enable_seqscan = off`) // or PostgreSQL keeps its plan for the empty table, and each batch reads all rows
+	var orders map[string]Order
+	err := tx.QueryRow(ctx, loadOrders, ids).Scan(&orders)
+	if err != nil {
+		return err
+	}
+	for i, id := range ids {
+		orders[id] = evolve(orders[id], batch[i])
+		if orders[id].IsDeleted {
+			delete(orders, id)
+			tx.Queue(`DELETE FROM orders_v1 WHERE id = $1`, id)
+		}
+	}
+	tx.Queue(saveOrders, orders)
+	return nil
+}
+
+func newOrders(client *eventstore.Client, cfg listener.Config, store *pgxstore.Store) (*listener.Listener, error) {
+	return listener.NewTxBatch(client, cfg, store, typed.TxBatchHandler(orderEvents, updateOrders))
+}
+
+var orderRows = listener.Rows[*pgxstore.Tx]{
+	Read: func(ctx context.Context, tx *pgxstore.Tx, stream string) (text string, err error) {
+		const query = `SELECT coalesce((SELECT data::text FROM orders_v1 WHERE id = $1), '')`
+		err = tx.QueryRow(ctx, query, strings.TrimPrefix(stream, "order-")).Scan(&text)
+		return text, err
+	},
+	Delete: func(_ context.Context, tx *pgxstore.Tx, stream string) error {
+		tx.Queue(`DELETE FROM orders_v1 WHERE id = $1`, strings.TrimPrefix(stream, "order-"))
+		return nil
+	},
+}
+
+// updateOrdersWithSQL is updateOrders for sqlstore, with the driver of pgx.
+func updateOrdersWithSQL(ctx context.Context, tx *sql.Tx, batch []typed.Event[OrderEvent]) error {
+	var ids, deleted []string
+	for _, e := range batch {
+		ids = append(ids, e.StreamKey())
+	}
+	_, err := tx.ExecContext(ctx, `SET LOCAL enable_seqscan = off`)
+	if err != nil {
+		return err
+	}
+	var text []byte
+	err = tx.QueryRowContext(ctx, loadOrders, ids).Scan(&text)
+	if err != nil {
+		return err
+	}
+	var orders map[string]Order
+	err = json.Unmarshal(text, &orders)
+	if err != nil {
+		return err
+	}
+	for i, id := range ids {
+		orders[id] = evolve(orders[id], batch[i])
+		if orders[id].IsDeleted {
+			delete(orders, id)
+			deleted = append(deleted, id)
+		}
+	}
+	_, err = tx.ExecContext(ctx, `DELETE FROM orders_v1 WHERE id = ANY($1)`, deleted)
+	if err != nil {
+		return err
+	}
+	_, err = tx.ExecContext(ctx, saveOrders, orders)
+	return err
+}
+
+func newWithSqlc(client *eventstore.Client, cfg listener.Config, store *pgxstore.Store) (*listener.Listener, error) {
+	return listener.NewTx(client, cfg, store, func(ctx context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) error {
+		return queries.New(tx).CountEvent(ctx, e.StreamKey())
+	})
+}
+
+// Counter is a row of the table counters.
+type Counter struct {
+	ID     string
+	Events int64
+}
+
+func newWithGORM(client *eventstore.Client, cfg listener.Config, db *sql.DB, store *sqlstore.Store) (*listener.Listener, error) {
+	orm, err := gorm.Open(postgres.New(postgres.Config{Conn: db}), &gorm.Config{SkipDefaultTransaction: true})
+	if err != nil {
+		return nil, err
+	}
+	return listener.NewTx(client, cfg, store, func(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error {
+		inTx := orm.WithContext(ctx)
+		inTx.Statement.ConnPool = tx // without this, GORM writes outside the transaction, and a retry counts twice
+		counter := Counter{ID: e.StreamKey()}
+		err := inTx.Limit(1).Find(&counter).Error
+		if err != nil {
+			return err
+		}
+		counter.Events++
+		return inTx.Save(&counter).Error
+	})
+}
