@@ -246,7 +246,7 @@ func (c *Client) Shutdown(ctx context.Context) error {
 
 // Transport gives access to the client's connection.
 //
-// It is exported for packages subscription and persistent and is not meant for applications, which use those packages
+// It is exported for the other packages of this library, and is not meant for applications, which use those packages
 // or [Client.Call].
 func (c *Client) Transport(opts ...CallOption) transport.Session {
 	o, err := c.callOptions(opts)

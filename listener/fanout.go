@@ -65,9 +65,9 @@ type FanoutConfig struct {
 //   - When Run returns, each consumer receives its buffered events, followed by an error that gives the reason.
 //
 // A fan-out has no checkpoint, so after a restart a consumer sees only new events. To resume where it left off, save
-// [Consumer.Checkpoint]. After the restart, attach a consumer, call Ready, read the stream from the saved checkpoint up
-// to the new consumer's Checkpoint, and then call Recv. This does not work for a secondary index, because a read of it
-// can end before that checkpoint. Use a [Listener] with [Config.Fanout] there.
+// [Consumer.Checkpoint], and after the restart pass it as From to [subscription.Open], or use a [Listener] with
+// [Config.Fanout]. Do not read the missed events and then switch to a new consumer, because that repeats events if the
+// fan-out lags.
 //
 // The methods are safe for concurrent use, and may be called by consumers and by OnNotice.
 //
