@@ -123,6 +123,10 @@ linters:
       # the end of main. Their servers and clients are used longer than the context of a call.
       - path: (^|/)(examples/|example(_\w+)?_test\.go$)
         linters: [depguard, errcheck, contextcheck]
+      # The handlers that the manual teaches belong to an application, which may log to the default logger.
+      - path: (^|/)tests/external/\w+/example_test\.go$
+        linters: [forbidigo]
+        text: slog\.
       # These tests use deprecated names, to check that older programs still compile and run.
       - path: (^|/)tests/(compat|internal/samples|external/sqlformats)/
         linters: [staticcheck]

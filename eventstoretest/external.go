@@ -106,7 +106,9 @@ func (cfg *config) serverOfOption() (*external, error) {
 	return e, nil
 }
 
-func httpOfEnvironment() string { return strings.TrimSuffix(strings.TrimSpace(testenv.HTTP.Get()), "/") }
+func httpOfEnvironment() string {
+	return strings.TrimSuffix(strings.TrimSpace(testenv.HTTP.Get()), "/")
+}
 
 // parseExternal checks a connection string and loads its certificates. Its errors contain no password.
 func parseExternal(source, text string) (*external, error) {
