@@ -285,6 +285,8 @@ func TestACrashIsNoCleanExit(t *testing.T) {
 		l, err = listener.New(s.Client, fails, handling(0))
 		require.NoError(t, err)
 		require.Error(t, l.Run(t.Context()))
+		_, err = s.Client.LastEvent(t.Context(), "listener_report-fails at once")
+		require.NoError(t, err, "with a store in a database, a monitor has only the report")
 
 		r := check(t, new(health.Checker), s)
 		require.Equal(t, map[string]string{"panics": "stopped!", "fails at once": "stopped!"}, verdicts(r, health.Listener))
