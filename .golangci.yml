@@ -125,8 +125,8 @@ linters:
         linters: [depguard, errcheck, contextcheck]
       # The handlers that the manual teaches belong to an application, which may log to the default logger.
       - path: (^|/)tests/external/\w+/example_test\.go$
-        linters: [forbidigo]
-        text: slog\.
+        linters: [forbidigo, sloglint]
+        text: slog\.|default logger
       # These tests use deprecated names, to check that older programs still compile and run.
       - path: (^|/)tests/(compat|internal/samples|external/sqlformats)/
         linters: [staticcheck]
