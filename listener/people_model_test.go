@@ -126,6 +126,11 @@ func (m *people) act() error {
 	case choice < 3:
 		return m.rollOut(m.changed())
 	case choice < 4:
+		// The pods are slow in AfterCommit. With the large transactions of a rebuild that would be a hang, which no rollout cures.
+		err := m.pods[0].awaitReady()
+		if err != nil {
+			return err
+		}
 		m.logf("the pods get too slow")
 		m.current.isSlow.Store(true)
 		time.Sleep(time.Duration(30+m.random.IntN(200)) * time.Second)
