@@ -99,7 +99,7 @@ func deposit(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error 
 		ON DUPLICATE KEY UPDATE balance = balance + VALUES(balance)`, e.StreamKey(), data.Amount)
 	var refusal *mysql.MySQLError
 	if errors.As(err, &refusal) { // the message can quote personal data, and the listener stores it in the event store
-		slog.ErrorContext(ctx, "the database has refused a statement", "err", err)
+		slog.ErrorContext(ctx, "the database has refused a statement", slog.Any("err", err))
 		return &mysql.MySQLError{Number: refusal.Number, SQLState: refusal.SQLState, Message: "see the log"}
 	}
 	return err

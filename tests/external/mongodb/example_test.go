@@ -74,7 +74,7 @@ func newListener(client *eventstore.Client, accounts collection, cfg listener.Co
 		var bulk mongo.BulkWriteException
 		if errors.As(err, &bulk) && len(bulk.WriteErrors) > 0 {
 			// The message can quote personal data, and the listener stores the error in the event store.
-			slog.ErrorContext(ctx, "MongoDB has refused a write", "err", err)
+			slog.ErrorContext(ctx, "MongoDB has refused a write", slog.Any("err", err))
 			return fmt.Errorf("MongoDB has refused a write with the code %d", bulk.WriteErrors[0].Code)
 		}
 		if err != nil { // an outage, which is not the event's fault
