@@ -176,6 +176,48 @@ func TestAStandbyGetsATurnAtHeldEvents(t *testing.T) {
 	})
 }
 
+// Without leases, another replica can hold or handle the event on which this one is stuck. No later event must be needed to end
+// the problem.
+func TestAProblemEndsWhenAnotherReplicaPassesTheEvent(t *testing.T) {
+	for problem, test := range map[string]struct {
+		badKeys int
+		isFixed bool // the other replica handles the events from its start, instead of holding them first
+	}{
+		"the handler fails":        {badKeys: 1},
+		"too many events are held": {badKeys: 101, isFixed: true},
+	} {
+		t.Run(problem, func(t *testing.T) {
+			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+				for i := range test.badKeys {
+					writeTypes(t, c, fmt.Sprint("order-", i), "bad")
+				}
+				withoutLeases := struct{ listener.TxStore[*txData] }{newLeasedTxStore()}
+				startReplica := func(o *orders, attempts int) *listener.Listener {
+					cfg := holding()
+					cfg.Store = nil
+					cfg.OnFailure = listener.RetryThenHold(attempts)
+					l, err := listener.NewTx(c, cfg, withoutLeases, func(ctx context.Context, _ *txData, e eventstore.ResolvedEvent) error {
+						return o.handle(ctx, e)
+					})
+					require.NoError(t, err)
+					keepRunning(t, l)
+					return l
+				}
+				stuck := startReplica(new(orders), 3)
+				require.Eventually(t, func() bool { return stuck.Status().Problem == problem }, 10*time.Minute, 10*time.Millisecond)
+
+				other := &orders{isFixed: test.isFixed}
+				startReplica(other, 1)
+				time.Sleep(time.Second)
+				other.fix()
+				time.Sleep(5 * time.Minute)
+				require.Equal(t, "bad", other.row(fmt.Sprint("order-", test.badKeys-1)))
+				require.Empty(t, stuck.Status().Problem)
+			})
+		})
+	}
+}
+
 func TestAListenerBlocksInsteadOfHoldingTooMuch(t *testing.T) {
 	for name, fill := range map[string]func(t *testing.T, c *eventstore.Client) (keys, events int){
 		"keys": func(t *testing.T, c *eventstore.Client) (int, int) {

@@ -352,6 +352,9 @@ func (r *Runner) reportRestart(err error) {
 	switch {
 	case errors.Is(err, errkind.ErrCheckpointMoved):
 		r.cfg.Logger.Warn("a listener continues at the stored checkpoint", slog.String("listener", r.cfg.Name), slog.Any("err", err))
+		// Another replica may have passed the event on which this one was stuck. If not, the next attempt reports it again.
+		r.problems.Solved(problems.HandlerFails)
+		r.problems.Solved(problems.HoldsTooMany)
 	case errkind.IsStoreError(err):
 		r.problems.Report(problems.StoreFails, err)
 	default:
