@@ -1,2 +1,2 @@
-// Package brokers has the code of the manual that publishes events to Kafka and NATS, so that the compiler checks it.
+// Package brokers runs the code of the manual that publishes events, against a NATS server and franz-go's imitation of Kafka.
 package brokers

@@ -14,7 +14,7 @@ import (
 
 // The code of how-to/read-models.md.
 
-func _(client *eventstore.Client, cfg listener.Config, kafka *kgo.Client) (*listener.Listener, error) {
+func newKafkaPublisher(client *eventstore.Client, cfg listener.Config, kafka *kgo.Client) (*listener.Listener, error) {
 	return listener.New(client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
 		record := &kgo.Record{Topic: "rooms", Key: []byte(e.Event.Stream), Value: e.Event.Data}
 		record.Headers = []kgo.RecordHeader{{Key: "id", Value: []byte(e.Event.ID.String())}, {Key: "type", Value: []byte(e.Event.Type)}}
@@ -22,7 +22,7 @@ func _(client *eventstore.Client, cfg listener.Config, kafka *kgo.Client) (*list
 	})
 }
 
-func _(client *eventstore.Client, cfg listener.Config, js jetstream.JetStream) (*listener.Listener, error) {
+func newNATSPublisher(client *eventstore.Client, cfg listener.Config, js jetstream.JetStream) (*listener.Listener, error) {
 	return listener.New(client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
 		message := &nats.Msg{Subject: "rooms." + e.Event.Type, Data: e.Event.Data, Header: nats.Header{"stream": {e.Event.Stream}}}
 		_, err := js.PublishMsg(ctx, message, jetstream.WithMsgID(fmt.Sprint(e.Event.Number, "@", e.Event.Stream)))
