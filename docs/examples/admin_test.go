@@ -17,8 +17,8 @@ import (
 
 // The code of how-to/admin.md.
 
-func _(ctx context.Context) error {
-	a, err := admin.New("kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem")
+func printInfo(ctx context.Context, connectionString string) error {
+	a, err := admin.New(connectionString) // such as "kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem"
 	if err != nil {
 		return err
 	}
@@ -55,6 +55,11 @@ func deployTotals(ctx context.Context, a *admin.Admin, source string) error {
 		return a.UpdateProjection(ctx, "totals", source, admin.UpdateProjectionOptions{})
 	}
 	return err
+}
+
+func TestAdminAcceptsTheConnectionStringOfAClient(t *testing.T) {
+	srv := eventstoretest.Run(t, eventstoretest.Dev(), eventstoretest.TLS())
+	require.NoError(t, printInfo(t.Context(), srv.GRPCURL()))
 }
 
 func TestDeployingAProjectionThatExists(t *testing.T) {

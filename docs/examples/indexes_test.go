@@ -17,7 +17,7 @@ import (
 
 // The code of how-to/indexes.md.
 
-func _(ctx context.Context, client *eventstore.Client, store listener.Store, handle listener.Handler) error {
+func followAccounts(ctx context.Context, client *eventstore.Client, store listener.Store, handle listener.Handler) error {
 	l, err := listener.New(client, listener.Config{
 		Name:   "balances",
 		Stream: eventstore.AllStreams,
@@ -49,6 +49,24 @@ func convertCheckpoint(ctx context.Context, client *eventstore.Client, store lis
 		}
 	}
 	return errors.New("the last handled event is deleted or is a system event: convert an earlier one, or rebuild")
+}
+
+func TestACategoryHasOnlyItsOwnEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Projections()).Client(t)
+		for _, stream := range []string{"account-1", "accounts-1", "account", "account-eu-2"} {
+			appendTypes(t, client, stream, "opened")
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		var streams []string
+		require.NoError(t, followAccounts(ctx, client, listener.MemoryStore(), func(_ context.Context, e eventstore.ResolvedEvent) error {
+			streams = append(streams, e.Event.Stream)
+			return nil
+		}))
+		require.Equal(t, []string{"account-1", "account-eu-2"}, streams)
+	})
 }
 
 func TestACheckpointOfACategoryStreamIsConverted(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package examples_test has the Go code of the manual, so that the compiler checks it.
+// Package examples_test has the Go code of the manual, so that the compiler checks it. The code of the how-to pages also runs.
 package examples_test
 
 import (
@@ -17,6 +17,9 @@ import (
 )
 
 var codeBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
+
+// uncalled matches an example or a function named _. The linter reports any other function that no test calls.
+var uncalled = regexp.MustCompile(`(?ms)^func (_|Example\w*)\(.*?^}$`)
 
 // page returns the text of a file, named from the folder docs.
 func page(t *testing.T, name string) string {
@@ -69,9 +72,11 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 		require.NoError(t, err)
 		files = append(files, nested...)
 	}
-	var compiled strings.Builder
+	var compiled, called strings.Builder
 	for _, file := range files {
-		compiled.WriteString(unindented(page(t, "examples/"+file)) + "\n")
+		source := page(t, "examples/"+file)
+		compiled.WriteString(unindented(source) + "\n")
+		called.WriteString(unindented(uncalled.ReplaceAllString(source, "")) + "\n")
 	}
 	for _, name := range pages(t) {
 		if name == "how-to/observability.md" || strings.HasPrefix(name, "guide/") {
@@ -79,8 +84,12 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 		}
 		for _, block := range codeBlock.FindAllStringSubmatch(page(t, name), -1) {
 			isProgram := name == "../README.md" && strings.HasPrefix(block[1], "package main")
-			if !isProgram && !strings.Contains(compiled.String(), unindented(block[1])) {
+			code := unindented(block[1])
+			switch {
+			case !isProgram && !strings.Contains(compiled.String(), code):
 				t.Errorf("no test file in docs/examples has this code of %s:\n%s", name, block[1])
+			case strings.HasPrefix(name, "how-to/") && !strings.Contains(called.String(), code):
+				t.Errorf("this code of %s is only compiled; put it in a function that a test calls:\n%s", name, block[1])
 			}
 		}
 	}

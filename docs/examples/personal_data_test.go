@@ -36,7 +36,7 @@ func eraseCustomer(ctx context.Context, client *eventstore.Client, use func(even
 	return nil
 }
 
-func _(ctx context.Context, client *eventstore.Client, events *typed.Registry[any]) error {
+func archiveCustomer(ctx context.Context, client *eventstore.Client, events *typed.Registry[any]) error {
 	ctx = typed.TrackKeys(ctx)
 	for e, err := range typed.Events(events.WithContext(ctx), client.ReadStream(ctx, "customer-7", eventstore.Start)) {
 		if err != nil {
@@ -61,4 +61,32 @@ func TestPersonalDataOfTheManual(t *testing.T) {
 		}
 	}))
 	require.Equal(t, []string{"Ann", "", "Ann"}, names)
+}
+
+// erasingKeys erases each key as soon as a reader has found it.
+type erasingKeys struct{ typed.Keys }
+
+func (k erasingKeys) Find(ctx context.Context, person string) (typed.Key, bool, error) {
+	key, found, err := k.Keys.Find(ctx, person)
+	if err != nil {
+		return key, found, err
+	}
+	return key, found, k.Erase(ctx, person)
+}
+
+func TestACopyFailsIfThePersonIsErasedAfterTheRead(t *testing.T) {
+	ctx, client := t.Context(), eventstoretest.Run(t, eventstoretest.Dev()).Client(t)
+	keys := typed.StreamKeys(client, "person")
+	events := customerEvents.Personal(keys)
+	_, err := client.Append(ctx, "customer-7", eventstore.NoStream, events.Encode(CustomerRegistered{"7", "Ann", "SE"}))
+	require.NoError(t, err)
+
+	require.NoError(t, archiveCustomer(ctx, client, events))
+	require.ErrorIs(t, archiveCustomer(ctx, client, customerEvents.Personal(erasingKeys{keys})), typed.ErrErased)
+	var archived []any
+	for e, err := range typed.Events(events, client.ReadStream(ctx, "archive-7", eventstore.Start)) {
+		require.NoError(t, err)
+		archived = append(archived, e.Value)
+	}
+	require.Equal(t, []any{CustomerRegistered{"7", "", "SE"}}, archived)
 }

@@ -80,9 +80,6 @@ func Example() {
 	// process order-placed
 }
 
-// These are the excerpts of docs/how-to/observability.md. They are compiled but not run, because they need a real
-// server.
-
 func ExampleNew() {
 	ctx := context.Background()
 	const connString = "kurrentdb://admin:changeit@db.example:2113"

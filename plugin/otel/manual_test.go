@@ -38,14 +38,14 @@ func unindented(text string) string {
 }
 
 func TestTheCodeOfTheManualCompiles(t *testing.T) {
-	b, err := os.ReadFile("example_test.go")
+	b, err := os.ReadFile("example_manual_test.go")
 	require.NoError(t, err)
 	examples := unindented(string(b))
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(manual(t), -1)
 	require.NotEmpty(t, blocks)
 	for _, block := range blocks {
 		if !strings.Contains(examples, unindented(block[1])) {
-			t.Errorf("example_test.go does not have this code:\n%s", block[1])
+			t.Errorf("example_manual_test.go does not have this code:\n%s", block[1])
 		}
 	}
 }
