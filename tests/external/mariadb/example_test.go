@@ -80,7 +80,7 @@ func rollBack(tx *sql.Tx, err error) error {
 	var refusal *mysql.MySQLError
 	if errors.As(err, &refusal) {
 		class := string(refusal.SQLState[:2])
-		isBadData := class == "01" || class == "22" || class == "23" // a value that does not fit, or a constraint
+		isBadData := class == "01" || class == "22" || class == "23" || class == "45" // a bad value, a constraint or a trigger
 		isOutage = isOutage || !isBadData
 	}
 	if isOutage {

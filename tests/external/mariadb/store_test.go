@@ -113,6 +113,7 @@ func tellsOutagesFromBadEvents(t *testing.T, source string) {
 		`INSERT INTO t VALUES (3, 300, 'a')`:  false,
 		`INSERT INTO t VALUES (3, 'x', 'a')`:  false,
 		`INSERT INTO t VALUES (3, 1, 'b')`:    false,
+		`SIGNAL SQLSTATE '45000'`:             false,
 		`UPDATE t SET n = 3 WHERE id = 2`:     true,
 		`UPDATE t SET missing = 1`:            true,
 		`KILL CONNECTION_ID()`:                true,

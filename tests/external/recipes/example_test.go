@@ -142,7 +142,7 @@ func newWithGORM(client *eventstore.Client, cfg listener.Config, db *sql.DB, sto
 	return listener.NewTx(client, cfg, store, func(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error {
 		inTx := orm.WithContext(ctx)
 		inTx.Statement.ConnPool = tx // without this, GORM writes outside the transaction, and a retry counts twice
-		counter := Counter{ID: e.StreamKey()}
+		counter := Counter{ID: e.Event.Stream}
 		err := inTx.Limit(1).Find(&counter).Error
 		if err != nil {
 			return err

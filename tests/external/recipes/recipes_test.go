@@ -162,8 +162,35 @@ func TestSqlc(t *testing.T) {
 
 func TestGORM(t *testing.T) {
 	f := newFixture(t)
+	f.append(t, "", ItemAdded{1}, ItemAdded{1}) // GORM builds no condition from an empty primary key, and would load any row
 	model := listenertest.Model{New: func() (*listener.Listener, error) { return newWithGORM(f.client, f.cfg, f.db, f.sql) }}
-	f.check(t, model, "counters", `id || ' ' || events`, "1 3", `zoë" 3`, "3 2")
+	f.check(t, model, "counters", `id || ' ' || events`, "order-1 3", `order-zoë" 3`, "order-3 2", "order- 2")
+}
+
+// A DELETE of the counter would also delete the note that refers to it, so the manual says to reset the row.
+func TestARepairThatResetsARowKeepsThoseThatReferToIt(t *testing.T) {
+	f := newFixture(t)
+	rows := listener.Rows[*pgxstore.Tx]{
+		Read: func(ctx context.Context, tx *pgxstore.Tx, stream string) (text string, err error) {
+			err = tx.QueryRow(ctx, `SELECT events::text FROM counters WHERE 'order-' || id = $1`, stream).Scan(&text)
+			return text, err
+		},
+		Delete: func(_ context.Context, tx *pgxstore.Tx, stream string) error {
+			tx.Queue(`UPDATE counters SET events = 0 WHERE 'order-' || id = $1`, stream)
+			return nil
+		},
+	}
+	l, err := newWithSqlc(f.client, f.cfg, f.pgx)
+	require.NoError(t, err)
+	follow(t, l)
+	require.NoError(t, l.CatchUp(t.Context()))
+	f.exec(t, `CREATE TABLE notes (id text REFERENCES counters ON DELETE CASCADE); INSERT INTO notes VALUES ('1')`)
+	f.exec(t, `UPDATE counters SET events = 99 WHERE id = '1'`)
+
+	require.NoError(t, listener.Repair(t.Context(), l, rows, "order-1"))
+	var events int
+	require.NoError(t, f.pool.QueryRow(t.Context(), `SELECT events FROM counters JOIN notes USING (id)`).Scan(&events))
+	require.Equal(t, 3, events)
 }
 
 // With the connection string of the guide, the queries and writes of a service succeed during a catch-up.
