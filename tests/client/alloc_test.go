@@ -101,8 +101,11 @@ func TestAllocAppendAsync(t *testing.T) {
 }
 
 // Appends that share requests make no allocations either, and neither do appends to many streams.
+//
+// Each pooled request grows when it first carries a batch, and again after a garbage collection has emptied the pool. When that
+// happens depends on the scheduler, so there must be enough appends to outweigh it.
 func TestAllocPendingAppends(t *testing.T) {
-	const callers, appends = 128, 200
+	const callers, appends = 128, 1000
 	events := []eventstore.EventData{{Type: "happened", Data: bytes.Repeat([]byte("x"), 256)}}
 	for _, streams := range []int{1, callers} {
 		c := canned(t, nil)
