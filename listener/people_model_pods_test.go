@@ -70,8 +70,11 @@ func (p *pod) crash() {
 }
 
 // awaitReady is the readiness probe of the manual. It returns a refusal once that has lasted for a while.
+//
+// It waits as long as the manual's Deployment does. A new pod that is stuck on a poison event returns the lease to the slow old pods,
+// and each of those gives way only once in ten minutes. That can happen more than once, because poison events keep arriving.
 func (p *pod) awaitReady() (err error) {
-	for began := time.Now(); time.Since(began) < 20*time.Minute; time.Sleep(15 * time.Second) {
+	for began := time.Now(); time.Since(began) < time.Hour; time.Sleep(15 * time.Second) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		err = p.listener.Load().CatchUp(ctx)
 		cancel()
