@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/freeport"
 	"github.com/goeventstore/eventstore/internal/testkit/realcluster"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -30,7 +31,7 @@ func clusterNodes(t *testing.T) (target string, members []cluster.Member, end fu
 			require.NoError(t, named.Kill(node))
 		}
 	} else {
-		embedded := eventstoretest.Cluster(t, 3)
+		embedded := eventstoretest.Cluster(t, 3, eventstoretest.OnNetwork(freeport.Network{}))
 		_, seeds, _ := strings.Cut(embedded.Cluster.URL(), "://")
 		named = realcluster.Of(t, strings.Split(seeds, ","))
 		end = func(m cluster.Member) {

@@ -1,27 +1,49 @@
-// Package freeport chooses the ports of programs that tests start.
+// Package freeport chooses the ports of servers that tests start. The ports are below those that the kernel hands out, so that no
+// other socket gets one before its server listens, or while that server is down.
 package freeport
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"testing"
 )
 
-// Address returns a free address on loopback. Its port is below those that the kernel hands out, so that no other
-// socket gets it before the program listens, or while the program is down.
+// Address returns a free address on loopback.
 func Address(tb testing.TB) string {
 	tb.Helper()
-	var err error
+	l, err := listen(tb.Context())
+	if err != nil {
+		tb.Fatal(err)
+	}
+	_ = l.Close()
+	return l.Addr().String()
+}
+
+func listen(ctx context.Context) (l net.Listener, err error) {
 	for range 100 {
-		address := fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(7000))
-		var l net.Listener
-		l, err = new(net.ListenConfig).Listen(tb.Context(), "tcp", address)
+		l, err = new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(7000)))
 		if err == nil {
-			_ = l.Close()
-			return address
+			return l, nil
 		}
 	}
-	tb.Fatalf("find a free port: %v", err)
-	return ""
+	return nil, fmt.Errorf("find a free port: %w", err)
+}
+
+// Network is the eventstoretest.Network for a cluster whose nodes a test kills. With ports from the kernel, the server of another
+// test can get the address of a dead node. Clients trust that address, and would then write to the wrong server.
+type Network struct{}
+
+// Listen is net.Listen, but chooses the port for "127.0.0.1:0" itself.
+func (Network) Listen(network, addr string) (net.Listener, error) {
+	if addr == "127.0.0.1:0" {
+		return listen(context.Background())
+	}
+	return new(net.ListenConfig).Listen(context.Background(), network, addr)
+}
+
+// Dial is net.Dialer.DialContext.
+func (Network) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, network, addr)
 }
