@@ -64,6 +64,15 @@ func TestAStoreNeedNotKeepSuffixes(t *testing.T) {
 	})
 }
 
+// Package sqlstore does that if the transaction has the only connection of the pool.
+func TestAcquireMayGiveUpDuringATransaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t, none)
+		s.givesUp = true
+		require.NoError(t, newSuite(t, s, s).verify(t.Context(), check{run: effects.outlast}))
+	})
+}
+
 // The second store is too slow for the shortest lease.
 func TestCorrectStoresPass(t *testing.T) {
 	for _, latency := range []time.Duration{0, 50 * time.Millisecond} {

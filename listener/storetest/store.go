@@ -171,11 +171,11 @@ func (f *trial) acquire(s listener.Store, ttl time.Duration) listener.Lease {
 }
 
 // standBy waits for the lease in another instance with the same owner.
-func (f *trial) standBy() <-chan listener.Lease {
+func (f *trial) standBy(s listener.Store) <-chan listener.Lease {
 	standby := make(chan listener.Lease, 1)
 	f.goroutines.Go(func() {
 		defer close(standby)
-		standby <- f.acquire(f.other, f.ttl)
+		standby <- f.acquire(s, f.ttl)
 	})
 	return standby
 }
@@ -228,7 +228,7 @@ func (f *trial) release() {
 	f.rule("Acquire waits while the lease is held, even by the same owner. The holder's ttl counts, not the caller's.")
 	l := f.acquire(f.store, long)
 	f.NoError(l.Save(f.ctx, f.name, eventstore.After(1)))
-	standby := f.standBy()
+	standby := f.standBy(f.other)
 	f.keeps(standby, f.ctx.Err)
 	f.rule("Acquire returns when its context ends, with an error that matches the error of the context.")
 	ctx, cancel := context.WithTimeout(f.ctx, f.ttl/4)
@@ -250,7 +250,7 @@ func (f *trial) release() {
 func (f *trial) expiry() {
 	f.rule("Renew and Save each extend the lease to ttl from now.")
 	l := f.acquire(f.store, f.ttl)
-	standby := f.standBy()
+	standby := f.standBy(f.other)
 	f.keeps(standby, func() error { return l.Save(f.ctx, f.name, eventstore.After(1)) })
 	f.keeps(standby, func() error { return l.Renew(f.ctx) })
 	f.rule("A lease expires ttl after its last renewal. A waiting Acquire then takes it and keeps the checkpoint.")

@@ -47,6 +47,7 @@ type (
 type store struct {
 	fault     fault
 	latency   time.Duration
+	givesUp   bool // Acquire fails when it has waited for a transaction for a third of ttl
 	testEnded <-chan struct{}
 	writer    chan struct{} // holds a value during a change
 	values    values        // guarded by writer
@@ -172,8 +173,13 @@ func (s *store) Acquire(ctx context.Context, name, owner string, ttl time.Durati
 	mayReclaim := listener.MayReclaimLease(ctx) && s.fault != neverReclaims
 	mayReclaim = mayReclaim || s.fault == alwaysReclaims
 	l := &lease{store: s, name: name, ttl: ttl}
+	patience := long
+	if s.givesUp {
+		patience = ttl / 3
+	}
 	for {
-		err := s.change(ctx, name, func(r *row) error {
+		attempt, cancel := context.WithTimeout(ctx, patience)
+		err := s.change(attempt, name, func(r *row) error {
 			reclaims := mayReclaim && r.owner == owner
 			if time.Now().Before(r.expires) && !reclaims {
 				return errHeld
@@ -182,6 +188,7 @@ func (s *store) Acquire(ctx context.Context, name, owner string, ttl time.Durati
 			r.token, r.owner, r.expires = l.token, owner, time.Now().Add(ttl)
 			return nil
 		})
+		cancel()
 		if !errors.Is(err, errHeld) {
 			return l, err
 		}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/cenkalti/backoff/v4"
+
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -133,11 +135,21 @@ func (e Effects[T]) ids(f *trial, s listener.Store) {
 	})
 }
 
+// retrying repeats a failed Acquire, as a listener does. A store may give up when a long transaction has its only connection.
+type retrying struct{ listener.Store }
+
+func (s retrying) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
+	retries := backoff.WithMaxRetries(backoff.NewConstantBackOff(ttl/10), 10)
+	return backoff.RetryWithData(func() (listener.Lease, error) {
+		return s.Store.(listener.Leaser).Acquire(ctx, name, owner, ttl)
+	}, backoff.WithContext(retries, ctx))
+}
+
 func (e Effects[T]) outlast(f *trial) {
 	f.rule("Renew extends the lease again once a transaction has been rolled back.")
 	l := f.acquire(f.store, f.ttl)
 	f.ErrorIs(e.put(f.ctx, f, l, eventstore.Start, func(T) error { return errHandler }), errHandler)
-	standby := f.standBy()
+	standby := f.standBy(retrying{f.other})
 	f.keeps(standby, func() error { return l.Renew(f.ctx) })
 	f.rule("While a transaction of a lease is open, no other instance can acquire the lease, even after ttl. " +
 		"Renew must return nil during that time, without waiting for the transaction or its lock.")
