@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"testing"
+
+	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 )
 
 // Address returns a free address on loopback.
@@ -33,17 +35,12 @@ func listen(ctx context.Context) (l net.Listener, err error) {
 
 // Network is the eventstoretest.Network for a cluster whose nodes a test kills. With ports from the kernel, the server of another
 // test can get the address of a dead node. Clients trust that address, and would then write to the wrong server.
-type Network struct{}
+type Network struct{ faultnet.TCP }
 
 // Listen is net.Listen, but chooses the port for "127.0.0.1:0" itself.
-func (Network) Listen(network, addr string) (net.Listener, error) {
+func (n Network) Listen(network, addr string) (net.Listener, error) {
 	if addr == "127.0.0.1:0" {
 		return listen(context.Background())
 	}
-	return new(net.ListenConfig).Listen(context.Background(), network, addr)
-}
-
-// Dial is net.Dialer.DialContext.
-func (Network) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, network, addr)
+	return n.TCP.Listen(network, addr)
 }
