@@ -40,7 +40,10 @@ func newGroup(t *testing.T, client *eventstore.Client, stream string, s persiste
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
-		if err := persistent.Delete(ctx, client, stream, group); !errors.Is(err, persistent.ErrGroupNotFound) {
+		// The client may not have noticed yet that the test has cut its connection. It retries a Ping, but not a Delete.
+		require.NoError(t, client.Ping(ctx))
+		err := persistent.Delete(ctx, client, stream, group)
+		if !errors.Is(err, persistent.ErrGroupNotFound) {
 			require.NoError(t, err)
 		}
 	})
