@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"syscall"
 
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -113,7 +113,7 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	srv, urls, err := s.start(ctx, cfg)
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if sockerr.IsAddressInUse(err) {
 		return fmt.Errorf("%w: another server may be using that address; choose another address with --tcp, --http or --secure, or port 0 for a free port", err)
 	}
 	if err != nil {

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -13,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
@@ -23,6 +21,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/goeventstore/eventstore/chief"
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -56,7 +55,7 @@ func (s *serve) listen(ctx context.Context, cfg *settings) (*listeners, error) {
 		opened, err := (&net.ListenConfig{}).Listen(ctx, "tcp", port.addr)
 		if err != nil {
 			l.close()
-			if errors.Is(err, syscall.EADDRINUSE) {
+			if sockerr.IsAddressInUse(err) {
 				err = fmt.Errorf("%w: choose another port with %s, or 0 for any free port", err, port.setting)
 			}
 			return nil, err

@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -205,7 +206,7 @@ func explain(err, late error) error {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return late
-	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE): // the client has ended with an unread heartbeat
+	case sockerr.IsReset(err), errors.Is(err, syscall.EPIPE): // the client has ended with an unread heartbeat
 		return io.EOF
 	}
 	return err
