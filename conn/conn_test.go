@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
@@ -86,6 +87,25 @@ func TestAnOlderServerIsIdentifiedByItsBadRequest(t *testing.T) {
 		require.True(t, c.Numbers32())
 		c.Close()
 	})
+}
+
+func TestDurationsThatAreLeftOutHaveDefaults(t *testing.T) {
+	for _, unset := range []time.Duration{0, -time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := dialer(scripted.Listen(t, scripted.Identified(scripted.Drain)))
+			cfg.Timeout, cfg.HeartbeatInterval, cfg.HeartbeatTimeout = unset, unset, unset
+			began := time.Now()
+			c, err := conn.Dial(t.Context(), cfg)
+			require.NoError(t, err)
+			<-c.Done()
+			require.ErrorIs(t, c.Err(), conn.ErrHeartbeatTimeout)
+			require.Equal(t, 3500*time.Millisecond, time.Since(began))
+
+			cfg.Dial, cfg.HeartbeatInterval = scripted.Listen(t, scripted.Drain).Dial, time.Hour
+			_, err = conn.Dial(t.Context(), cfg)
+			require.ErrorContains(t, err, "did not answer IdentifyClient within 7s")
+		})
+	}
 }
 
 // The server sends nothing on its own for an hour of virtual time, but replies to each heartbeat. The connection stays
@@ -438,8 +458,10 @@ func TestDialSaysWhatThePortSpeaksInstead(t *testing.T) {
 		cfg := config(l.Addr().String())
 		require.NoError(t, l.Close())
 		_, err = conn.Dial(ctx, cfg)
-		require.EqualError(t, err, "connect to "+cfg.Addr+": connection refused")
-		require.ErrorIs(t, err, syscall.ECONNREFUSED)
+		var cause syscall.Errno
+		require.ErrorAs(t, err, &cause)
+		require.EqualError(t, err, "connect to "+cfg.Addr+": "+cause.Error())
+		require.True(t, sockerr.IsRefused(err), err)
 		require.NotErrorIs(t, err, conn.ErrRefused)
 	})
 }
