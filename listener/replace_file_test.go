@@ -15,14 +15,14 @@ func TestACheckpointFileIsReplacedWhenNobodyReadsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		denied := &os.LinkError{Op: "rename", Old: "a", New: "b", Err: fs.ErrPermission}
 		read := time.Now().Add(300 * time.Millisecond)
-		require.NoError(t, replaceFile(func() error {
+		require.NoError(t, retryWhileInUse(t.Context(), func() error {
 			if time.Now().Before(read) {
 				return denied
 			}
 			return nil
 		}))
 		began := time.Now()
-		require.ErrorIs(t, replaceFile(func() error { return denied }), fs.ErrPermission)
+		require.ErrorIs(t, retryWhileInUse(t.Context(), func() error { return denied }), fs.ErrPermission)
 		require.Less(t, time.Since(began), 2*time.Second)
 	})
 }

@@ -12,7 +12,9 @@ import (
 // Store keeps checkpoints by name. Its methods must be safe for concurrent use. A listener never passes an empty name.
 //
 // Names are case-sensitive, can be long, and can contain any character. A store may refuse only those with NUL bytes or
-// invalid UTF-8, with [eventstore.ErrArgument]. A method that fails because its context is done must return an error that
+// invalid UTF-8, and on Windows the names of devices, with [eventstore.ErrArgument].
+//
+// A method that fails because its context is done must return an error that
 // matches the context's error. An error that a retry can solve must not match ErrArgument, ErrClosed, ErrAccessDenied,
 // ErrReadOnly or ErrStreamDeleted of package eventstore, because those can end Run.
 //

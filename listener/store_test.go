@@ -2,6 +2,7 @@ package listener_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -195,6 +196,43 @@ func TestNamesOfFiles(t *testing.T) {
 		want = append(want, file+".checkpoint")
 	}
 	require.ElementsMatch(t, want, files(t, dir))
+}
+
+// Windows 11 and other systems can store these names. Older versions of Windows must say why they cannot.
+func TestCheckpointsThatAreNamedAfterDevices(t *testing.T) {
+	s := listener.FileStore(t.TempDir())
+	for _, name := range []string{"con", "nul", "aux.v2", "com1", "console", "com10"} {
+		saveErr := s.Save(t.Context(), name, eventstore.After(1))
+		at, loadErr := s.Load(t.Context(), name)
+		isDevice := !filepath.IsLocal(name + ".checkpoint")
+		if isDevice {
+			require.ErrorContains(t, saveErr, "give the listener another name", name)
+			require.ErrorContains(t, loadErr, "give the listener another name", name)
+			continue
+		}
+		require.NoError(t, errors.Join(saveErr, loadErr), name)
+		require.Equal(t, eventstore.After(1), at, name)
+	}
+}
+
+// Windows neither replaces nor removes a file that is open.
+func TestAFileStoreWaitsForAReaderOfItsFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		s := listener.FileStore(dir)
+		readBriefly := func() {
+			f, err := os.Open(filepath.Join(dir, "a.checkpoint"))
+			require.NoError(t, err)
+			time.AfterFunc(100*time.Millisecond, func() { _ = f.Close() })
+		}
+		require.NoError(t, s.Save(t.Context(), "a", eventstore.After(1)))
+		readBriefly()
+		require.NoError(t, s.Save(t.Context(), "a", eventstore.After(2)))
+		readBriefly()
+		require.NoError(t, s.(listener.Remover).Remove(t.Context(), "a"))
+		time.Sleep(time.Second)
+		require.Empty(t, files(t, dir))
+	})
 }
 
 func files(t *testing.T, dir string) (names []string) {
