@@ -89,7 +89,7 @@ func eachRename(t *testing.T, test func(t *testing.T, r *compactRun, open bool))
 	for name, open := range map[string]bool{"open": true, "closed": false} {
 		t.Run(name, func(t *testing.T) {
 			if open {
-				needUnix(t)
+				needToMoveOpenFiles(t)
 			}
 			r := newCompactRun(t)
 			r.disk.Renaming(open, os.Rename)
@@ -98,10 +98,10 @@ func eachRename(t *testing.T, test func(t *testing.T, r *compactRun, open bool))
 	}
 }
 
-func needUnix(t *testing.T) {
+func needToMoveOpenFiles(t *testing.T) {
 	t.Helper()
 	if runtime.GOOS == "windows" {
-		t.Skip("needs the files of Unix")
+		t.Skip("Windows cannot rename or remove an open file")
 	}
 }
 
@@ -199,7 +199,7 @@ func TestReadersRunBesideCompact(t *testing.T) {
 // Others wait for the lock of the old file, and get it when Compact closes that file.
 func TestCompactLetsNoSecondServerIn(t *testing.T) {
 	t.Parallel()
-	needUnix(t)
+	needToMoveOpenFiles(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newCompactRun(t)
 		open := func() {
@@ -221,7 +221,7 @@ func TestCompactLetsNoSecondServerIn(t *testing.T) {
 
 func TestCompactLeavesAReplacedFileAlone(t *testing.T) {
 	t.Parallel()
-	needUnix(t)
+	needToMoveOpenFiles(t)
 	r := newCompactRun(t)
 	require.NoError(t, os.Remove(r.path))
 	require.ErrorIs(t, r.disk.Compact(nil), store.ErrRemoved)
@@ -232,7 +232,7 @@ func TestCompactLeavesAReplacedFileAlone(t *testing.T) {
 
 func TestCompactKeepsTheModeAndALink(t *testing.T) {
 	t.Parallel()
-	needUnix(t)
+	needToMoveOpenFiles(t)
 	r := newCompactRun(t)
 	target := filepath.Join(t.TempDir(), "log")
 	require.NoError(t, os.Rename(r.path, target))

@@ -64,6 +64,10 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 	if info.Size() == 0 { // bbolt would take it for a new file
 		return nil, fmt.Errorf("%s: %w: it is empty; restore a backup, or remove the file to start with an empty database", path, ErrDamaged)
 	}
+	err = checkBeforeOpen(path)
+	if err != nil {
+		return nil, err
+	}
 	db, file, err := openBolt(path, info.Size())
 	if err != nil {
 		return nil, err
@@ -80,10 +84,7 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 	}
 	if err := d.load(); err != nil {
 		_ = db.Close()
-		if errors.Is(err, ErrDamaged) {
-			return nil, err
-		}
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, withPath(path, err)
 	}
 	if _, next, err := d.compactPaths(); err == nil {
 		_ = os.Remove(next) // left by a server that was killed; if it stays, the next Compact reports it
@@ -173,38 +174,43 @@ func syncFolder(folder string) error {
 	return dir.Close()
 }
 
-// openBolt opens a file of bbolt. For a damaged file, bbolt may panic, and would leave the file locked.
+// openBolt opens a file of bbolt for writing.
 func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
-	var file *os.File
-	options := &bbolt.Options{
-		Timeout: lockTime, FreelistType: bbolt.FreelistMapType, NoStatistics: true, InitialMmapSize: mapSize(size),
+	options := bbolt.Options{
+		FreelistType: bbolt.FreelistMapType, NoStatistics: true, InitialMmapSize: mapSize(size),
 		NoFreelistSync: true, // else Open might write before diskFile.confirm is called
-		OpenFile: func(name string, flag int, mode fs.FileMode) (opened *os.File, err error) {
-			opened, err = os.OpenFile(name, flag, mode) // #nosec G304 -- the caller chooses the directory
-			file = opened
-			return opened, err
-		},
 	}
-	var db *bbolt.DB
-	err := catchPanics(func() (err error) {
-		if err := checkBeforeOpen(path, size); err != nil {
-			return err
-		}
-		db, err = bbolt.Open(path, 0o600, options)
-		if errors.Is(err, syscall.ENOMEM) { // the address space of the process is limited
-			options.InitialMmapSize = 0
-			db, err = bbolt.Open(path, 0o600, options)
-		}
+	db, file, err := lockAndMap(path, options)
+	if errors.Is(err, syscall.ENOMEM) { // the address space of the process is limited
+		options.InitialMmapSize = 0
+		db, file, err = lockAndMap(path, options)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	db.NoFreelistSync, db.AllocSize = false, growth(size)
+	opened, err := newDiskFile(file)
+	if err != nil {
+		return nil, nil, errors.Join(err, db.Close())
+	}
+	return &guardedDB{DB: db, file: file, pageSize: int64(db.Info().PageSize), broken: make(chan struct{})}, opened, nil
+}
+
+// lockAndMap calls bbolt.Open, explains its error, and also returns the database's file. For a damaged file, bbolt may panic, and
+// would leave the file locked.
+func lockAndMap(path string, options bbolt.Options) (db *bbolt.DB, file *os.File, err error) {
+	options.Timeout = lockTime
+	options.OpenFile = func(name string, flag int, mode fs.FileMode) (_ *os.File, err error) {
+		file, err = os.OpenFile(name, flag, mode) // #nosec G304 -- the caller chooses the directory
+		return file, err
+	}
+	err = catchPanics(func() (err error) {
+		db, err = bbolt.Open(path, 0o600, &options)
 		return err
 	})
 	switch {
 	case err == nil:
-		db.NoFreelistSync, db.AllocSize = false, growth(size)
-		opened, err := newDiskFile(file)
-		if err != nil {
-			return nil, nil, errors.Join(err, db.Close())
-		}
-		return &guardedDB{DB: db, file: file, pageSize: int64(db.Info().PageSize), broken: make(chan struct{})}, opened, nil
+		return db, file, nil
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return nil, nil, errInUse(filepath.Dir(path))
 	case errors.Is(err, ErrDamaged):
@@ -220,116 +226,63 @@ func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 	}
 }
 
-// checkBeforeOpen checks all pages of a file without a list of free pages. bbolt makes the list when it opens the file,
-// in a goroutine of its own, where a damaged page would end the process.
-func checkBeforeOpen(path string, size int64) error {
-	if size == 0 {
-		return nil
+// withPath names the file in the reason for which it cannot be opened.
+func withPath(path string, err error) error {
+	if errors.Is(err, ErrDamaged) {
+		return withAdvice(path, err)
 	}
-	f, err := os.Open(path) // #nosec G304 -- the caller chooses the directory
-	if err != nil {
-		return err
-	}
-	p := readPages(f, size)
-	if err = f.Close(); err != nil || p.root == 0 || p.freeList != noFreeList {
-		return err
-	}
-	p, unlock, err := lockPages(path)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	return p.check()
+	return fmt.Errorf("%s: %w", path, err)
 }
 
 func errInUse(folder string) error {
 	return fmt.Errorf("the directory %s is already in use by this or another process", folder)
 }
 
-// load reads the state and checks that the end of the log exists.
+// diskState is the content of the bucket state.
+type diskState struct {
+	tip       Tip
+	scavenged int64
+	ahead     ahead
+}
+
+// readDiskState reads the state, and checks that the format is known and the end of the log exists.
+func readDiskState(tx *bbolt.Tx) (s diskState, err error) {
+	err = checkFormat(tx)
+	if err != nil {
+		return s, err
+	}
+	state := tx.Bucket(bucketState)
+	at, scavenged := state.Get(keyTip), state.Get(keyScavenged)
+	if len(at) != positionSize || len(scavenged) != 8 {
+		return s, fmt.Errorf("%w: the end of the log is missing", ErrDamaged)
+	}
+	p := parsePosition(at)
+	s.tip = Tip{Commit: p.Commit, End: p.Prepare}
+	s.scavenged = int64(binary.BigEndian.Uint64(scavenged))
+	s.ahead, err = aheadIn(state)
+	if err != nil {
+		return s, err
+	}
+	return s, checkEnd(tx, s.tip, s.ahead.from)
+}
+
+// load reads the state, and removes an unfinished append.
 func (d *Disk) load() error {
-	var tip Tip
-	err := d.read(func(tx *bbolt.Tx) error {
-		info, err := os.Stat(d.path)
-		if err != nil {
-			return err
-		}
-		if info.Size() < tx.Size() {
-			return fmt.Errorf("%w: it has %d bytes and should have %d", ErrDamaged, info.Size(), tx.Size())
-		}
-		if err := checkFormat(tx); err != nil {
-			return err
-		}
-		state := tx.Bucket(bucketState)
-		at, scavenged := state.Get(keyTip), state.Get(keyScavenged)
-		if len(at) != positionSize || len(scavenged) != 8 {
-			return fmt.Errorf("%w: the end of the log is missing", ErrDamaged)
-		}
-		p := parsePosition(at)
-		tip = Tip{Commit: p.Commit, End: p.Prepare}
-		d.scavenged.Store(int64(binary.BigEndian.Uint64(scavenged)))
-		if d.ahead, err = aheadIn(state); err != nil {
-			return err
-		}
-		return checkEnd(tx, tip, d.ahead.from)
+	var state diskState
+	err := d.read(func(tx *bbolt.Tx) (err error) {
+		state, err = readDiskState(tx)
+		return err
 	})
-	d.tip.Store(&tip)
 	if err != nil {
 		return err
 	}
+	d.tip.Store(&state.tip)
+	d.scavenged.Store(state.scavenged)
+	d.ahead = state.ahead
 	if err := d.removeAhead(); err != nil {
 		return err
 	}
 	return d.Rollback()
-}
-
-// checkFormat refuses unknown formats.
-func checkFormat(tx *bbolt.Tx) error {
-	state := tx.Bucket(bucketState)
-	if state == nil || state.Get(keyFormat) == nil {
-		return errors.New("it is a bbolt file, but not a database of the embedded server")
-	}
-	if format := string(state.Get(keyFormat)); format != diskFormat {
-		return fmt.Errorf("its format is %q, and this version of the server reads %q", format, diskFormat)
-	}
-	known := 0
-	err := tx.ForEach(func(name []byte, _ *bbolt.Bucket) error {
-		for _, one := range allBuckets {
-			if string(one) == string(name) {
-				known++
-				return nil
-			}
-		}
-		return fmt.Errorf("it has an unknown entry: %q", name)
-	})
-	if err == nil && known != len(allBuckets) {
-		err = fmt.Errorf("%w: parts of it are missing", ErrDamaged)
-	}
-	return err
-}
-
-// checkEnd checks the last block, which has the last events that clients were told about. From the position ahead on,
-// there are events that nobody was told about.
-func checkEnd(tx *bbolt.Tx, tip Tip, ahead int64) error {
-	c := tx.Bucket(bucketLog).Cursor()
-	k, v := c.Last()
-	if ahead > 0 {
-		k, v = lastUpTo(c, positionKey(Position{Commit: ahead}))
-		if k != nil && parsePosition(k).Commit >= ahead {
-			k, v = c.Prev()
-		}
-	}
-	if k == nil {
-		return nil
-	}
-	records, err := openBlock(k, v)
-	for len(records) > 0 && err == nil {
-		var s stored
-		if s, records, err = nextStored(records); err == nil && s.commit >= tip.End {
-			err = fmt.Errorf("%w: there is a record past the end of the log", ErrDamaged)
-		}
-	}
-	return err
 }
 
 func putTip(tx *bbolt.Tx, tip Tip) error {

@@ -102,6 +102,23 @@ func (p *pageFile) page(id uint64) ([]byte, error) {
 	return b, nil
 }
 
+// readFreeList returns the numbers of the free pages, in eight bytes each.
+func (p *pageFile) readFreeList() ([]byte, error) {
+	page, err := p.page(p.freeList)
+	if err != nil {
+		return nil, err
+	}
+	const large = 0xFFFF // then the first number is the count
+	count, ids := uint64(binary.NativeEndian.Uint16(page[10:])), page[pageHeaderSize:]
+	if count == large {
+		count, ids = number(ids, 0), ids[8:]
+	}
+	if binary.NativeEndian.Uint16(page[8:]) != freeListPage || count > uint64(len(ids)/8) {
+		return nil, fmt.Errorf("%w: page %d is not a list of free pages", ErrDamaged, p.freeList)
+	}
+	return ids[:8*count], nil
+}
+
 func (p *pageFile) readError(id uint64, err error) error {
 	return fmt.Errorf("%w: page %d cannot be read: %w", ErrDamaged, id, err)
 }

@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 	"math/bits"
@@ -163,7 +164,7 @@ func damageEachPage(t *testing.T, m image) {
 	t.Helper()
 	t.Parallel()
 	pages, spare := m.pages(t)
-	require.Greater(t, len(pages)+len(spare), 50)
+	require.Greater(t, (len(pages)+len(spare))*m.pageSize, 200<<10) // a page has 4 KiB, or 16 on Apple silicon
 	outcomes := make(map[string]int)
 	for i, page := range slices.Concat(pages, spare) {
 		// bbolt does not always put the same data on the same page, so an outcome may need spare pages.
@@ -188,11 +189,16 @@ func damageEachPage(t *testing.T, m image) {
 func (m *image) open(t *testing.T, file []byte) string {
 	t.Helper()
 	folder := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(folder, store.DiskFile), file, 0o600))
+	path := filepath.Join(folder, store.DiskFile)
+	require.NoError(t, os.WriteFile(path, file, 0o600))
 	d, err := store.OpenDisk(folder, 100)
 	if err != nil {
 		require.ErrorIs(t, err, store.ErrDamaged)
 		require.ErrorContains(t, err, folder)
+		left, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.True(t, bytes.Equal(file, left), "a refused file is left as it was")
+		require.NoError(t, os.Remove(path), "a backup can take its place")
 		return "refused"
 	}
 	defer func() { require.NoError(t, d.Close()) }()

@@ -154,20 +154,9 @@ func (s *salvage) findDamage() error {
 // freePages returns the free pages, none if their list cannot be read.
 func (p *pageFile) freePages() map[uint64]bool {
 	free := make(map[uint64]bool)
-	if p.freeList == noFreeList {
-		return free
-	}
-	page, err := p.page(p.freeList)
-	if err != nil || binary.NativeEndian.Uint16(page[8:]) != freeListPage {
-		return free
-	}
-	const large = 0xFFFF // then the first number is the count
-	count, ids := uint64(binary.NativeEndian.Uint16(page[10:])), page[pageHeaderSize:]
-	if count == large {
-		count, ids = number(ids, 0), ids[8:]
-	}
-	for i := range min(count, uint64(len(ids)/8)) {
-		free[number(ids, int(i)*8)] = true
+	ids, _ := p.readFreeList()
+	for at := 0; at < len(ids); at += 8 {
+		free[number(ids, at)] = true
 	}
 	return free
 }

@@ -1,0 +1,103 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"go.etcd.io/bbolt"
+)
+
+// checkBeforeOpen refuses a damaged or foreign file while it is open only for reading.
+//
+// Opening it for writing would do harm on Windows. There bbolt first pads the file with zeros, which changes a file that is not
+// ours and hides that one was cut off. And if bbolt then panics, the file stays mapped, so that no backup can replace it.
+func checkBeforeOpen(path string) error {
+	db, file, err := lockAndMap(path, bbolt.Options{ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = db.Close() }()
+	err = catchPanics(func() error {
+		err := checkPages(file)
+		if err != nil {
+			return err
+		}
+		return db.View(func(tx *bbolt.Tx) error {
+			_, err := readDiskState(tx)
+			return err
+		})
+	})
+	if err != nil {
+		return withPath(path, err)
+	}
+	return nil
+}
+
+// checkPages checks that the file is complete, and that bbolt can find its free pages. If the file has no list of them, bbolt
+// reads all pages in a goroutine of its own, where a damaged one would end the process.
+func checkPages(file *os.File) error {
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	p := readPages(file, info.Size())
+	needed := int64(p.end) * p.pageSize
+	if p.size < needed {
+		return fmt.Errorf("%w: it has %d bytes and should have %d", ErrDamaged, p.size, needed)
+	}
+	if p.freeList == noFreeList {
+		return p.check()
+	}
+	_, err = p.readFreeList()
+	return err
+}
+
+// checkFormat refuses unknown formats.
+func checkFormat(tx *bbolt.Tx) error {
+	state := tx.Bucket(bucketState)
+	if state == nil || state.Get(keyFormat) == nil {
+		return errors.New("it is a bbolt file, but not a database of the embedded server")
+	}
+	if format := string(state.Get(keyFormat)); format != diskFormat {
+		return fmt.Errorf("its format is %q, and this version of the server reads %q", format, diskFormat)
+	}
+	known := 0
+	err := tx.ForEach(func(name []byte, _ *bbolt.Bucket) error {
+		for _, one := range allBuckets {
+			if string(one) == string(name) {
+				known++
+				return nil
+			}
+		}
+		return fmt.Errorf("it has an unknown entry: %q", name)
+	})
+	if err == nil && known != len(allBuckets) {
+		err = fmt.Errorf("%w: parts of it are missing", ErrDamaged)
+	}
+	return err
+}
+
+// checkEnd checks the last block, which has the last events that clients were told about. From the position ahead on,
+// there are events that nobody was told about.
+func checkEnd(tx *bbolt.Tx, tip Tip, ahead int64) error {
+	c := tx.Bucket(bucketLog).Cursor()
+	k, v := c.Last()
+	if ahead > 0 {
+		k, v = lastUpTo(c, positionKey(Position{Commit: ahead}))
+		if k != nil && parsePosition(k).Commit >= ahead {
+			k, v = c.Prev()
+		}
+	}
+	if k == nil {
+		return nil
+	}
+	records, err := openBlock(k, v)
+	for len(records) > 0 && err == nil {
+		var s stored
+		if s, records, err = nextStored(records); err == nil && s.commit >= tip.End {
+			err = fmt.Errorf("%w: there is a record past the end of the log", ErrDamaged)
+		}
+	}
+	return err
+}
