@@ -33,7 +33,7 @@ func TestTLS(t *testing.T) {
 
 				u.RawQuery = ""
 				_, err = eventstore.Connect(t.Context(), u.String(), eventstore.WithDialer(srv.Dial))
-				require.ErrorContains(t, err, "signed by an unknown authority")
+				require.ErrorContains(t, err, "set tlsCA or RootCAs")
 				u.RawQuery = queryOf(t, other)
 				_, err = eventstore.Connect(t.Context(), u.String(), eventstore.WithDialer(srv.Dial))
 				require.ErrorIs(t, err, eventstore.ErrRefused)
@@ -150,7 +150,7 @@ func TestRealServerWithTLS(t *testing.T) {
 	t.Setenv(environment, untrusted)
 	fake := &tb{TB: t}
 	fake.run(func() { eventstoretest.Run(fake) })
-	require.Contains(t, fake.fatal, "unknown authority")
+	require.Contains(t, fake.fatal, "set tlsCA or RootCAs")
 }
 
 // Without TLS in its target, a real server is connected without TLS. Only the clients use TLS.
