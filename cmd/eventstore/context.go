@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -222,12 +223,15 @@ func (d *deleteContext) Run(std streams) error {
 	if err == nil {
 		err = os.Remove(path)
 	}
-	switch chosen, _ := defaultContext(); {
+	chosen, _ := defaultContext()
+	left, _ := contextNames()
+	wasDefault := strings.EqualFold(chosen, d.Name) && !slices.Contains(left, chosen) // file names ignore case on macOS and Windows
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return errNoContext
 	case err != nil:
 		return err
-	case chosen != d.Name:
+	case !wasDefault:
 		std.done("Deleted the context %q", d.Name)
 		return nil
 	}

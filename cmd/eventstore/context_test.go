@@ -93,3 +93,20 @@ func TestTheFileOfTheDefaultContext(t *testing.T) {
 	}
 	require.NoError(t, new(connection).check(), "a container may have no home folder")
 }
+
+// Where file names ignore case, "PROD" names the context prod. Elsewhere it is a context of its own.
+func TestDeletingAContextInAnotherCaseLeavesAValidDefault(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	succeed(t, "", "context", "add", "prod", "tcp://prod")
+	succeed(t, "", "context", "use", "prod")
+	want := ""
+	_, err := findContext("PROD")
+	if err != nil {
+		succeed(t, "", "context", "add", "PROD", "tcp://other")
+		want = "prod"
+	}
+	succeed(t, "", "context", "delete", "PROD")
+	chosen, err := defaultContext()
+	require.NoError(t, err)
+	require.Equal(t, want, chosen)
+}
