@@ -100,7 +100,7 @@ type benchRow struct {
 func (m measurement) row(name string, events int64) benchRow {
 	slices.Sort(m.calls)
 	percentile := func(p int) float64 { return float64(m.calls[(len(m.calls)*p+99)/100-1].Microseconds()) / 1000 }
-	seconds := max(m.total, 1).Seconds()
+	seconds := max(m.total, time.Millisecond).Seconds() // a coarse clock may not have moved
 	return benchRow{
 		name, events, math.Round(seconds*1000) / 1000, math.Round(float64(events) / seconds),
 		percentile(50), percentile(90), percentile(99), percentile(100),

@@ -105,4 +105,7 @@ func report(out io.Writer, accounts map[string]*account, events int) error {
 
 func cents(n int64) string { return fmt.Sprintf("%d.%02d", n/100, n%100) }
 
-func rate(n int, d time.Duration) string { return fmt.Sprintf("%.0f events/s", float64(n)/d.Seconds()) }
+func rate(n int, d time.Duration) string {
+	d = max(d, time.Millisecond) // a coarse clock, as on Windows, may not have moved
+	return fmt.Sprintf("%.0f events/s", float64(n)/d.Seconds())
+}
