@@ -249,7 +249,7 @@ func TestATransactionDoesNotStoreErasedDataAgain(t *testing.T) {
 				require.Equal(t, "ANN", letter.Value)
 				page, err := storage.ReadPage(t.Context(), "letter-before", 0, 1)
 				require.NoError(t, err)
-				require.NotContains(t, string(page.Events[0].Event.Data), "ANN")
+				require.NotContains(t, string(page.Events[0].Event.Data), `"ANN"`) // without the quotes, base64 can contain it
 
 				write("after", test.person)
 				require.Equal(t, []string{"Ann", "Ann", ""}, seen)

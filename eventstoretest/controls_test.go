@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
@@ -164,7 +164,7 @@ func TestRefuseAndAccept(t *testing.T) {
 				srv.Refuse()
 				srv.Refuse() // does the same as one call
 				_, err = srv.Dial(t.Context(), "tcp", target.Addr)
-				require.ErrorIs(t, err, syscall.ECONNREFUSED)
+				require.True(t, sockerr.IsRefused(err), err)
 				c.ping(t, n) // existing connections stay open
 				c.wantPong(t, n)
 				srv.Accept()

@@ -3,7 +3,6 @@ package eventstoretest_test
 import (
 	"fmt"
 	"sync"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -320,7 +320,7 @@ func TestCutResetsTheSender(t *testing.T) {
 			c := dial(t, srv, srv.URL())
 			c.ping(t, 1)
 			_, err := c.next()
-			require.ErrorIs(t, err, syscall.ECONNRESET)
+			require.True(t, sockerr.IsReset(err), err)
 		})
 	}
 }
@@ -387,7 +387,7 @@ func TestInterceptorThatEndsItsGoroutine(t *testing.T) {
 			c := dial(t, srv, srv.URL())
 			c.ping(t, 1)
 			_, err := c.next()
-			require.ErrorIs(t, err, syscall.ECONNRESET)
+			require.True(t, sockerr.IsReset(err), err)
 			c = dial(t, srv, srv.URL())
 			c.ping(t, 2)
 			c.wantPong(t, 2)

@@ -5,13 +5,13 @@ import (
 	"io"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -39,7 +39,7 @@ func TestCutResetsBothSides(t *testing.T) {
 			c.wantPong(t, 1)
 			srv.Cut()
 			_, err := c.next()
-			require.ErrorIs(t, err, syscall.ECONNRESET)
+			require.True(t, sockerr.IsReset(err), err)
 			srv.Cut() // no server listens there
 		})
 	}
@@ -167,7 +167,7 @@ func TestGarbagePasses(t *testing.T) {
 					_, _ = c.Write([]byte(garbage))
 					viaProxy, err := c.next()
 					if err != nil { // the server has closed the connection while bytes were in flight
-						require.ErrorIs(t, err, syscall.ECONNRESET)
+						require.True(t, sockerr.IsReset(err), err)
 						return
 					}
 					require.Equal(t, messages.BadRequest, viaProxy.Command)
@@ -266,7 +266,7 @@ func TestInterceptorCuts(t *testing.T) {
 			c := dial(t, srv, srv.URL())
 			c.ping(t, 1)
 			_, err := c.next()
-			require.ErrorIs(t, err, syscall.ECONNRESET)
+			require.True(t, sockerr.IsReset(err), err)
 			require.Zero(t, pongs())
 		})
 	}

@@ -5,7 +5,6 @@ import (
 	"net/url"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
@@ -129,9 +129,9 @@ func TestServerOfTheEnvironmentEnds(t *testing.T) {
 			defer func() { _ = c.Close() }()
 			_, err = c.Read(make([]byte, 1))
 		}
-		require.ErrorIs(t, err, syscall.ECONNRESET)
+		require.True(t, sockerr.IsReset(err), err)
 	})
-	require.Contains(t, fake.log(), "connection refused")
+	require.Contains(t, fake.log(), "connect to the server: dial tcp ") // the rest is in the words of the system
 }
 
 func TestARealServerOverGRPC(t *testing.T) {

@@ -221,7 +221,7 @@ func (k *killing) round(t *testing.T) error {
 	pause := time.Duration(k.random.Int64N(int64(k.longest)))
 	if k.random.IntN(6) == 0 {
 		p := k.startAndKill(t, pause/3)
-		require.Equal(t, -1, p.ProcessState.ExitCode(), "it ended by itself: %s", &p.stderr)
+		require.Equal(t, kills.ExitCode(), p.ProcessState.ExitCode(), "it ended by itself: %s", &p.stderr)
 		return nil
 	}
 	p := startServed(k.ctx, t, k.kind, k.folder)
@@ -234,14 +234,18 @@ func (k *killing) round(t *testing.T) error {
 		return err
 	}
 	k.loaded++
+	ctx, disconnect := context.WithCancel(k.ctx)
+	defer disconnect()
 	var load sync.WaitGroup
 	for _, s := range k.streams {
 		seed := k.random.Uint64()
-		load.Go(func() { s.write(p.addr, rand.New(rand.NewPCG(seed, 1))) })
+		load.Go(func() { s.write(ctx, p.addr, rand.New(rand.NewPCG(seed, 1))) })
 	}
 	failed := make(chan error, 1)
-	load.Go(func() { failed <- k.consume(p.addr) })
-	time.AfterFunc(pause, func() { _ = p.Process.Kill() })
+	load.Go(func() { failed <- k.consume(ctx, p.addr) })
+	time.Sleep(pause)
+	_ = p.Process.Kill()
+	time.AfterFunc(3*time.Second, disconnect) // Wine sometimes leaves a socket of a killed process open
 	load.Wait()
 	return <-failed
 }
@@ -264,7 +268,7 @@ func (k *killing) finish(t *testing.T) error {
 	if err := k.check(p.addr); err != nil {
 		return err
 	}
-	c, err := dialKilled(p.addr)
+	c, err := dialKilled(k.ctx, p.addr)
 	if err != nil {
 		return err
 	}
@@ -292,7 +296,7 @@ func (k *killing) finish(t *testing.T) error {
 
 // check compares the log of a server after a restart with what was acknowledged.
 func (k *killing) check(addr string) error {
-	c, err := dialKilled(addr)
+	c, err := dialKilled(k.ctx, addr)
 	if err != nil {
 		return err
 	}
@@ -365,8 +369,8 @@ func (k *killing) look(c *killedConn) error {
 }
 
 // write sends appends until the server is gone, and records which were acknowledged.
-func (s *killedStream) write(addr string, random *rand.Rand) {
-	c, err := dialKilled(addr)
+func (s *killedStream) write(ctx context.Context, addr string, random *rand.Rand) {
+	c, err := dialKilled(ctx, addr)
 	if err != nil {
 		return
 	}
@@ -404,8 +408,8 @@ func (s *killedStream) write(addr string, random *rand.Rand) {
 
 // consume is a consumer of the group until the server is gone. It acks and parks messages, and reads what the group has
 // stored.
-func (k *killing) consume(addr string) error {
-	c, err := dialKilled(addr)
+func (k *killing) consume(ctx context.Context, addr string) error {
+	c, err := dialKilled(ctx, addr)
 	if err != nil {
 		return nil
 	}
@@ -423,7 +427,7 @@ func (k *killing) consume(addr string) error {
 		return nil
 	}
 	id := c.lastID
-	looking, err := dialKilled(addr)
+	looking, err := dialKilled(ctx, addr)
 	if err != nil {
 		return nil
 	}
@@ -481,11 +485,13 @@ type killedConn struct {
 // errGone says that the server was killed.
 var errGone = errors.New("the server is gone")
 
-func dialKilled(addr string) (*killedConn, error) {
-	conn, err := new(net.Dialer).DialContext(context.Background(), "tcp", addr)
+// dialKilled returns a connection that ends with ctx.
+func dialKilled(ctx context.Context, addr string) (*killedConn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errGone, err)
 	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	c := &killedConn{Conn: conn, reader: messages.NewReader(conn, 64<<10)}
 	version := int32(1)
 	if err := c.send(messages.Of(messages.IdentifyClient, &pb.IdentifyClient{Version: &version})); err != nil {

@@ -40,7 +40,7 @@ func TestAFileThatMayNotGrow(t *testing.T) {
 	ctx, folder := t.Context(), t.TempDir()
 	p := startServed(ctx, t, smallStore, folder)
 	require.NotEmpty(t, p.addr, "it did not start: %s", &p.stderr)
-	c, err := dialKilled(p.addr)
+	c, err := dialKilled(t.Context(), p.addr)
 	require.NoError(t, err)
 	var kept []uuid.UUID
 	write := func(c *killedConn) bool {

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	if kind := os.Getenv(servedVariable); kind != "" {
 		if err := serveFolder(kind, os.Args[1]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
+			os.Exit(4) // 1 would look like a kill on Windows
 		}
 		os.Exit(0)
 	}

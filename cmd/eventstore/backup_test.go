@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -90,9 +91,6 @@ func TestServeARemovedFolder(t *testing.T) {
 // The error about a damaged log names the file and the command that saves the events that can be read.
 func TestSalvageADamagedLog(t *testing.T) {
 	t.Parallel()
-	if runtime.GOOS == "windows" {
-		t.Skip("Windows has no SIGTERM")
-	}
 	folder, saved := filepath.Join(t.TempDir(), "db"), filepath.Join(t.TempDir(), "saved")
 	serve := func(folder string) []string {
 		return []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", folder}
@@ -103,7 +101,7 @@ func TestSalvageADamagedLog(t *testing.T) {
 		code, _, stderr := runWith(t, `{"a":"`+word+`"}`, "append", "s", "--connect", target())
 		require.Zero(t, code, stderr)
 	}
-	require.Zero(t, p.end(t, syscall.SIGTERM))
+	p.stop(t)
 	path := filepath.Join(folder, "eventstore.db")
 	file, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -112,7 +110,7 @@ func TestSalvageADamagedLog(t *testing.T) {
 	code, _, stderr := runProgram(t, append([]string{"serve"}, serve(folder)...)...)
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, path+": the file is damaged: checksum mismatch in the records starting at position C:")
-	require.Contains(t, stderr, `eventstore salvage --db "`+folder+`" --to NEW_DIR`)
+	require.Contains(t, stderr, "eventstore salvage --db "+strconv.Quote(folder)+" --to NEW_DIR")
 
 	code, stdout, stderr := runProgram(t, "salvage", "--db", folder, "--to", saved)
 	require.Zero(t, code, stderr)

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -92,7 +93,7 @@ func TestDevWithTLSAndFaults(t *testing.T) {
 	require.Equal(t, http.StatusOK, reply.StatusCode)
 	code, _, stderr = runWith(t, "{}", "append", "account-7", "--expected", "none", "--connect", tcpTarget(t, line()))
 	require.Zero(t, code, stderr)
-	require.Contains(t, get(t, routes), `{"connectionString":"`+target+`","leader":0,"nodes":[{"id":0,"address":"127.0.0.1:`)
+	require.Contains(t, get(t, routes), `{"connectionString":`+strconv.Quote(target)+`,"leader":0,"nodes":[{"id":0,"address":"127.0.0.1:`)
 
 	require.Empty(t, stop())
 	left, err := os.ReadDir(temp)

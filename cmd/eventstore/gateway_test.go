@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -17,9 +16,6 @@ import (
 
 func TestGateway(t *testing.T) {
 	t.Parallel()
-	if runtime.GOOS == "windows" {
-		t.Skip("Windows has no SIGTERM")
-	}
 	srv, err := server.Start(server.Config{})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, srv.Close()) }()
@@ -50,8 +46,10 @@ func TestGateway(t *testing.T) {
 	_, err = c.Append(t.Context(), "a", eventstore.NoStream, []eventstore.EventData{{Type: "t", Data: []byte("s3cret")}})
 	require.NoError(t, err)
 
-	require.Zero(t, p.end(t, syscall.SIGTERM))
-	require.Contains(t, p.stderr.String(), `level=INFO msg="gateway stopped"`)
+	p.stop(t)
+	if runtime.GOOS != "windows" { // it has no SIGTERM
+		require.Contains(t, p.stderr.String(), `level=INFO msg="gateway stopped"`)
+	}
 	require.NotRegexp(t, "WARN|changeit|s3cret", p.stderr.String())
 }
 

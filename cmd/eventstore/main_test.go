@@ -86,6 +86,16 @@ func start(t *testing.T, args ...string) *process {
 	return p
 }
 
+// stop requires a clean end after SIGTERM. Windows has no such signal, so there it kills the program.
+func (p *process) stop(t *testing.T) {
+	t.Helper()
+	if runtime.GOOS == "windows" {
+		p.end(t, os.Kill)
+		return
+	}
+	require.Zero(t, p.end(t, syscall.SIGTERM))
+}
+
 // end sends a signal and waits for the exit code.
 func (p *process) end(t *testing.T, signal os.Signal) int {
 	t.Helper()
@@ -150,9 +160,6 @@ func TestServe(t *testing.T) {
 // A second process finds the events that the first one has stored. It cannot start while the first one runs.
 func TestServeAFolder(t *testing.T) {
 	t.Parallel()
-	if runtime.GOOS == "windows" {
-		t.Skip("Windows has no SIGTERM")
-	}
 	args := []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", t.TempDir()}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -168,7 +175,7 @@ func TestServeAFolder(t *testing.T) {
 			require.Equal(t, exitFailed, code)
 			require.Contains(t, stderr, "is already in use")
 		}
-		require.Zero(t, p.end(t, syscall.SIGTERM))
+		p.stop(t)
 	}
 }
 
@@ -204,7 +211,7 @@ func TestAddressInUse(t *testing.T) {
 		require.Equal(t, exitFailed, code)
 		require.Empty(t, stdout)
 		require.Contains(t, stderr, addr)
-		require.Contains(t, stderr, "address already in use")
+		require.Contains(t, stderr, "bind: ") // each system has its own words for the cause
 		require.Contains(t, stderr, "another server may be using that address")
 	}
 }

@@ -185,10 +185,8 @@ func TestServeCluster(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, page.Events, 1)
 	require.Contains(t, get(t, more[1]+"/gossip"), "Master")
-	if runtime.GOOS != "windows" {
-		require.Zero(t, p.end(t, syscall.SIGTERM))
-		require.Contains(t, p.stderr.String(), "run in one process")
-	}
+	p.stop(t)
+	require.Contains(t, p.stderr.String(), "run in one process")
 
 	for args, want := range map[string]string{"--db x": "--cluster and --db cannot be used together", "--http off": "HOST:PORT"} {
 		code, _, stderr := runProgram(t, append([]string{"serve", "--cluster", "3"}, strings.Fields(args)...)...)
@@ -201,11 +199,9 @@ func TestServeWithoutRights(t *testing.T) {
 	t.Parallel()
 	p := start(t, "--no-auth", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	require.Contains(t, get(t, p.http+"/users/"), `"ops"`)
-	if runtime.GOOS != "windows" {
-		require.Zero(t, p.end(t, syscall.SIGTERM))
-		require.Contains(t, p.stderr.String(), `level=WARN msg="authorization is disabled`)
-		require.Contains(t, p.stderr.String(), strings.Replace(p.http, "http", "kurrentdb", 1)+"?tls=false")
-	}
+	p.stop(t)
+	require.Contains(t, p.stderr.String(), `level=WARN msg="authorization is disabled`)
+	require.Contains(t, p.stderr.String(), strings.Replace(p.http, "http", "kurrentdb", 1)+"?tls=false")
 
 	// With TLS and a directory, only --no-auth keeps other machines out.
 	s := serve{TCP: "127.0.0.1:0", HTTP: ":0", TLSCert: "cert", TLSKey: "key", DB: "db", Dialect: "20.10"}

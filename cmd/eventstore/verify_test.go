@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"io"
-	"net"
 	"strings"
 	"testing"
 
@@ -13,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/freeport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -43,24 +43,11 @@ func followUntil(t *testing.T, from, to string, f func()) (code int, stderr stri
 	return <-ended, string(rest)
 }
 
-// keptPort returns a Listen function whose listeners share one port, which stays open until the test ends. If a server
-// released its port for a restart, the system could give it to any other socket in the meantime.
-func keptPort(t *testing.T) func(network, addr string) (net.Listener, error) {
-	t.Helper()
-	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	require.NoError(t, err)
-	defer func() { require.NoError(t, l.Close()) }()
-	socket, err := l.File()
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, socket.Close()) })
-	return func(string, string) (net.Listener, error) { return net.FileListener(socket) }
-}
-
 func TestFollowFailsIfTheTargetHasRestartedEmpty(t *testing.T) {
 	t.Parallel()
 	from := target(t)
 	succeed(t, "1\n", "append", "account-1", "--connect="+from)
-	cfg := server.Config{HTTP: server.Off, Listen: keptPort(t)}
+	cfg := server.Config{HTTP: server.Off, TCP: freeport.Address(t)}
 	to, err := server.Start(cfg)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, to.Close()) }()

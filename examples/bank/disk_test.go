@@ -208,7 +208,7 @@ func runProcess(t *testing.T, ctx context.Context, random *rand.Rand, longest ti
 	err := p.Wait()
 	require.NoError(t, ctx.Err(), "the process hangs: %s", &p.Stderr)
 	if random != nil && err != nil {
-		require.Equal(t, -1, p.ProcessState.ExitCode(), "%s", &p.Stderr)
+		require.Equal(t, kills.ExitCode(), p.ProcessState.ExitCode(), "%s", &p.Stderr)
 		return out, true
 	}
 	require.NoError(t, err, "%s", &p.Stderr)

@@ -195,7 +195,7 @@ func (g *killTest) kill(t *testing.T, kind string) (inside bool) {
 	}
 	err := p.Wait()
 	require.NoError(t, g.ctx.Err(), "timeout: %s", &p.Stderr)
-	require.Equal(t, -1, p.ProcessState.ExitCode(), "the process has ended by itself: %v\n%s", err, &p.Stderr)
+	require.Equal(t, kills.ExitCode(), p.ProcessState.ExitCode(), "the process has ended by itself: %v\n%s", err, &p.Stderr)
 	return inside
 }
 

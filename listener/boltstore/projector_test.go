@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	}()
 	if err := project(kind, os.Args[1], os.Args[2]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+		os.Exit(4) // 1 would look like a kill on Windows
 	}
 	os.Exit(0)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -256,9 +257,11 @@ func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 	_, _, err = readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"sides": "readSideId: a\n"}))
 	require.ErrorContains(t, err, "host is not set")
 	_, _, err = readSidesOf(t, "COS_READ_SIDE_CONFIG=some-path")
-	require.ErrorContains(t, err, "COS_READ_SIDE_CONFIG: stat some-path: no such file or directory")
+	require.ErrorIs(t, err, fs.ErrNotExist)
+	require.Regexp(t, `COS_READ_SIDE_CONFIG: \w+ some-path: `, err.Error())
 	_, _, err = readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"a.yaml": "-> gone"}))
-	require.ErrorContains(t, err, "a.yaml: no such file or directory")
+	require.ErrorIs(t, err, fs.ErrNotExist)
+	require.ErrorContains(t, err, "a.yaml: ")
 }
 
 func TestVariablesOfReadSidesThatAreNotValid(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
@@ -174,7 +175,11 @@ func requireEnd(t *testing.T, c net.Conn) {
 
 func requireOpError(t *testing.T, err, target error, op string) {
 	t.Helper()
-	require.ErrorIs(t, err, target)
+	if sockerr.IsReset(target) {
+		require.True(t, sockerr.IsReset(err), err)
+	} else {
+		require.ErrorIs(t, err, target)
+	}
 	var oe *net.OpError
 	require.ErrorAs(t, err, &oe)
 	require.Equal(t, op, oe.Op)

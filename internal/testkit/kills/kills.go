@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"runtime"
 	"strconv"
 	"syscall"
 	"testing"
@@ -85,3 +86,11 @@ func Start(tb testing.TB, ctx context.Context, variable string, args ...string) 
 
 // Kill kills the process. Wait returns when it has ended.
 func (p *Process) Kill() { _ = p.Process.Kill() }
+
+// ExitCode returns the exit code of a killed process. Windows has no signals, and Go ends the process with the code 1 there.
+func ExitCode() int {
+	if runtime.GOOS == "windows" {
+		return 1
+	}
+	return -1
+}
