@@ -30,11 +30,20 @@ func TestReleasedModulesCompileWithTheRootModule(t *testing.T) {
 // checkModule type-checks the package at the top of a release's nested module, and those that it imports from that module. All
 // other packages come from current.
 func checkModule(release fs.FS, dir string, current *tree) error {
-	nested := newTree(release, current)
-	nested.prefix = path.Join(module, dir)
+	return checkPackages(map[string]fs.FS{dir: release}, current, path.Join(module, dir))
+}
+
+// checkPackages type-checks packages of nested modules, and all that they import from these modules.
+func checkPackages(modules map[string]fs.FS, outside *tree, paths ...string) error {
+	nested := treeOfModules(modules, outside)
 	nested.checksBodies = true
-	_, err := nested.Import(nested.prefix)
-	return errors.Join(err, errors.Join(nested.errs...))
+	for _, importPath := range paths {
+		_, err := nested.Import(importPath)
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(nested.errs...)
 }
 
 func TestChangesThatBreakAReleasedModuleAreFound(t *testing.T) {

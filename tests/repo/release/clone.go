@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
 	"path"
 	"path/filepath"
@@ -14,6 +15,9 @@ import (
 // unreleased is the heading in CHANGELOG.md that becomes the version.
 const unreleased = "## Unreleased"
 
+// keepLineEndings makes git check files out as they are committed, also on Windows. The go command writes only LF.
+const keepLineEndings = "core.autocrlf=false"
+
 // clone is the temporary clone in which a version is prepared.
 type clone struct {
 	path  string
@@ -23,7 +27,7 @@ type clone struct {
 // newClone clones the repository into the empty directory temp.
 func newClone(ctx context.Context, repository, temp string) (*clone, error) {
 	c := &clone{path: filepath.Join(temp, "clone")}
-	command := []string{"git", "clone"}
+	command := []string{"git", "clone", "--config", keepLineEndings}
 	for _, key := range []string{"user.name", "user.email"} { // they may be set only for this repository
 		if value, _ := run(ctx, repository, nil, "git", "config", key); value != "" {
 			command = append(command, "--config", key+"="+value)
@@ -37,8 +41,14 @@ func newClone(ctx context.Context, repository, temp string) (*clone, error) {
 		return nil, err
 	}
 	c.goEnv = append(env, "GONOPROXY="+rootModule, "GONOSUMDB="+rootModule)
-	_, err = run(ctx, temp, env, "git", "config", "--global", "url.file://"+filepath.ToSlash(c.path)+".insteadOf", "https://"+rootModule)
+	_, err = run(ctx, temp, env, "git", "config", "--global", "url."+fileURL(c.path)+".insteadOf", "https://"+rootModule)
 	return c, err
+}
+
+// fileURL returns the URL of an absolute path. A drive letter needs a slash in front, or it would be the host.
+func fileURL(absolute string) string {
+	u := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(absolute), "/")}
+	return u.String()
 }
 
 // emptyModuleCache returns the variables for a new module cache and a new configuration of git in dir. So a version that
@@ -47,7 +57,7 @@ func emptyModuleCache(ctx context.Context, dir string) ([]string, error) {
 	usual, err := run(ctx, dir, nil, "go", "env", "GOMODCACHE", "GOPROXY")
 	cache, proxy, _ := strings.Cut(usual, "\n")
 	return []string{
-		"GOMODCACHE=" + filepath.Join(dir, "modules"), "GOPROXY=file://" + filepath.ToSlash(cache) + "/cache/download," + proxy,
+		"GOMODCACHE=" + filepath.Join(dir, "modules"), "GOPROXY=" + fileURL(cache) + "/cache/download," + proxy,
 		"GIT_CONFIG_GLOBAL=" + filepath.Join(dir, "gitconfig"), "GOWORK=off", "GOFLAGS=-modcacherw -trimpath -buildvcs=false",
 	}, err
 }

@@ -6,9 +6,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -21,11 +23,24 @@ import (
 // The tests in this file install the last commit of this repository. Changes that are not committed are not part of them.
 const root = "../../.."
 
-func must(t *testing.T, dir string, env []string, command ...string) string {
+// runScript runs commands as the manual writes them. On Windows, sh is usually not in PATH, but git comes with one.
+func runScript(t *testing.T, dir string, env []string, script string) string {
 	t.Helper()
-	out, err := run(t.Context(), dir, env, command...)
-	require.NoError(t, err)
-	return out
+	shell, err := exec.LookPath("sh")
+	if err != nil {
+		shell = must(t, dir, nil, "git", "var", "GIT_SHELL_PATH")
+	}
+	scripts := t.TempDir() // a file needs no quoting, whose rules differ on Windows
+	writeFiles(t, scripts, files{"script": script})
+	return must(t, dir, env, shell, "-e", filepath.ToSlash(filepath.Join(scripts, "script")))
+}
+
+// executable returns the path of a program that go install has put into dir.
+func executable(dir, name string) string {
+	if runtime.GOOS == "windows" {
+		name += ".exe"
+	}
+	return filepath.Join(dir, name)
 }
 
 func publicModules(t *testing.T) []module {
@@ -64,7 +79,7 @@ func installBlock(t *testing.T, language, start string) string {
 		page, err := os.ReadFile(filepath.Join(root, name))
 		require.NoError(t, err)
 		require.NotRegexp(t, `git config|go env -w`, string(page), "%s must change no global setting", name)
-		pages = append(pages, page...)
+		pages = append(pages, strings.ReplaceAll(string(page), "\r\n", "\n")...)
 	}
 	found := regexp.MustCompile("(?s)```" + language + "\n(" + start + ".*?)```").FindSubmatch(pages)
 	require.NotEmpty(t, found, "the instructions must have a block that begins with %q", start)
@@ -90,7 +105,7 @@ func useEachModule(t *testing.T, env []string, get, want string) {
 		if m.dir == pgxstore { // its example must compile outside the repository too
 			require.NoError(t, os.CopyFS(filepath.Join(app, "example"), os.DirFS(filepath.Join(root, pgxstore, "examples/accounts"))))
 		}
-		must(t, app, env, "sh", "-ec", script+"\ngo mod tidy\ngo build ./...\ngo run .")
+		runScript(t, app, env, script+"\ngo mod tidy\ngo build ./...\ngo run .")
 		for _, name := range []string{rootModule, m.path()} {
 			require.Contains(t, must(t, app, env, "go", "list", "-m", name), want)
 		}
@@ -99,10 +114,11 @@ func useEachModule(t *testing.T, env []string, get, want string) {
 
 // go get ignores replace lines, so it needs a version that exists. go mod tidy accepts v0.0.0, which does not.
 func TestPublicModulesRequireRealVersions(t *testing.T) {
+	needGitAndGo(t)
 	for _, m := range publicModules(t) {
-		text, err := os.ReadFile(filepath.Join(root, m.dir, "go.mod"))
-		require.NoError(t, err)
-		require.NotRegexp(t, `(?m)`+rootModule+`\S* v0\.0\.0(-0+-0+)?( |$)`, string(text), "%s/go.mod must require a commit or a tag", m.dir)
+		for required, version := range m.versions {
+			require.NotRegexp(t, `^v0\.0\.0(-0+-0+)?$`, version, "%s/go.mod must require a commit or a tag of %s", m.dir, required)
+		}
 	}
 }
 
@@ -110,7 +126,8 @@ func TestPublicModulesRequireRealVersions(t *testing.T) {
 // change to any global setting.
 func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	testenv.FullLaneOnly(t)
-	repository := filepath.Join(t.TempDir(), "my clone")
+	needGitAndGo(t)
+	repository := filepath.ToSlash(filepath.Join(t.TempDir(), "my clone"))
 	must(t, ".", nil, "git", "clone", published(t, root), repository)
 	block := func(language, start string) string {
 		return strings.ReplaceAll(installBlock(t, language, start), "/path/to/eventstore", repository)
@@ -120,30 +137,32 @@ func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	app := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(app, "main.go"), []byte(block("go", "package main")), 0o600))
 	install := block("sh", "go mod init")
-	require.Contains(t, must(t, app, env, "sh", "-ec", install), `0 opened {"owner":"Ada"}`)
+	require.Contains(t, runScript(t, app, env, install), `0 opened {"owner":"Ada"}`)
 
 	replaceRoot := regexp.MustCompile(`go mod edit .*\n`).FindString(install)
 	useEachModule(t, env, replaceRoot+block("sh", "go mod edit"), "=> "+repository)
 
-	must(t, home, []string{"GOBIN=" + home}, "sh", "-ec", block("sh", "go install"))
-	require.FileExists(t, filepath.Join(home, "eventstore"))
-	require.FileExists(t, filepath.Join(home, "chief"))
+	runScript(t, home, []string{"GOBIN=" + home}, block("sh", "go install"))
+	require.FileExists(t, executable(home, "eventstore"))
+	require.FileExists(t, executable(home, "chief"))
 }
 
 // The manual's commands for a git URL find the last commit of each public module, with the versions that these modules require.
 func TestGoGetFromARepository(t *testing.T) {
 	testenv.FullLaneOnly(t)
+	needGitAndGo(t)
 	_, env := newUser(t)
-	get := strings.ReplaceAll(installBlock(t, "sh", "export GOPRIVATE"), "GIT_URL", "file://"+published(t, root))
+	get := strings.ReplaceAll(installBlock(t, "sh", "export GOPRIVATE"), "GIT_URL", fileURL(published(t, root)))
 	useEachModule(t, env, get, must(t, root, nil, "git", "rev-parse", "HEAD")[:12])
 }
 
 func TestARelease(t *testing.T) {
 	testenv.FullLaneOnly(t)
+	needGitAndGo(t)
 	const version = "v1.999.0" // higher than every real one
 	repository := t.TempDir()
-	must(t, repository, nil, "git", "clone", published(t, root), ".")
-	commitChangelog(t, repository, unreleased+"\n")
+	must(t, repository, nil, "git", "clone", "--config", keepLineEndings, published(t, root), ".")
+	commitFiles(t, repository, files{"CHANGELOG.md": unreleased + "\n"})
 	require.NoError(t, release(t.Context(), repository, version, io.Discard))
 
 	t.Run("the branch is ready for the next change", func(t *testing.T) {
@@ -163,13 +182,13 @@ func TestARelease(t *testing.T) {
 		t.Helper()
 		for _, program := range []string{"cmd/eventstore", "chief/cmd/chief"} {
 			must(t, home, env, "go", "install", rootModule+"/"+program+"@latest")
-			require.Contains(t, must(t, home, env, filepath.Join(home, path.Base(program)), "version"), version)
+			require.Contains(t, must(t, home, env, executable(home, path.Base(program)), "version"), version)
 		}
 		useEachModule(t, env, "go get "+rootModule+"/"+pgxstore, version)
 	}
 	gitHome, env := newUser(t)
 	require.True(t, t.Run("git URL", func(t *testing.T) {
-		must(t, gitHome, env, "git", "config", "--global", "url.file://"+published(t, repository)+".insteadOf", "https://"+rootModule)
+		must(t, gitHome, env, "git", "config", "--global", "url."+fileURL(published(t, repository))+".insteadOf", "https://"+rootModule)
 		install(t, gitHome, append(env, "GOPRIVATE="+rootModule))
 	}))
 

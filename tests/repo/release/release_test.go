@@ -2,53 +2,58 @@ package main
 
 import (
 	"io"
-	"os"
+	"maps"
 	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-func commitChangelog(t *testing.T, repository, text string) {
-	t.Helper()
-	must(t, repository, nil, "git", "config", "user.name", "test")
-	must(t, repository, nil, "git", "config", "user.email", "test@example.com")
-	require.NoError(t, os.WriteFile(filepath.Join(repository, "CHANGELOG.md"), []byte(text), 0o600))
-	must(t, repository, nil, "git", "add", "--all")
-	must(t, repository, nil, "git", "commit", "--message=changelog")
-}
-
 func TestARefusedReleaseChangesNothing(t *testing.T) {
+	needGitAndGo(t)
+	broken := smallModules("v0.0.0")
+	broken["plugin/otel/broken.go"] = "package p; var _ = missing"
 	for _, c := range []struct {
-		name, version, changelog, before, want string
+		name, version, want  string
+		committed, untracked files
+		tags                 []string
+		isDetached           bool
 	}{
-		{"no v", "0.1.0", unreleased, "", `"0.1.0" is not a version`},
-		{"needs another module path", "v2.0.0", unreleased, "", `"v2.0.0" is not a version`},
-		{"leading zero", "v0.01.0", unreleased, "", `"v0.01.0" is not a version`},
-		{"not committed", "v0.1.0", unreleased, "touch new.go", "?? new.go"},
-		{"tag of a nested module", "v0.1.0", unreleased, "git tag plugin/otel/v0.1.0", "the tag plugin/otel/v0.1.0 exists"},
-		{"lower", "v0.9.0", unreleased, "git tag v0.10.0", "higher version than v0.10.0"},
-		{"candidate after its release", "v0.1.0-rc.2", unreleased, "git tag v0.1.0", "higher version than v0.1.0"},
-		{"no branch", "v0.1.0", unreleased, "git checkout --detach", "run git switch main"},
-		{"nothing new", "v0.1.0", "## v0.0.9", "git tag v0.0.9; git tag v0.1.0-rc.1; git tag zzz", `lacks the heading "## Unreleased"`},
-		{"a nested module does not build", "v0.1.0", unreleased, `
-			printf 'module ` + rootModule + `\n\ngo 1.25.0\n' >go.mod; echo 'package eventstore' >doc.go; mkdir chief
-			printf 'module ` + rootModule + `/chief\nrequire ` + rootModule + ` v0.0.0\n' >chief/go.mod
-			echo 'package chief; var _ = missing' >chief/doc.go; git add .; git commit --message=code`, "undefined: missing"},
+		{name: "no v", version: "0.1.0", want: `"0.1.0" is not a version`},
+		{name: "needs another module path", version: "v2.0.0", want: `"v2.0.0" is not a version`},
+		{name: "leading zero", version: "v0.01.0", want: `"v0.01.0" is not a version`},
+		{name: "not committed", version: "v0.1.0", untracked: files{"new.go": ""}, want: "?? new.go"},
+		{name: "tag of a nested module", version: "v0.1.0", tags: []string{"plugin/otel/v0.1.0"}, want: "the tag plugin/otel/v0.1.0 exists"},
+		{name: "lower", version: "v0.9.0", tags: []string{"v0.10.0"}, want: "higher version than v0.10.0"},
+		{name: "candidate after its release", version: "v0.1.0-rc.2", tags: []string{"v0.1.0"}, want: "higher version than v0.1.0"},
+		{name: "no branch", version: "v0.1.0", isDetached: true, want: "run git switch main"},
+		{
+			name: "nothing new", version: "v0.1.0", committed: files{"CHANGELOG.md": "## v0.0.9"}, tags: []string{"v0.0.9", "v0.1.0-rc.1", "zzz"},
+			want: `lacks the heading "## Unreleased"`,
+		},
+		{name: "a nested module does not build", version: "v0.1.0", committed: broken, want: "undefined: missing"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			repository := t.TempDir()
-			must(t, repository, nil, "git", "init", "--initial-branch=main")
-			commitChangelog(t, repository, c.changelog)
-			must(t, repository, nil, "sh", "-ec", c.before)
-			state := func() string {
-				return must(t, repository, nil, "sh", "-ec", "git show-ref --head; git status --porcelain")
+			committed := files{"CHANGELOG.md": unreleased}
+			maps.Copy(committed, c.committed)
+			repository := newRepository(t, committed, c.tags...)
+			writeFiles(t, repository, c.untracked)
+			if c.isDetached {
+				must(t, repository, nil, "git", "checkout", "--detach")
+			}
+			state := func() []string {
+				return []string{must(t, repository, nil, "git", "show-ref", "--head"), must(t, repository, nil, "git", "status", "--porcelain")}
 			}
 			before := state()
 			require.ErrorContains(t, release(t.Context(), repository, c.version, io.Discard), c.want)
 			require.Equal(t, before, state())
 		})
 	}
+}
+
+func TestFileURLs(t *testing.T) {
+	require.Equal(t, "file:///home/ada/go", fileURL(filepath.FromSlash("/home/ada/go")))
+	require.Equal(t, "file:///C:/Users/Ada%20L/C%23", fileURL(filepath.FromSlash("C:/Users/Ada L/C#")))
 }
 
 func TestTheOrderOfModules(t *testing.T) {
