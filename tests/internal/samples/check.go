@@ -3,6 +3,7 @@ package samples
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -10,8 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
+
+// fullLaneOnly has the folders whose samples mostly repeat the formats of earlier ones. What is new in them has its own tests in the
+// fast lane.
+var fullLaneOnly = []string{"5b6692f7", "5b6692f7-ids"}
 
 // Each runs a test for every sample of a format. The root is the folder testdata/formats; the samples of a commit are
 // in the folder with its name. The test gets the folder of the sample and what stores of checkpoints have there.
@@ -23,6 +29,9 @@ func Each(t *testing.T, root, format string, test func(t *testing.T, folder stri
 	for _, folder := range folders {
 		commit := filepath.Dir(folder)
 		t.Run(filepath.Base(commit), func(t *testing.T) {
+			if slices.Contains(fullLaneOnly, filepath.Base(commit)) {
+				testenv.FullLaneOnly(t)
+			}
 			all, err := ReadCheckpoints(commit)
 			require.NoError(t, err)
 			require.NotEmpty(t, all)

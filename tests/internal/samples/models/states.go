@@ -49,7 +49,21 @@ var (
 	}
 	reporting           = listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order").Or("refund"), Report: true}
 	reportingPartitions = listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Partitions: 4, Report: true}
+	reportingPicked     = listener.Config{
+		Stream: eventstore.AllStreams, Report: true,
+		Pick: func(e eventstore.ResolvedEvent) bool { return strings.HasPrefix(e.Original().Stream, "order-") },
+	}
+	reportingLargeFilter = listener.Config{Stream: eventstore.AllStreams, Where: largeFilter(), Report: true}
 )
+
+// largeFilter returns a filter of more than 1 KiB, of which only the last category has events.
+func largeFilter() eventstore.Filter {
+	var categories []string
+	for i := range 100 {
+		categories = append(categories, fmt.Sprint("department", i))
+	}
+	return eventstore.Category("account").Or(categories...).Or("order")
+}
 
 // splitTag is in the checkpoint of a listener that has had one split.
 const splitTag = ` with partitions 4 epochs 2-3 \(in use: do not clear\)`
@@ -238,6 +252,43 @@ var states = []state{
 		stored: map[string]string{name + "/instance-0": `"strain":2,"view":"[0-9a-f]{16}"`, name + "/instance-1": `"strain":2`},
 		resume: resumeWithTwoInstances,
 	},
+
+	// The samples of the following states begin with 5b6692f7.
+	{
+		// An instance was killed while it was idle. Its report promises to pass the events that Pick leaves out.
+		name: "reports-pick", cfg: reportingPicked, needsTx: true, steps: killWhenIdle(`"picks":true,"reportsLeftOut":true`),
+		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// The same with a filter that is too large for the record of a checkpoint. The report has all of it.
+		name: "reports-large-filter", cfg: reportingLargeFilter, needsTx: true, steps: killWhenIdle(`"department99"`),
+		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// An instance was killed before it had caught up with its share. That is a strain, although it was never overloaded.
+		name: "seats-behind", cfg: onAll(4, listener.RetryForever), needsTx: true, needsLeases: true,
+		steps:  []step{rounds(3), ageEvents, start("1@order-1"), awaitApplied(20), awaitSeat(`"handled":20,"strain":1`)},
+		stored: map[string]string{name + "/instance-0": `"handled":20,"strain":1`},
+		resume: resumeWithTwoInstances,
+	},
+	{
+		// An instance was killed after it had caught up. Its seat also counts the event that it has skipped.
+		name: "seats-skipped", cfg: onAll(4, listener.RetryThenSkip(2)), needsTx: true, needsLeases: true,
+		steps:  []step{rounds(3), start("2@order-2"), await(23, nil), awaitSeat(`"handled":24,"view"`)},
+		stored: map[string]string{name + "/instance-0": `"handled":24,"view"`},
+		resume: resumeVoid(1),
+	},
+}
+
+// killWhenIdle kills an instance once it has caught up and its report contains a string. Afterwards, a round of events waits for it,
+// followed by an event that it would leave out.
+func killWhenIdle(reported string) []step {
+	return []step{
+		rounds(2), start(), await(16, nil), awaitReport(`"state":"caught up"`), awaitReport(reported),
+		restartServer, rounds(1), appendTo("refund-1"),
+	}
 }
 
 var handleTwoRounds = []step{rounds(2), start(), await(16, nil), stop, rounds(1)}

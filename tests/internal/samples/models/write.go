@@ -79,6 +79,19 @@ func rounds(n int) step {
 	return func(ctx context.Context, s *service) error { return s.appendRounds(ctx, n) }
 }
 
+func appendTo(stream string) step {
+	return func(ctx context.Context, s *service) error {
+		_, err := s.client.AppendOne(ctx, stream, eventstore.Any, eventstore.EventData{Type: "changed"})
+		return err
+	}
+}
+
+// ageEvents waits until the events are so old that a listener which has not handled them counts as behind.
+func ageEvents(context.Context, *service) error {
+	time.Sleep(6 * time.Second)
+	return nil
+}
+
 // partitions sets Config.Partitions for the instances that start later.
 func partitions(n int) step {
 	return func(_ context.Context, s *service) error {
@@ -213,7 +226,16 @@ var awaitShares = awaitSeats(`"partitions":\[\d,\d\]`)
 
 // awaitSeats waits until the seats of two instances match a pattern.
 func awaitSeats(pattern string) step {
-	want := state{stored: map[string]string{name + "/instance-0": pattern, name + "/instance-1": pattern}}
+	return awaitStored(map[string]string{name + "/instance-0": pattern, name + "/instance-1": pattern})
+}
+
+// awaitSeat waits until the seat of the only instance matches a pattern.
+func awaitSeat(pattern string) step {
+	return awaitStored(map[string]string{name + "/instance-0": pattern})
+}
+
+func awaitStored(patterns map[string]string) step {
+	want := state{stored: patterns}
 	return func(ctx context.Context, s *service) error {
 		return until(ctx, func() error { return want.checkStored(ctx, s.model) })
 	}
