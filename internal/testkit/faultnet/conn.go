@@ -43,7 +43,7 @@ func (c *Conn) Number() int { return c.number }
 // Read returns bytes from the server, unless a fault holds them back.
 func (c *Conn) Read(b []byte) (int, error) {
 	if len(b) == 0 {
-		return c.inner.Read(b)
+		return 0, nil // a socket of Windows would wait for data
 	}
 	d := &c.in
 	if err := c.takeTurn(d); err != nil {

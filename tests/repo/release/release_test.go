@@ -52,7 +52,7 @@ func TestARefusedReleaseChangesNothing(t *testing.T) {
 }
 
 func TestFileURLs(t *testing.T) {
-	require.Equal(t, "file:///home/ada/go", fileURL(filepath.FromSlash("/home/ada/go")))
+	require.Equal(t, "file:///opt/go", fileURL(filepath.FromSlash("/opt/go")))
 	require.Equal(t, "file:///C:/Users/Ada%20L/C%23", fileURL(filepath.FromSlash("C:/Users/Ada L/C#")))
 }
 
