@@ -3,16 +3,19 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
+	"net"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/testkit/freeport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -43,11 +46,34 @@ func followUntil(t *testing.T, from, to string, f func()) (code int, stderr stri
 	return <-ended, string(rest)
 }
 
+// keptPort returns a Listen function whose listeners share one port, which stays open until the test ends. If a server
+// released its port for a restart, another socket could get it, or a process that another test is starting could still hold it.
+func keptPort(t *testing.T) func(network, addr string) (net.Listener, error) {
+	t.Helper()
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, l.Close()) })
+	return func(string, string) (net.Listener, error) { return keptListener{l}, l.SetDeadline(time.Time{}) }
+}
+
+// keptListener only stops accepting when it is closed.
+type keptListener struct{ *net.TCPListener }
+
+func (l keptListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }
+
+func (l keptListener) Accept() (net.Conn, error) {
+	c, err := l.TCPListener.Accept()
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil, net.ErrClosed
+	}
+	return c, err
+}
+
 func TestFollowFailsIfTheTargetHasRestartedEmpty(t *testing.T) {
 	t.Parallel()
 	from := target(t)
 	succeed(t, "1\n", "append", "account-1", "--connect="+from)
-	cfg := server.Config{HTTP: server.Off, TCP: freeport.Address(t)}
+	cfg := server.Config{HTTP: server.Off, Listen: keptPort(t)}
 	to, err := server.Start(cfg)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, to.Close()) }()
