@@ -154,7 +154,7 @@ func (s *Server) Stop() error {
 // look for initdb, because some packages of the client have that without the server.
 func programs() (string, error) {
 	if runtime.GOOS == "windows" {
-		return "", errors.New("Windows lacks the shell and the signals with which the tests control PostgreSQL")
+		return "", errors.New("the tests control PostgreSQL with a shell and signals, which Windows lacks")
 	}
 	if path, err := exec.LookPath("postgres"); err == nil {
 		path, err = filepath.EvalSymlinks(path) // the other programs may have no links
