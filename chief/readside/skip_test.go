@@ -68,7 +68,7 @@ func TestSkipWithACheckpointElsewhere(t *testing.T) {
 		`"shards":{"0":{"paused":true,"failure":{"entity":"ann","revision":3,"error":"refused"}}}}}}`
 	for handled, wantSkipped := range map[int]int{1: 1, 3: 0} {
 		synctest.Test(t, func(t *testing.T) {
-			client := run(t).Client(t)
+			client := onBusyServer(t) // the search for the event must end there too
 			events(t, client, handled, "ann")
 			last, err := client.LastEvent(t.Context(), eventstore.AllStreams)
 			require.NoError(t, err)

@@ -63,8 +63,9 @@ func (s *scan) fill(ctx context.Context) error {
 		s.pager = s.client.Pager(eventstore.AllStreams, 0, opts...)
 	}
 	connection, began := s.client.Transport().Connection(), time.Now()
+	bound := history.Bound{Client: s.client, Options: []eventstore.ReadOption{leader}}
 	for s.hasMore = true; s.hasMore && len(s.waiting) < batchEvents && time.Since(began) < batchTime; {
-		page, err := s.pager.Read(ctx, s.next)
+		page, err := bound.Read(ctx, s.pager, s.next)
 		if s.client.Transport().Connection() != connection {
 			s.isCautious = true
 			return errOutdated

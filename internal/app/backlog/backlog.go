@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
 // DefaultLimit is the Limit of a Query that has none.
@@ -120,9 +121,19 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 	if q.Backward {
 		b.Next, opts = eventstore.End, append(opts, eventstore.Backward())
 	}
+	bound := history.Bound{Client: c, Options: q.Options}
+	readPage := func() (eventstore.Page, error) {
+		if isAll && !q.Backward {
+			isReached, err := bound.IsReached(reading, b.Next)
+			if isReached || err != nil {
+				return eventstore.Page{End: true}, err
+			}
+		}
+		return c.ReadPage(reading, q.Stream, b.Next, size, opts...)
+	}
 	for left := cmp.Or(q.Limit, DefaultLimit); ; {
 		size = min(size, left)
-		page, err := c.ReadPage(reading, q.Stream, b.Next, size, opts...)
+		page, err := readPage()
 		if err != nil && reading.Err() != nil && ctx.Err() == nil {
 			b.IsLowerBound = true
 			return b, nil
