@@ -164,7 +164,7 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 
 func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		for e, err := range engine.Events(ctx, j, stream, from) {
+		for e, err := range untilDone(ctx, engine.Events(ctx, j, stream, from)) {
 			if !yield(e, err) || err != nil {
 				return
 			}

@@ -15,7 +15,7 @@ import (
 func Poll(ctx context.Context, storage Storage, stream string, from int64, interval time.Duration) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for {
-			for e, err := range engine.Events(ctx, storage, stream, from) {
+			for e, err := range untilDone(ctx, engine.Events(ctx, storage, stream, from)) {
 				if !yield(e, err) || err != nil {
 					return
 				}
@@ -23,6 +23,20 @@ func Poll(ctx context.Context, storage Storage, stream string, from int64, inter
 			}
 			if pause.For(ctx, interval) != nil {
 				yield(eventstore.ResolvedEvent{}, pause.ContextError(ctx, nil))
+				return
+			}
+		}
+	}
+}
+
+// untilDone yields the error of ctx in place of the events that a read still has in memory when ctx ends.
+func untilDone(ctx context.Context, events iter.Seq2[eventstore.ResolvedEvent, error]) iter.Seq2[eventstore.ResolvedEvent, error] {
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		for e, err := range events {
+			if err == nil && ctx.Err() != nil {
+				e, err = eventstore.ResolvedEvent{}, pause.ContextError(ctx, nil)
+			}
+			if !yield(e, err) || err != nil {
 				return
 			}
 		}

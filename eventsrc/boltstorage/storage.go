@@ -216,6 +216,9 @@ func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Se
 				return
 			}
 			for _, e := range page.Events {
+				if ctx.Err() != nil {
+					break // the next ReadPage returns the error
+				}
 				if !yield(e, nil) {
 					return
 				}
