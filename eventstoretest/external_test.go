@@ -262,6 +262,10 @@ func TestTheMinuteCountsOnce(t *testing.T) {
 
 				c.started.Store(true)
 				require.Empty(t, failure(t, options...))
+
+				c.started.Store(false)
+				time.AfterFunc(45*time.Second, func() { c.started.Store(true) })
+				require.Empty(t, failure(t, options...), "after an answer, the next container on this port gets a new minute")
 			})
 		})
 	}
