@@ -452,6 +452,19 @@ func TestDialSaysWhatThePortSpeaksInstead(t *testing.T) {
 		require.ErrorIs(t, err, conn.ErrRefused)
 		require.ErrorContains(t, err, "example.com", "the names of the certificate")
 	})
+	t.Run("TLS 1.0", func(t *testing.T) {
+		old := httptest.NewUnstartedServer(http.NotFoundHandler())
+		old.TLS = &tls.Config{MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS10}
+		old.StartTLS()
+		defer old.Close()
+		cfg := config(old.URL)
+		cfg.TLS = &tls.Config{InsecureSkipVerify: true}
+		_, err := conn.Dial(ctx, cfg)
+		require.ErrorContains(t, err, "WithTLS with the MinVersion tls.VersionTLS10")
+		cfg.TLS.MinVersion = tls.VersionTLS10
+		_, err = conn.Dial(ctx, cfg)
+		require.ErrorContains(t, err, "this port speaks HTTP", "the advice gets past the handshake")
+	})
 	t.Run("connection refused", func(t *testing.T) {
 		l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 		require.NoError(t, err)
