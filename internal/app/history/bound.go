@@ -7,7 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
-	"github.com/goeventstore/eventstore/internal/app/sharedpages"
+	"github.com/goeventstore/eventstore/internal/client/paging"
 )
 
 // Bound ends a loop over the pages of $all while others keep writing, when no page may have Page.End. Each loop needs a new one.
@@ -43,7 +43,9 @@ func (b *Bound) IsReached(ctx context.Context, next eventstore.Checkpoint) (bool
 }
 
 // Read returns the page at from, or an empty last page if the bound is reached.
-func (b *Bound) Read(ctx context.Context, pages sharedpages.Pager, from eventstore.Checkpoint) (eventstore.Page, error) {
+func (b *Bound) Read(
+	ctx context.Context, pages paging.Pager[eventstore.Checkpoint, eventstore.Page], from eventstore.Checkpoint,
+) (eventstore.Page, error) {
 	isReached, err := b.IsReached(ctx, from)
 	if isReached || err != nil {
 		return eventstore.Page{Next: from, End: true}, err
