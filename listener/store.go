@@ -14,9 +14,9 @@ import (
 // Names are case-sensitive, can be long, and can contain any character. A store may refuse only those with NUL bytes or
 // invalid UTF-8, and on Windows the names of devices, with [eventstore.ErrArgument].
 //
-// A method that fails because its context is done must return an error that
-// matches the context's error. An error that a retry can solve must not match ErrArgument, ErrClosed, ErrAccessDenied,
-// ErrReadOnly or ErrStreamDeleted of package eventstore, because those can end Run.
+// A method that fails because its context is done must return an error that matches the context's error. An error that a retry
+// can solve must not match ErrArgument, ErrClosed, ErrAccessDenied, ErrReadOnly or ErrStreamDeleted of package eventstore,
+// because those can end Run.
 //
 // A store should also keep an ID with each checkpoint, so that listeners can detect a restored backup across restarts;
 // see [CheckpointID]. Package [github.com/goeventstore/eventstore/listener/storetest] tests the rules for stores.
