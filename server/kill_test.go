@@ -221,7 +221,9 @@ func (k *killing) round(t *testing.T) error {
 	pause := time.Duration(k.random.Int64N(int64(k.longest)))
 	if k.random.IntN(6) == 0 {
 		p := k.startAndKill(t, pause/3)
-		require.Equal(t, kills.ExitCode(), p.ProcessState.ExitCode(), "it ended by itself: %s", &p.stderr)
+		if p.Process != nil { // otherwise the pause was over before it could start
+			require.Equal(t, kills.ExitCode(), p.ProcessState.ExitCode(), "it ended by itself: %s", &p.stderr)
+		}
 		return nil
 	}
 	p := startServed(k.ctx, t, k.kind, k.folder)
