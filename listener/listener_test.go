@@ -74,6 +74,14 @@ func start(t *testing.T, l *listener.Listener) (stop func() error) {
 	}
 }
 
+// runDuring runs a listener for d, unless it ends earlier.
+func runDuring(t *testing.T, l *listener.Listener, d time.Duration) error {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	return l.Run(ctx)
+}
+
 func constant() backoff.BackOff { return backoff.NewConstantBackOff(time.Second) }
 
 func TestRunContinuesAfterTheCheckpoint(t *testing.T) {

@@ -483,3 +483,46 @@ func TestParallelWithRandomFaults(t *testing.T) {
 		})
 	}
 }
+
+func TestACleanStopRepeatsFewParallelEvents(t *testing.T) {
+	for _, failsOnce := range []bool{false, true} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			const events, workers = 600, 8
+			write(t, c, 0, events)
+			var handled atomic.Int64
+			var mustFail atomic.Bool
+			mustFail.Store(failsOnce)
+			threeInARow := func(e eventstore.ResolvedEvent) string { return strconv.FormatInt(e.Event.Number/3, 10) }
+			l := newOfKind(t, "plain", c, listener.Config{Stream: "s", Parallel: workers, Key: threeInARow}, func(context.Context, eventstore.ResolvedEvent) error {
+				time.Sleep(50 * time.Millisecond)
+				fails := mustFail.Swap(false)
+				if fails {
+					return errors.New("timeout")
+				}
+				handled.Add(1)
+				return nil
+			})
+			require.NoError(t, runDuring(t, l, 2*time.Second))
+			require.Less(t, handled.Load(), int64(events))
+			require.NoError(t, runDuring(t, l, time.Minute))
+			require.GreaterOrEqual(t, handled.Load(), int64(events))
+			require.Less(t, handled.Load(), int64(events+3*workers))
+		})
+	}
+}
+
+// The retries of the first 24 keys alone could keep both workers busy.
+func TestFailingKeysLeaveWorkersForOthers(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 50)
+		l := newOfKind(t, "plain", c, listener.Config{Stream: "s", Parallel: 2, Key: by(50)}, func(_ context.Context, e eventstore.ResolvedEvent) error {
+			if e.Event.Number >= 24 {
+				return nil
+			}
+			time.Sleep(10 * time.Second)
+			return errors.New("timeout")
+		})
+		require.NoError(t, runDuring(t, l, 5*time.Minute))
+		require.EqualValues(t, 26, l.Status().Handled)
+	})
+}
