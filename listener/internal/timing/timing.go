@@ -37,6 +37,8 @@ const (
 
 	// FollowerLag is how long a listener waits for a record that a follower of a cluster may not have yet.
 	FollowerLag = 10 * time.Second
+	// ElectionLag replaces FollowerLag where giving up would end a listener on a follower; see Settings.LagLimit.
+	ElectionLag = time.Minute
 	// FollowerPoll is the longest pause between two reads of that record.
 	FollowerPoll = time.Second
 )
