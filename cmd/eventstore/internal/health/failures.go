@@ -2,7 +2,9 @@ package health
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"time"
 
@@ -54,7 +56,7 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 	ctx, cancel := context.WithTimeout(ctx, failuresLimit)
 	defer cancel()
 	var read, events int64
-	for f, err := range listener.Failures(ctx, k.Client, d.Failures, eventstore.Options(k.CallOptions...)) {
+	for f, err := range k.failuresOf(ctx, d) {
 		read++
 		switch {
 		case read > maxFailures:
@@ -85,6 +87,33 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 	return found
 }
 
+// failuresOf returns the failures in the stream of a listener's policy. One that parks events may also still hold keys from a release
+// with another policy, which are listed elsewhere. Those are left out for a user who may read only the parked ones.
+func (k *check) failuresOf(ctx context.Context, d *checkpoints.Listener) iter.Seq2[listener.Failure, error] {
+	options := eventstore.Options(k.CallOptions...)
+	ofPolicy := listener.Failures(ctx, k.Client, d.Failures, options)
+	skipped := listener.SkippedStream(d.Name)
+	if d.Failures == skipped {
+		return ofPolicy
+	}
+	return func(yield func(listener.Failure, error) bool) {
+		for f, err := range ofPolicy {
+			if !yield(f, err) {
+				return
+			}
+		}
+		for f, err := range listener.Failures(ctx, k.Client, skipped, options) {
+			if errors.Is(err, eventstore.ErrAccessDenied) {
+				return
+			}
+			isWanted := f.Held > 0 || err != nil
+			if isWanted && !yield(f, err) {
+				return
+			}
+		}
+	}
+}
+
 func failedEvent(f *listener.Failure, d *checkpoints.Listener) *FailedEvent {
 	e := &FailedEvent{Name: fmt.Sprintf("%d@%s", f.Number, f.Stream), Key: f.Key, Held: f.Held}
 	target := f.Event.Event
@@ -92,7 +121,7 @@ func failedEvent(f *listener.Failure, d *checkpoints.Listener) *FailedEvent {
 		e.Name = fmt.Sprintf("%d@%s", target.Number, target.Stream)
 		e.Created = target.Created
 	}
-	partition, hasPartition := strings.CutPrefix(f.Event.Link.Stream, d.Failures+heldInPartition)
+	partition, hasPartition := strings.CutPrefix(f.Event.Link.Stream, listener.SkippedStream(d.Name)+heldInPartition)
 	if hasPartition {
 		e.Partition = partition
 	}

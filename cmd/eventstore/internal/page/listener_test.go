@@ -38,6 +38,7 @@ func TestAListenerWithAHeldKey(t *testing.T) {
 		failed := shownFailed{Name: "0@" + stream, Place: &place{stream, 0}, Key: stream, Held: 2}
 		failed.Created = v.call("GET events", "stream", stream).Events[1].Created
 		require.Equal(t, []shownCause{{Kind: "held", Error: "no", Failed: []shownFailed{failed}}}, shown.Causes)
+		require.Equal(t, failed.Created, shown.OldestWaiting)
 
 		require.Equal(t, "missing", v.call("GET listener", "stream", "c-unknown").Problem)
 	})
