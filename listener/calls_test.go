@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -113,4 +114,63 @@ func TestACallThatHasJustBegunDoesNotHang(t *testing.T) {
 		require.NoError(t, stop())
 		require.Empty(t, log.String())
 	})
+}
+
+// A failed assertion calls runtime.Goexit.
+func TestACallbackThatEndsItsGoroutineEndsAllListeners(t *testing.T) {
+	for kind := range kinds {
+		for _, callback := range []string{"handler", "Pick", "OnCaughtUp"} {
+			for _, partitions := range []int{0, 2} {
+				if kind == "parallel" && partitions > 0 {
+					continue // New refuses that
+				}
+				t.Run(fmt.Sprint(kind, "/", callback, "/", partitions), func(t *testing.T) { testGoexit(t, kind, callback, partitions) })
+			}
+		}
+	}
+}
+
+func testGoexit(t *testing.T, kind, callback string, partitions int) {
+	exitIn := func(name string) {
+		if name == callback {
+			runtime.Goexit()
+		}
+	}
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 3)
+		cfg := listener.Config{
+			Name: "l", Stream: "s", Partitions: partitions,
+			OnCaughtUp: func(context.Context) { exitIn("OnCaughtUp") },
+			Pick: func(eventstore.ResolvedEvent) bool {
+				exitIn("Pick")
+				return true
+			},
+		}
+		l := newOfKind(t, kind, c, cfg, func(context.Context, eventstore.ResolvedEvent) error {
+			exitIn("handler")
+			return nil
+		})
+		other := newOfKind(t, "plain", c, listener.Config{Stream: "s"}, succeed)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorContains(t, listener.RunAll(ctx, l, other), "called runtime.Goexit")
+		require.NoError(t, ctx.Err())
+	})
+}
+
+func TestOnlyASlowFunctionOfAfterCommitHangs(t *testing.T) {
+	for functions, problem := range map[int]string{1: "the handler hangs", 100: ""} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			write(t, c, 0, 1)
+			l := newOfKind(t, "tx", c, listener.Config{Stream: "s"}, func(ctx context.Context, _ eventstore.ResolvedEvent) error {
+				for range functions {
+					listener.AfterCommit(ctx, func() { time.Sleep(3 * time.Minute / time.Duration(functions)) })
+				}
+				return nil
+			})
+			keepRunning(t, l)
+			time.Sleep(2 * time.Minute)
+			require.Equal(t, problem, l.Status().Problem)
+		})
+	}
 }
