@@ -24,6 +24,7 @@ const (
 	handLoop     = "hand-batch"
 	officialLoop = "official"
 	queued       = "pgxstore"
+	counted      = "queue-one"
 	handCopy     = "hand-copy"
 	batchCopy    = "txbatch-copy"
 	unqueued     = "sqlstore"
@@ -59,7 +60,7 @@ var setups = map[string]struct {
 }
 
 var contenders = []string{
-	handLoop, officialLoop, queued, handCopy, batchCopy, unqueued, saving, savingWithSQL, savingFewer, savingFewerWithSQL,
+	handLoop, officialLoop, queued, counted, handCopy, batchCopy, unqueued, saving, savingWithSQL, savingFewer, savingFewerWithSQL,
 	queuedInParts, reading, readingInParts, readingInProcesses,
 }
 
@@ -140,8 +141,10 @@ func newListener(ctx context.Context, client *eventstore.Client, t orders.Task, 
 		l, err = listener.NewTxBatch(client, cfg, store, typed.TxBatchHandler(orderEvents, loadAndSave))
 	case setups[t.Contender].reads:
 		l, err = listener.NewTx(client, cfg, store, selectAndExec)
+	case t.Contender == counted:
+		l, err = listener.NewTx(client, cfg, store, queueWith((*pgxstore.Tx).QueueOne))
 	default:
-		l, err = listener.NewTx(client, cfg, store, queueEvent)
+		l, err = listener.NewTx(client, cfg, store, queueWith((*pgxstore.Tx).Queue))
 	}
 	return l, pool.Close, err
 }
@@ -167,13 +170,15 @@ func newSQLListener(ctx context.Context, client *eventstore.Client, t orders.Tas
 	return l, func() { _ = db.Close() }, err
 }
 
-func queueEvent(_ context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) error {
-	statement, args, err := orders.Statement(e.Event.Stream, e.Event.Type, e.Event.Data)
-	if err != nil {
-		return err
+func queueWith(queue func(*pgxstore.Tx, string, ...any)) listener.TxHandler[*pgxstore.Tx] {
+	return func(_ context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) error {
+		statement, args, err := orders.Statement(e.Event.Stream, e.Event.Type, e.Event.Data)
+		if err != nil {
+			return err
+		}
+		queue(tx, statement, args...)
+		return nil
 	}
-	tx.Queue(statement, args...)
-	return nil
 }
 
 // selectAndExec reads the row of an order before it writes it.

@@ -16,6 +16,7 @@ var comparisons = []struct {
 	{queued, handLoop, 1.1},
 	{queued, officialLoop, 1.5},
 	{batchCopy, handCopy, 0.95},
+	{counted, queued, 0.7},
 	{saving, queued, 0.7},
 	{savingWithSQL, queued, 0.7},
 	{saving, savingFewer, 0.5},
@@ -29,7 +30,7 @@ var comparisons = []struct {
 const mostTripsPerThousand = 10
 
 // mostRoundTrips has the targets for one live event.
-var mostRoundTrips = map[string]int64{queued: 2, unqueued: 5}
+var mostRoundTrips = map[string]int64{queued: 2, counted: 3, unqueued: 5}
 
 func median[T cmp.Ordered](values []T) T { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
