@@ -147,7 +147,7 @@ func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
 		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 			return
 		}
-		p.trace.note(0, "accept: "+err.Error()) // for example too many open files; later connections may work
+		p.trace.noteFailure(0, "accept: "+err.Error()) // for example too many open files; later connections may work
 		timer := time.NewTimer(pause)
 		select {
 		case <-timer.C:
@@ -176,7 +176,7 @@ func (p *proxy) serve(client net.Conn, raw bool, dial func() (net.Conn, error)) 
 		defer p.removeLink(l)
 		server, err := dial()
 		if err != nil {
-			p.trace.note(l.number, "connect to the server: "+err.Error())
+			p.trace.noteFailure(l.number, "connect to the server: "+err.Error())
 			l.sever()
 			return
 		}

@@ -319,3 +319,22 @@ func TestTraceOfAFailedTest(t *testing.T) {
 	require.Regexp(t, `(?m)connection 1 cut$`, fake.log())
 	require.LessOrEqual(t, strings.Count(fake.log(), "\n"), 17)
 }
+
+func TestOnlyATestWithFaultsGetsTheTrace(t *testing.T) {
+	for name, use := range map[string]func(*eventstoretest.Server){
+		"nothing":   func(*eventstoretest.Server) {},
+		"Cut":       (*eventstoretest.Server).Cut,
+		"Pause":     (*eventstoretest.Server).Pause,
+		"Refuse":    (*eventstoretest.Server).Refuse,
+		"SlowReads": func(srv *eventstoretest.Server) { srv.SlowReads(1) },
+		"Intercept": func(srv *eventstoretest.Server) { once(srv, messages.Ping, eventstoretest.Drop) },
+	} {
+		fake := &tb{TB: t}
+		fake.run(func() {
+			srv := eventstoretest.Run(fake, eventstoretest.ForceEmbedded())
+			appendOne(t, srv.Client(fake), "s", eventstore.Any)
+			use(srv)
+		})
+		require.Equal(t, name != "nothing" || testing.Verbose(), strings.Contains(fake.log(), "proxy trace"), name)
+	}
+}
