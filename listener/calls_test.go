@@ -121,9 +121,6 @@ func TestACallbackThatEndsItsGoroutineEndsAllListeners(t *testing.T) {
 	for kind := range kinds {
 		for _, callback := range []string{"handler", "Pick", "OnCaughtUp"} {
 			for _, partitions := range []int{0, 2} {
-				if kind == "parallel" && partitions > 0 {
-					continue // New refuses that
-				}
 				t.Run(fmt.Sprint(kind, "/", callback, "/", partitions), func(t *testing.T) { testGoexit(t, kind, callback, partitions) })
 			}
 		}

@@ -118,3 +118,17 @@ func TestARunningListenerOutlastsAMoveToAFollowerThatLags(t *testing.T) {
 		}
 	}
 }
+
+func TestAPatchWaitsForAFollowerThatLags(t *testing.T) {
+	for _, stream := range []string{"order-1", eventstore.AllStreams} {
+		withCutOffFollower(t, func(t *testing.T, onLeader, onFollower *eventstore.Client) {
+			cfg := listener.Config{Name: "l", Stream: stream, Where: eventstore.StreamPrefix("order-"), Store: listener.MemoryStore()}
+			writeTypes(t, onLeader, "order-1", "placed", "paid")
+			require.NoError(t, runDuring(t, newOfKind(t, "plain", onLeader, cfg, succeed), time.Second))
+			var patched seen
+			_, err := newOfKind(t, "plain", onFollower, cfg, succeed).RunPatch(t.Context(), listener.PatchConfig{}, patched.handle)
+			require.NoError(t, err)
+			patched.want(t, 0, 2)
+		})
+	}
+}
