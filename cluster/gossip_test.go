@@ -124,7 +124,8 @@ func TestErrorsForRepliesWithoutGossip(t *testing.T) {
 		{"HTTP to an HTTPS port", secure, nil, true, "speaks HTTPS on this port"},
 		{"HTTPS to an HTTP port", plain, trust, true, "speaks plain HTTP on this port"},
 		{"unknown authority", secure, &tls.Config{ServerName: "node.other"}, true, "is for example.com, *.example.com, 127.0.0.1"},
-		{"certificate for another name", secure, func() *tls.Config { c := trust.Clone(); c.ServerName = "node.other"; return c }(), true, "not node.other"},
+		{"certificate for another name", secure, func() *tls.Config { c := trust.Clone(); c.ServerName = "node.other"; return c }(), true, "not node.other; connect by one of its names, or set tlsServerName"},
+		{"advice for an unknown authority", secure, &tls.Config{RootCAs: x509.NewCertPool()}, true, "set tlsCA"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

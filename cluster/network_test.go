@@ -147,3 +147,27 @@ func TestIsCutOff(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyItsOwnClusterJudgesANode(t *testing.T) {
+	for name, c := range map[string]struct {
+		atSeed, atPeer string // later
+		want           bool
+	}{
+		"the seed leads to another cluster": {"x1 y1", "b1 a1", false},
+		"and no member replies":             {"x1 y1", "", false},
+		"its cluster has forgotten it":      {"b1 c1", "", true},
+	} {
+		withCluster(t, func(t *testing.T, w *testCluster) {
+			w.serve("first:2113", serveText(t, withInstances("b1 a1")))
+			w.serve("later:2113", serveText(t, withInstances(c.atSeed)))
+			w.serve("b:2113", serveText(t, withInstances(c.atPeer)))
+			g := w.gossip(Config{Seeds: []string{"first:2113"}, Preference: Follower})
+			addr, err := g.Resolve(t.Context())
+			require.NoError(t, err)
+			g.cfg.Seeds = []string{"later:2113"}
+			for range 10 { // the order is random
+				require.Equal(t, c.want, g.IsCutOff(t.Context(), addr), name)
+			}
+		})
+	}
+}

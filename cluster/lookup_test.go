@@ -1,0 +1,48 @@
+package cluster
+
+import (
+	"context"
+	"net"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// The resolver of Go ignores a cancellation while it waits for a name server. This one reads the SRV query and never answers.
+func TestAnUnansweredQueryDelaysNothing(t *testing.T) {
+	asked := make(chan struct{})
+	noteQuery := sync.OnceFunc(func() { close(asked) })
+	silent := &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		client, nameServer := net.Pipe()
+		context.AfterFunc(t.Context(), func() { _ = nameServer.Close() })
+		go func() {
+			_, _ = nameServer.Read(make([]byte, 4096))
+			noteQuery()
+		}()
+		return client, nil
+	}}
+	node := httptest.NewServer(replyWith("Master a:1"))
+	defer node.Close()
+	host, port, err := net.SplitHostPort(node.Listener.Addr().String())
+	require.NoError(t, err)
+	var hasGivenUp atomic.Bool
+	addr, err := gossip(t, Config{
+		DNS: "cluster.example:" + port, Timeout: time.Minute,
+		Lookup: func(context.Context, string) ([]string, error) {
+			<-asked
+			return []string{host}, nil
+		},
+		LookupSRV: func(ctx context.Context, name string) ([]*net.SRV, error) {
+			defer hasGivenUp.Store(true)
+			_, records, err := silent.LookupSRV(ctx, "", "", name)
+			return records, err
+		},
+	}).Resolve(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, "a:1", addr)
+	require.False(t, hasGivenUp.Load(), "Resolve has waited for the query")
+}
