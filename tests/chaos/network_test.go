@@ -1,13 +1,16 @@
 package chaos_test
 
 import (
+	"maps"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/base/testhook"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
@@ -24,11 +27,16 @@ func TestAClusterOnABadNetwork(t *testing.T) {
 		"replica cut off":                    cutOff(cluster.ReadOnlyReplica),
 		"leader cut off":                     cutOff(cluster.Leader),
 		"two nodes cut off, old leader kept": keepingOldLeader(cutOffWithReplica),
-		"slow lookups and dials":             keepingOldLeader(slowDiscovery),
+		"cut off, slow lookups and dials":    keepingOldLeader(slowDiscovery),
 		"slow link":                          slowLink,
 		"address reused":                     reusedAddress,
 		"addresses reused in an outage":      reusedInOutage,
 		"address of the old leader reused":   keepingOldLeader(reusedLeaderAddress),
+	}
+	for name, situation := range maps.Clone(situations) {
+		if strings.Contains(name, "cut off") {
+			situations[name+", restricted user"] = asRestrictedUser(situation)
+		}
 	}
 	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 2)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
@@ -45,6 +53,24 @@ func TestAClusterOnABadNetwork(t *testing.T) {
 func keepingOldLeader(situation func(*networkRun)) func(*networkRun) {
 	return func(r *networkRun) {
 		testhook.KeepOldLeader(r.nodes.Cluster)
+		situation(r)
+	}
+}
+
+// asRestrictedUser lets the clients read only their stream, so the server denies their leader check.
+func asRestrictedUser(situation func(*networkRun)) func(*networkRun) {
+	return func(r *networkRun) {
+		ctx, c := r.t.Context(), r.nodes.Client(r.t)
+		users, err := admin.New(r.nodes.URL(), eventstore.WithDialer(r.nodes.Dial))
+		require.NoError(r.t, err)
+		require.NoError(r.t, users.CreateUser(ctx, admin.NewUser{Login: "billing", FullName: "Billing", Password: "secret"}))
+		onlyAdmins := &eventstore.ACL{Read: []string{eventstore.RoleAdmins}}
+		require.NoError(r.t, c.SetSystemSettings(ctx, eventstore.SystemSettings{UserStreams: onlyAdmins}))
+		_, err = c.SetMetadata(ctx, stream, eventstore.Any, eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"billing"}}})
+		require.NoError(r.t, err)
+		require.NoError(r.t, c.Close())
+		time.Sleep(time.Second) // until all nodes have that
+		r.options = append(r.options, eventstore.WithCredentials("billing", "secret"))
 		situation(r)
 	}
 }

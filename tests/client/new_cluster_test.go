@@ -9,7 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -93,4 +95,24 @@ func TestWrongCredentialsForAClusterWithALeader(t *testing.T) {
 		require.ErrorIs(t, err, eventstore.ErrNotAuthenticated)
 		require.Equal(t, 3*time.Second, time.Since(began))
 	})
+}
+
+// The node is not ready until the first election, and has its users a second later.
+func TestAnElectionDoesNotUseUpTheWaitForUsers(t *testing.T) {
+	for _, election := range []time.Duration{4 * time.Second, 6500 * time.Millisecond, 20 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			srv, began := eventstoretest.Run(t, eventstoretest.InMemory()), time.Now()
+			srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+				switch {
+				case f.Login != "" && time.Since(began) < election+time.Second:
+					return eventstoretest.NotAuthenticated()
+				case f.Command == messages.ReadEvent && time.Since(began) < election:
+					return eventstoretest.NotReady()
+				}
+				return eventstoretest.Pass
+			})
+			_, err := srv.Client(t, eventstore.WithLazyConnect()).Append(t.Context(), "s", eventstore.NoStream, numbered(1))
+			require.NoError(t, err, election)
+		})
+	}
 }
