@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/http"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -118,8 +116,12 @@ func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info)
 // findLeader returns a copy of a for the leader. The credentials for a single node do not go to another one.
 func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, error) {
 	if !a.isCluster {
+		cluster := "kurrentdb+discover://" + a.side.Addrs[0]
+		if a.side.TLS == nil {
+			cluster += "?tls=false"
+		}
 		return nil, a.failed(op, "", fmt.Errorf("%w: the node is in state %s and does not forward this request; "+
-			"connect to the cluster instead, as in kurrentdb+discover://%s", eventstore.ErrNotLeader, info.State, a.side.Addrs[0]))
+			"connect to the cluster instead, as in %s", eventstore.ErrNotLeader, info.State, cluster))
 	}
 	gossip, err := a.Gossip(ctx)
 	if err != nil {
@@ -129,14 +131,13 @@ func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, e
 	if i < 0 {
 		return nil, a.failed(op, "", fmt.Errorf("%w: the cluster has no leader", eventstore.ErrNotReady))
 	}
-	leader, m := *a, &gossip.Members[i]
-	leader.side.Addrs = []string{net.JoinHostPort(m.ExternalHTTPIP, strconv.Itoa(m.ExternalHTTPPort))}
+	leader := a.at(&gossip.Members[i])
 	if a.side.Translate != nil {
 		if leader.dialAt, err = a.side.Translate(leader.side.Addrs[0]); err != nil {
 			return nil, leader.failed(op, "", fmt.Errorf("refused by WithAddressTranslation: %w", err))
 		}
 	}
-	return &leader, nil
+	return leader, nil
 }
 
 // encodeMetadata returns the entries of a map<string, google.protobuf.Value>, or nil if there are none.
