@@ -107,16 +107,19 @@ func tellsOutagesFromBadEvents(t *testing.T, source string) {
 	_, err = other.ExecContext(t.Context(), `UPDATE t SET n = 2 WHERE id = 2`)
 	require.NoError(t, err)
 	for statement, isOutage := range map[string]bool{
-		`INSERT INTO t VALUES (1, 1, 'a')`:    false,
-		`INSERT INTO t VALUES (NULL, 1, 'a')`: false,
-		`INSERT INTO t VALUES (3, 0, 'a')`:    false,
-		`INSERT INTO t VALUES (3, 300, 'a')`:  false,
-		`INSERT INTO t VALUES (3, 'x', 'a')`:  false,
-		`INSERT INTO t VALUES (3, 1, 'b')`:    false,
-		`SIGNAL SQLSTATE '45000'`:             false,
-		`UPDATE t SET n = 3 WHERE id = 2`:     true,
-		`UPDATE t SET missing = 1`:            true,
-		`KILL CONNECTION_ID()`:                true,
+		`INSERT INTO t VALUES (1, 1, 'a')`:               false,
+		`INSERT INTO t VALUES (NULL, 1, 'a')`:            false,
+		`INSERT INTO t VALUES (3, 0, 'a')`:               false,
+		`INSERT INTO t VALUES (3, 300, 'a')`:             false,
+		`INSERT INTO t VALUES (3, 'x', 'a')`:             false,
+		`INSERT INTO t VALUES (3, 1, 'b')`:               false,
+		`SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1366`: false, // as MySQL reports bad values
+		`SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 3819`: false,
+		`SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 3988`: false,
+		`SIGNAL SQLSTATE '45000'`:                        false,
+		`UPDATE t SET n = 3 WHERE id = 2`:                true,
+		`UPDATE t SET missing = 1`:                       true,
+		`KILL CONNECTION_ID()`:                           true,
 	} {
 		err := Store{db}.InTx(t.Context(), "x", func(tx *sql.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 			_, err := tx.ExecContext(t.Context(), statement)
