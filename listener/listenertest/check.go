@@ -34,6 +34,9 @@ type Model struct {
 // It returns an error for the first schedule that gives other rows. The error names the schedule and the event, shows the rows that
 // differ, and says what to change. The package documentation lists the schedules, and what Check cannot find.
 //
+// No listener may be running on the model meanwhile, or Check blames a right handler. It can refute that the model's streams are
+// independent, but never prove it.
+//
 // The sample consists of the events on the listener's server that Stream, Where and Pick select, whatever Config.From is. On $all
 // without Where, it leaves out system streams and checkpoints. The work grows with the square of the sample, so it may have at most
 // 200 events and 16 MiB. Check takes at least a second, and about two for 30 events on PostgreSQL. It also works in a

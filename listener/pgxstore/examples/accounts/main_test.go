@@ -71,7 +71,7 @@ func TestTheReadModelOfTheREADMEIsRightUnderEverySchedule(t *testing.T) {
 	require.NoError(t, err)
 
 	cfg := listener.Config{Name: "accounts", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
-	cfg.OnFailure, cfg.Partitions = listener.RetryThenHold(5), 8 // as the README suggests for production
+	cfg.OnFailure, cfg.Partitions = listener.RetryThenHold(5), 8 // which the README allows for this model
 	require.NoError(t, listenertest.Check(ctx, listenertest.Model{
 		New: func() (*listener.Listener, error) { return listener.NewTx(client, cfg, store, count) },
 		Empty: func(ctx context.Context) error {
