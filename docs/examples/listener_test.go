@@ -15,11 +15,10 @@ var updateBalance = func(context.Context, eventstore.ResolvedEvent) error { retu
 
 func _(ctx context.Context, client *eventstore.Client) error {
 	l, err := listener.New(client, listener.Config{
-		Name:      "balances",
-		Stream:    eventstore.AllStreams,
-		Where:     eventstore.Category("account"),
-		Store:     listener.FileStore("checkpoints"),
-		OnFailure: listener.RetryThenHold(5),
+		Name:   "balances",
+		Stream: eventstore.AllStreams,
+		Where:  eventstore.Category("account"),
+		Store:  listener.FileStore("checkpoints"),
 	}, updateBalance)
 	if err != nil {
 		return err

@@ -37,7 +37,7 @@ func updateNights(_ context.Context, tx *pgxstore.Tx, e typed.Event[RoomEvent]) 
 	case Reserved:
 		tx.Queue("INSERT INTO nights_v1 VALUES ($1, $2, $3, $4)", room, e.Night, e.Guest, e.Until)
 	case Confirmed:
-		tx.Queue("UPDATE nights_v1 SET until = NULL WHERE room = $1 AND night = $2", room, e.Night)
+		tx.QueueOne("UPDATE nights_v1 SET until = NULL WHERE room = $1 AND night = $2", room, e.Night)
 	case Released:
 		tx.Queue("DELETE FROM nights_v1 WHERE room = $1 AND night = $2", room, e.Night)
 	}

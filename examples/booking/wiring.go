@@ -23,8 +23,7 @@ func openStore(ctx context.Context, ownPool *pgxpool.Pool) (*pgxstore.Store, err
 
 // newListener returns the listener that keeps the calendar up to date. Its name has the same version as the table.
 func newListener(client *eventstore.Client, store *pgxstore.Store) (*listener.Listener, error) {
-	return listener.NewTx(client, listener.Config{
-		Name: "calendar-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("room"),
-		OnFailure: listener.RetryThenHold(5), Report: true,
-	}, store, typed.TxHandler(roomEvents, updateNights))
+	cfg := listener.Config{Name: "calendar-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("room"), Report: true}
+	cfg.OnFailure = listener.RetryThenHold(5) // no room depends on another
+	return listener.NewTx(client, cfg, store, typed.TxHandler(roomEvents, updateNights))
 }

@@ -36,13 +36,13 @@ func appendRooms(t *testing.T) (*eventstore.Client, []eventstore.EventData) {
 }
 
 // publishTwice publishes all events, and then again, as after a crash before the first checkpoint.
-func publishTwice(t *testing.T, newPublisher func(listener.Config) (*listener.Listener, error)) {
+func publishTwice(t *testing.T, client *eventstore.Client, newPublisher func(listener.Config) (*listener.Listener, error)) {
 	t.Helper()
-	for range 2 {
+	for _, name := range []string{"first", "second"} {
 		ctx, stop := context.WithTimeout(t.Context(), patience)
-		l, err := newPublisher(listener.Config{
-			Stream: eventstore.AllStreams, Where: eventstore.Category("room"), OnCaughtUp: func(context.Context) { stop() },
-		})
+		cfg := publisherConfig(client, name)
+		cfg.OnCaughtUp = func(context.Context) { stop() }
+		l, err := newPublisher(cfg)
 		require.NoError(t, err)
 		require.NoError(t, l.Run(ctx))
 		require.ErrorIs(t, ctx.Err(), context.Canceled, "the publisher has not caught up")
@@ -58,7 +58,7 @@ func TestKafkaGetsEachStreamInOrderAndRepeatsHaveTheSameID(t *testing.T) {
 	defer kafka.Close()
 	client, events := appendRooms(t)
 
-	publishTwice(t, func(cfg listener.Config) (*listener.Listener, error) { return newKafkaPublisher(client, cfg, kafka) })
+	publishTwice(t, client, func(cfg listener.Config) (*listener.Listener, error) { return newKafkaPublisher(client, cfg, kafka) })
 
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -102,7 +102,7 @@ func TestJetStreamDropsOnlyTheRepeats(t *testing.T) {
 	require.NoError(t, err)
 	client, _ := appendRooms(t)
 
-	publishTwice(t, func(cfg listener.Config) (*listener.Listener, error) { return newNATSPublisher(client, cfg, js) })
+	publishTwice(t, client, func(cfg listener.Config) (*listener.Listener, error) { return newNATSPublisher(client, cfg, js) })
 
 	info, err := rooms.Info(t.Context())
 	require.NoError(t, err)

@@ -12,7 +12,13 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// The code of how-to/read-models.md.
+// The code of how-to/brokers.md.
+
+func publisherConfig(client *eventstore.Client, name string) listener.Config {
+	return listener.Config{
+		Name: name, Stream: eventstore.AllStreams, Where: eventstore.Category("room"), Store: listener.StreamStore(client, "checkpoint-"),
+	}
+}
 
 func newKafkaPublisher(client *eventstore.Client, cfg listener.Config, kafka *kgo.Client) (*listener.Listener, error) {
 	return listener.New(client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
