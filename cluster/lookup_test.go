@@ -18,7 +18,10 @@ func TestAnUnansweredQueryDelaysNothing(t *testing.T) {
 	noteQuery := sync.OnceFunc(func() { close(asked) })
 	silent := &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, nameServer := net.Pipe()
-		context.AfterFunc(t.Context(), func() { _ = nameServer.Close() })
+		go func() {
+			<-t.Context().Done()
+			_ = nameServer.Close()
+		}()
 		go func() {
 			_, _ = nameServer.Read(make([]byte, 4096))
 			noteQuery()

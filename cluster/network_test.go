@@ -166,6 +166,8 @@ func TestOnlyItsOwnClusterJudgesANode(t *testing.T) {
 			require.NoError(t, err)
 			g.cfg.Seeds = []string{"later:2113"}
 			for range 10 { // the order is random
+				_, err = g.Members(t.Context())
+				require.NoError(t, err)
 				require.Equal(t, c.want, g.IsCutOff(t.Context(), addr), name)
 			}
 		})
