@@ -34,7 +34,7 @@ func newWriter(s handlerSettings, reports *telemetry) (w chief.Writer, closeAll 
 		w, closeAll, err = httpWriter(s, reports)
 	} else {
 		var p *handlerPool
-		if p, err = dialHandler(s, net.DefaultResolver.LookupHost, reports.handler); err == nil {
+		if p, err = dialHandler(s, lookUpWith(net.DefaultResolver), reports.handler); err == nil {
 			w, closeAll = chief.RemoteWriter(p), p.Close
 		}
 	}

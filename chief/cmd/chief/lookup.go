@@ -20,6 +20,18 @@ const (
 // lookupHost returns the IP addresses of a host. It is a resolver.Builder.
 type lookupHost func(ctx context.Context, host string) ([]string, error)
 
+// lookUpWith does not use the method LookupHost, which ignores a cancellation while it waits for a name server. hostResolver.Close
+// would wait for it.
+func lookUpWith(names *net.Resolver) lookupHost {
+	return func(ctx context.Context, host string) (addresses []string, _ error) {
+		found, err := names.LookupIPAddr(ctx, host)
+		for _, address := range found {
+			addresses = append(addresses, address.String())
+		}
+		return addresses, err
+	}
+}
+
 // Scheme implements resolver.Builder.
 func (lookupHost) Scheme() string { return "dns" }
 

@@ -58,7 +58,7 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, rep
 func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, reports *telemetry) (readside.Handler, error) {
 	if s.protocol != "http" {
 		handler := handlerSettings{host: s.host, port: s.port, tls: s.tls, connections: 1, timeout: s.timeout, keepalive: pings}
-		p, err := dialHandler(handler, net.DefaultResolver.LookupHost, reports.handler)
+		p, err := dialHandler(handler, lookUpWith(net.DefaultResolver), reports.handler)
 		if err != nil {
 			return nil, err
 		}
