@@ -34,6 +34,8 @@ func TestStatusPrefersASeedThatKnowsALeader(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, wantsCutOff, node.target.Addr == cutOff)
 			require.Less(t, time.Since(began), time.Second)
+			_, err = r.leader(t.Context(), streams{}) // as the web UI and the lists do
+			require.Equal(t, wantsCutOff, err != nil, err)
 		})
 	}
 }
