@@ -20,10 +20,14 @@ import (
 
 type listConfig = atomicstore.FoldedConfig[string, []string]
 
+var cartConfig = atomicstore.Config[string]{Category: "cart", Events: typed.NewRegistry[string](typed.JSON[string]("added"))}
+
+func appendItem(list []string, e typed.Event[string]) []string { return append(list, e.Value) }
+
 // Two replicas write and read one scope. At the end, each result must still be the state of its events.
 func TestEveryStateStaysAsItWasReturned(t *testing.T) {
 	for name, cfg := range map[string]listConfig{
-		"append": {Fold: func(list []string, e typed.Event[string]) []string { return append(list, e.Value) }},
+		"append": {Fold: appendItem},
 		"Clone": {Clone: slices.Clone[[]string], Fold: func(list []string, e typed.Event[string]) []string {
 			slices.Reverse(list)
 			return append(list, e.Value)
@@ -36,7 +40,7 @@ func TestEveryStateStaysAsItWasReturned(t *testing.T) {
 func requireStableStates(t *testing.T, cfg listConfig) {
 	const writers, rounds = 4, 8
 	client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
-	cfg.Config = atomicstore.Config[string]{Category: "cart", Events: typed.NewRegistry[string](typed.JSON[string]("added"))}
+	cfg.Config = cartConfig
 	cfg.Snapshots = "carts"
 	cfg.SnapshotEvery = 5
 	var replicas [3]*atomicstore.FoldedStore[string, []string] // the last one starts from a snapshot
@@ -50,8 +54,9 @@ func requireStableStates(t *testing.T, cfg listConfig) {
 	keep := func(state []string, err error) {
 		mu.Lock()
 		defer mu.Unlock()
-		assert.NoError(t, err)
-		results[len(state)] = append(results[len(state)], state)
+		if assert.NoError(t, err) {
+			results[len(state)] = append(results[len(state)], state)
+		}
 	}
 	var callers sync.WaitGroup
 	for writer := range writers {
@@ -103,4 +108,30 @@ func TestAStateThatTakesOverASliceOfANewEventLeavesTheEventAlone(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []int{3}, result.State)
 	require.Equal(t, []int{1}, result.Stored[0].Value)
+}
+
+// While one replica validates "pen", the other stores "ink", and a reader caches that. Both append to the same three items.
+func TestALostConflictLeavesNoTraceInASlice(t *testing.T) {
+	client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+	newReplica := func() *atomicstore.FoldedStore[string, []string] {
+		store, err := atomicstore.NewFolded(client, listConfig{Config: cartConfig, Fold: appendItem})
+		require.NoError(t, err)
+		return store
+	}
+	here, there := newReplica(), newReplica()
+	add := func(store *atomicstore.FoldedStore[string, []string], meanwhile func(), items ...string) []string {
+		result, err := store.StoreAllIfValid(t.Context(), "7", items, func(context.Context, []string) error {
+			meanwhile()
+			return nil
+		})
+		require.NoError(t, err)
+		return result.State
+	}
+	add(there, func() {}, "a", "b", "c")
+	overtake := sync.OnceFunc(func() {
+		add(there, func() {}, "ink")
+		_, err := here.State(t.Context(), "7")
+		require.NoError(t, err)
+	})
+	require.Equal(t, []string{"a", "b", "c", "ink", "pen"}, add(here, overtake, "pen"))
 }
