@@ -52,7 +52,7 @@ func Example() {
 	check(pgxstore.CreateTable(ctx, pool, "checkpoints"))
 	store, err := pgxstore.New(ctx, pool, "checkpoints")
 	check(err)
-	cfg := listener.Config{Name: "users-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("user")}
+	cfg := listener.Config{Name: "users-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("user"), Report: true}
 	l, err := listener.NewTx(client, cfg, store, handle)
 	check(err)
 	check(l.Run(ctx))
