@@ -40,7 +40,7 @@ func TestEveryCase(t *testing.T) {
 		}
 	}
 	require.Regexp(t, `1000 events.*(\n1ms/save-\w+ +[1-9].*){2}`, out.String())
-	require.Regexp(t, `(\nlive/\w+ +\S+ +[1-9].*){4}`, out.String())
+	require.Regexp(t, `(\nlive/\S+ +\S+ +[1-9].*){6}`, out.String())
 	require.Regexp(t, `(\nverify/\S+ +70 +[1-9].*){2}`, out.String())
 }
 
