@@ -2,8 +2,10 @@ package admin_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -92,4 +94,45 @@ func TestTheTLSKeysApplyIfOnlyHTTPHasTLS(t *testing.T) {
 	}
 	require.NoError(t, ping(""))
 	require.ErrorContains(t, ping("&tlsServerName=other.example"), "not other.example; connect by one of its names")
+}
+
+func TestGroupsAreReadAtTheTranslatedAddressOfTheLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: server.Dialect50()}))
+		s := &stage{T: t, client: cluster.Client(t)}
+		s.append("jobs", 3)
+		s.create("jobs", "g")
+		inside, err := admin.New(cluster.URL(), eventstore.WithDialer(cluster.Dial))
+		require.NoError(t, err)
+		gossip, err := inside.Gossip(t.Context())
+		require.NoError(t, err)
+		follower := gossip.Members[slices.IndexFunc(gossip.Members, func(m admin.Member) bool { return m.State == "Slave" })]
+		seed := net.JoinHostPort(follower.ExternalHTTPIP, strconv.Itoa(follower.ExternalHTTPPort))
+
+		behindNAT := eventstore.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			advertised, isTranslated := strings.CutPrefix(addr, "nat-")
+			if !isTranslated && addr != seed {
+				t.Errorf("the advertised address %s was dialed", addr)
+			}
+			return cluster.Dial(ctx, network, advertised)
+		})
+		open := func(translate func(string) (string, error)) *admin.Admin {
+			a, err := admin.New("discover://admin:changeit@"+seed, behindNAT, eventstore.WithAddressTranslation(translate))
+			require.NoError(t, err)
+			return a
+		}
+
+		s.admin = open(func(addr string) (string, error) { return "nat-" + addr, nil })
+		groups, err := s.admin.Groups(t.Context())
+		require.NoError(t, err)
+		require.Len(t, groups, 1)
+		require.Equal(t, "3", lagOf(s.group("jobs", "g")))
+
+		errUnknown := errors.New("not one of our nodes")
+		refusing := open(func(string) (string, error) { return "", errUnknown })
+		_, err = refusing.Groups(t.Context())
+		require.ErrorIs(t, err, errUnknown)
+		_, err = refusing.Group(t.Context(), "jobs", "g")
+		require.ErrorIs(t, err, errUnknown)
+	})
 }

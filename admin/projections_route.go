@@ -131,13 +131,7 @@ func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, e
 	if i < 0 {
 		return nil, a.failed(op, "", fmt.Errorf("%w: the cluster has no leader", eventstore.ErrNotReady))
 	}
-	leader := a.at(&gossip.Members[i])
-	if a.side.Translate != nil {
-		if leader.dialAt, err = a.side.Translate(leader.side.Addrs[0]); err != nil {
-			return nil, leader.failed(op, "", fmt.Errorf("refused by WithAddressTranslation: %w", err))
-		}
-	}
-	return leader, nil
+	return a.at(op, &gossip.Members[i])
 }
 
 // encodeMetadata returns the entries of a map<string, google.protobuf.Value>, or nil if there are none.
