@@ -236,7 +236,7 @@ func (i *Item) addBacklog(b *backlog.Backlog) {
 	}
 	*i.Lag += b.Events
 	i.LagIsLowerBound = i.LagIsLowerBound || b.IsLowerBound
-	if b.Events > 0 && (i.OldestWaiting.IsZero() || b.Oldest.Before(i.OldestWaiting)) {
-		i.OldestWaiting = b.Oldest
+	if b.Events > 0 {
+		i.OldestWaiting = earlier(i.OldestWaiting, b.Oldest)
 	}
 }
