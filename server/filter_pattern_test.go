@@ -107,15 +107,17 @@ func TestAGroupWithSlowMatchesLosesNothingBetweenItsTurns(t *testing.T) {
 	})
 }
 
-// Slow matches yield to other requests.
+// Slow matches yield to other requests. On the real clock, a busy machine could take such a match past its limit of a second.
 func TestSlowMatchesEndAPageEarly(t *testing.T) {
-	p := speaking(t, Dialect{Filtered: true}).peer(t)
-	p.ofTypes(slowType, slowType, slowType)
-	got, pages := p.everyPage(&pb.FilteredReadAllEvents{
-		MaxCount: proto.Int32(100), Filter: filterOf(pb.Filter_EventType, pb.Filter_Regex, slowPattern),
-	}, false)
-	require.Equal(t, []string{"0@s", "1@s", "2@s"}, got)
-	require.GreaterOrEqual(t, pages, 4, "on a busy machine, the match of another event can end a page too")
+	synctest.Test(t, func(t *testing.T) {
+		p := speaking(t, Dialect{Filtered: true}).peer(t)
+		p.ofTypes(slowType, slowType, slowType)
+		got, pages := p.everyPage(&pb.FilteredReadAllEvents{
+			MaxCount: proto.Int32(100), Filter: filterOf(pb.Filter_EventType, pb.Filter_Regex, slowPattern),
+		}, false)
+		require.Equal(t, []string{"0@s", "1@s", "2@s"}, got)
+		require.GreaterOrEqual(t, pages, 4, "the match of another event can end a page too")
+	})
 }
 
 // BenchmarkFilteredPage reads a page of 4,096 events over TCP.

@@ -99,6 +99,16 @@ func TestAMatchIsLimited(t *testing.T) {
 	}
 }
 
+// The match runs until its limit, so the result does not depend on the speed of the machine.
+func TestTheTimeOfASlowMatchCountsAsSteps(t *testing.T) {
+	t.Parallel()
+	p, err := Compile(`^(?!(a+)+$)`)
+	require.NoError(t, err)
+	_, steps, err := p.Match(strings.Repeat("a", 64) + "!")
+	require.ErrorIs(t, err, ErrLimit)
+	require.Equal(t, maxSteps, steps)
+}
+
 func TestAUsualPatternNeedsNoClock(t *testing.T) {
 	for _, pattern := range []string{pythonDefault, `^(?!.*Snapshot).*$`, `.*(?<!-draft)$`, `(?=.*b)(?=.*c)`, `^(\w+)-\1$`} {
 		p, err := Compile(pattern)
