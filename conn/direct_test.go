@@ -106,6 +106,6 @@ func TestFlushDoesNotWaitForTheServer(t *testing.T) {
 	require.Less(t, sent, int64(frames*size), "the buffers of the sockets must be too small for all frames")
 	close(read)
 	wait()
-	require.Equal(t, -1, broken, "index of the first wrong frame")
+	require.Equal(t, -1, broken, "index of the first wrong or missing frame; the error of the connection is: %v", c.Err())
 	c.Close()
 }
