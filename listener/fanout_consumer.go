@@ -280,11 +280,11 @@ func (c *Consumer) unblockRun() {
 }
 
 // offer puts e into the buffer. If the buffer is full, it does what OnOverflow says. It returns false if the consumer
-// must end.
+// must end. Fanout.mu must be locked.
 func (c *Consumer) offer(e *eventstore.ResolvedEvent, size int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for !c.fits(size) {
+	for !c.fits(size) || c.hasUsedItsShare() {
 		switch c.opts.OnOverflow {
 		case OverflowWait:
 			c.blocksRun, c.overflow = true, *e
@@ -296,6 +296,7 @@ func (c *Consumer) offer(e *eventstore.ResolvedEvent, size int) bool {
 			c.droppedUntil = oldest.Checkpoint()
 			c.stats.Dropped++
 		case OverflowDetach:
+			c.shrink()
 			return false
 		}
 	}
@@ -361,6 +362,7 @@ func (c *Consumer) takeNext() (e eventstore.ResolvedEvent, ok bool, err error) {
 	case c.err != nil:
 		return e, false, c.err
 	}
+	c.shrink()
 	c.isWaiting = true
 	return e, false, nil
 }

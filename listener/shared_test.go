@@ -62,7 +62,7 @@ func TestListenersShareASubscription(t *testing.T) {
 			n += count
 		}
 		check := func() {
-			time.Sleep(time.Hour)
+			time.Sleep(2 * time.Minute)
 			synctest.Wait()
 			for i := range got {
 				require.Len(t, got[i].names, n)
@@ -88,7 +88,13 @@ func TestListenersShareASubscription(t *testing.T) {
 		more(10)
 		check()
 		slow.Store(true)
-		more(1500) // more than the buffer of a consumer
+		for range 20 { // more than the buffer of a consumer
+			_, err := c.AppendOne(t.Context(), "account-1", eventstore.Any, eventstore.EventData{Type: "a", Data: make([]byte, 500_000)})
+			require.NoError(t, err)
+			n++
+		}
+		synctest.Wait()
+		require.Equal(t, 4, fan.Stats().Consumers)
 		check()
 		slow.Store(false)
 		more(1)

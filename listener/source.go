@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -48,8 +47,7 @@ func (s *ownSource) Point(ctx context.Context) history.Point {
 //	reading  a subscription of its own returns the stored events. Meanwhile the consumer puts new ones into its buffer
 //	shared   the consumer returns the new events
 //
-//	reading -> shared   the subscription has caught up with the stream, and the events up to this point include those before
-//	                    the start of the consumer
+//	reading -> shared   the subscription is caught up with the stream, and has returned all events before the start of the consumer
 //	shared  -> reading  the consumer has ended: its buffer was full, or the fan-out has stopped or lost its connection.
 //	                    The new subscription checks that the history is still the same
 //
@@ -62,7 +60,7 @@ type sharedSource struct {
 
 	// Only Recv and Point use these fields:
 	trail      *history.Trail
-	isCaughtUp bool
+	isCaughtUp bool               // as the last notice of sub says
 	stopRecv   context.CancelFunc // ends the wait for an event of sub; nil outside of it
 
 	mu       sync.Mutex // guards the fields below
@@ -83,6 +81,9 @@ func openShared(ctx context.Context, c *eventstore.Client, trail *history.Trail,
 			s.isCaughtUp = true
 			s.stopRecv()
 		}
+		if n.Kind == subscription.NoticeFellBehind { // it must stay open, because nothing else reports the next NoticeCaughtUp
+			s.isCaughtUp = false
+		}
 		cfg.OnNotice(n)
 	}
 	return s, s.read(ctx)
@@ -90,7 +91,7 @@ func openShared(ctx context.Context, c *eventstore.Client, trail *history.Trail,
 
 // read comes to the state reading.
 func (s *sharedSource) read(ctx context.Context) error {
-	consumer := s.fanout.attach(AttachOptions{OnOverflow: OverflowDetach}, true)
+	consumer := s.fanout.attach(AttachOptions{OnOverflow: OverflowDetach, Buffer: listenerBuffer}, true)
 	s.trail.Doubt()
 	sub, err := openOwn(ctx, s.client, s.trail, s.cfg)
 	if err != nil {
@@ -182,13 +183,10 @@ func (s *sharedSource) share(ctx context.Context) error {
 
 // hasReturned reports whether the subscription has returned all events before a checkpoint. It has not if the fan-out began
 // later, or if a follower of a cluster has confirmed the subscription and does not have the last events yet.
+//
+// Only its checkpoint shows that. Between two pages its buffer is empty too, however far it is from the end that it knows.
 func (s *sharedSource) hasReturned(before eventstore.Checkpoint) bool {
-	at := s.sub.Checkpoint()
-	followsIndex := filters.IndexOf(s.cfg.Stream, &s.cfg.Where).Name != "" // which may still get events before the end of the log
-	if stats := s.sub.Stats(); stats.Buffered == 0 && !followsIndex {
-		at = stats.End
-	}
-	c, err := at.Compare(before)
+	c, err := s.sub.Checkpoint().Compare(before)
 	return err == nil && c >= 0
 }
 
