@@ -2,6 +2,7 @@ package listener_test
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -169,5 +170,48 @@ func TestAReportWaitsForTheStoreAfterAnOutage(t *testing.T) {
 		require.NoError(t, runFor(t, l, time.Minute))
 		report, _ := lastReport(t, c, "l")
 		require.Equal(t, eventstore.After(4), *report.Checkpoint)
+	})
+}
+
+// The database comes back from a migration that has removed a column.
+func TestAPastOutageDoesNotHideAPoisonEvent(t *testing.T) {
+	for kind := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+				write(t, c, 0, 2)
+				back := time.Now().Add(3 * time.Second)
+				l := newOfKind(t, kind, c, listener.Config{Stream: "s"}, func(context.Context, eventstore.ResolvedEvent) error {
+					if time.Now().Before(back) {
+						return listener.ErrStoreUnavailable
+					}
+					return errors.New("no such column")
+				})
+				stop := start(t, l)
+				time.Sleep(2 * time.Second)
+				require.Equal(t, "the store cannot be used", l.Status().Problem)
+				time.Sleep(15 * time.Second)
+				require.Equal(t, "the handler fails", l.Status().Problem)
+				require.NoError(t, stop())
+			})
+		})
+	}
+}
+
+func TestAPoisonEventDoesNotHideTheOutageOfAnotherKey(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		appendTo(t, c, "s", "poison", "good")
+		cfg := listener.Config{Stream: "s", Key: func(e eventstore.ResolvedEvent) string { return e.Event.Type }}
+		l := newOfKind(t, "parallel", c, cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
+			if e.Event.Type == "poison" {
+				return errors.New("cannot decode the event")
+			}
+			return listener.ErrStoreUnavailable
+		})
+		stop := start(t, l)
+		for range 60 {
+			time.Sleep(time.Second)
+			require.Equal(t, "the store cannot be used", l.Status().Problem)
+		}
+		require.NoError(t, stop())
 	})
 }

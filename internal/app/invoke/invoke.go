@@ -3,6 +3,7 @@ package invoke
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"runtime/debug"
 
@@ -22,6 +23,26 @@ func Handler(handler func() error) (err error) {
 	}()
 	return handler()
 }
+
+// Callback is Handler for any other function of the application. The error for a panic begins with name, so that nobody looks for the
+// mistake in the handler.
+func Callback(name string, f func() error) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = callbackPanic{name: name, cause: &eventstore.PanicError{Value: v, Stack: debug.Stack()}}
+		}
+	}()
+	return f()
+}
+
+type callbackPanic struct {
+	name  string
+	cause *eventstore.PanicError
+}
+
+func (e callbackPanic) Error() string { return fmt.Sprintf("%s panicked: %v", e.name, e.cause.Value) }
+
+func (e callbackPanic) Unwrap() error { return e.cause }
 
 // Stack returns the stack trace of a panic for a log message. For another error it returns an attribute that handlers ignore.
 func Stack(err error) slog.Attr {

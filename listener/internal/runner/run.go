@@ -37,6 +37,7 @@ type run struct {
 	hasLeftOut bool      // Config.Pick has left out an event since passedAt
 	passedAt   time.Time // when the checkpoint last moved over such events
 
+	gaps  gaps
 	next  gathered
 	spare []eventstore.ResolvedEvent // the memory of the last batch
 

@@ -257,8 +257,12 @@ func (r *retrier) untilStoreWorks(ctx, deliveryCtx context.Context, f func() err
 	for {
 		err := f()
 		if !errkind.IsStoreError(err) || finalError(ctx, err) != nil {
-			if err == nil && waits != nil {
+			switch {
+			case waits == nil: // this call has seen no outage, but another worker may still be waiting for the store
+			case err == nil:
 				r.tracker.NoteStoreWorks()
+			case finalError(ctx, err) == nil: // the outage would hide that the handler now fails by itself
+				r.problems.Solved(problems.StoreFails)
 			}
 			return err
 		}

@@ -1,0 +1,42 @@
+package runner
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// gaps warns when the server has removed events before a run could read them. Only the event numbers show that, so the run must receive
+// all events of one stream. The subscription cannot warn, because many of its readers start before the first kept event on purpose.
+type gaps struct {
+	cfg      *settings.Settings
+	next     int64             // the number that the next event should have; 0 at the start of the stream, where any will do
+	reminder throttle.Reminder // a slow listener of a stream with $maxCount meets a gap in every page
+}
+
+// check is called with each event of the subscription.
+func (g *gaps) check(ctx context.Context, e *eventstore.ResolvedEvent) {
+	if e.All || g.cfg.Filter != nil || g.cfg.IsPartition() {
+		return
+	}
+	record := e.Original()
+	if record.Type == "$streamDeleted" { // a tombstone has the highest possible number
+		return
+	}
+	expected := g.next
+	g.next = record.Number + 1
+	if expected == 0 || record.Number <= expected {
+		return
+	}
+	isDue, _ := g.reminder.Due()
+	g.reminder.Over()
+	if isDue {
+		g.cfg.Logger.WarnContext(ctx, "a listener has missed events that $maxAge, $maxCount, a truncation or a delete has removed",
+			slog.String("listener", g.cfg.Name), slog.String("stream", g.cfg.Stream),
+			slog.Int64("first", expected), slog.Int64("last", record.Number-1),
+			slog.String("advice", "correct the read model, and keep events for longer than the listener can lag"))
+	}
+}
