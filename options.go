@@ -84,7 +84,7 @@ func WithTokenFunc(f func(ctx context.Context) (token string, err error)) Option
 			}
 			defer func() {
 				if v := recover(); v != nil {
-					err = &PanicError{Value: v, Stack: debug.Stack()}
+					err = fmt.Errorf("WithTokenFunc: %w", &PanicError{Value: v, Stack: debug.Stack()})
 				}
 			}()
 			if token, err = f(ctx); err != nil {

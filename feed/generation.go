@@ -105,7 +105,7 @@ func (f *Feed) start(ctx context.Context, fail context.CancelCauseFunc, number i
 				fail(&endError{err})
 			}
 		}()
-		err = invoke.Handler(func() error { // the store of the checkpoints can panic, for example
+		err = invoke.Callback("the store or a callback of the listener", func() error {
 			if err := g.Run(ctx); ctx.Err() == nil {
 				return err
 			}

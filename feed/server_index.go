@@ -71,12 +71,16 @@ func (f *Feed) required(ctx context.Context, x filters.Index, live *generation) 
 // firstMissing returns the first event of the log before until that a generation may still get, or nil.
 func (f *Feed) firstMissing(ctx context.Context, x filters.Index, g *generation, until eventstore.Checkpoint) (*eventstore.ResolvedEvent, error) {
 	for e, err := range x.InLog(ctx, f.client, g.Status().Checkpoint, until, f.callOptions()) {
-		isPicked := true
-		if pick := f.cfg.Listener.Pick; err == nil && pick != nil {
-			err = invoke.Handler(func() error { isPicked = pick(e); return nil })
-		}
 		if err != nil {
 			return nil, err
+		}
+		isPicked := false
+		err = invoke.Callback("Config.Pick", func() error {
+			isPicked = f.cfg.Listener.Pick == nil || f.cfg.Listener.Pick(e)
+			return nil
+		})
+		if err != nil {
+			return nil, fmt.Errorf("event %d@%s: %w", e.Original().Number, e.Original().Stream, err)
 		}
 		if isPicked {
 			return &e, nil

@@ -61,7 +61,7 @@ func Values[A any](view eventsrc.Reader[A], keys func(e eventstore.ResolvedEvent
 			readers.Go(func() {
 				for i := next.Add(1) - 1; i < int64(len(changed)); i = next.Add(1) - 1 {
 					errs[i] = errGoexit // unless the call returns
-					errs[i] = invoke.Handler(func() (err error) {
+					errs[i] = invoke.Callback("the view", func() (err error) {
 						values[i], err = readValue(ctx, view, changed[i])
 						return err
 					})

@@ -460,7 +460,7 @@ func TestAPanicOfKeyHoldsNothing(t *testing.T) {
 		keepRunning(t, l)
 		time.Sleep(10 * time.Second)
 		require.Equal(t, "the handler fails", l.Status().Problem)
-		require.ErrorContains(t, l.Status().LastError, "call Config.Key")
+		require.ErrorContains(t, l.Status().LastError, "Config.Key panicked")
 		require.Empty(t, o.row("order-1"))
 	})
 }

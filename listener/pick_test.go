@@ -2,7 +2,6 @@ package listener_test
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"log/slog"
 	"testing"
@@ -53,14 +52,26 @@ func TestPick(t *testing.T) {
 	}
 }
 
-func TestAPanicOfPickEndsRun(t *testing.T) {
-	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		appendTo(t, c, "s", "a")
-		l, err := listener.New(c, listener.Config{Stream: "s", Pick: func(eventstore.ResolvedEvent) bool { panic("oh") }},
-			func(context.Context, eventstore.ResolvedEvent) error { return nil })
-		require.NoError(t, err)
-		require.ErrorContains(t, l.Run(t.Context()), "oh")
-	})
+func TestAPanicOfPickOrKeyEndsRunAndNamesTheEvent(t *testing.T) {
+	pick := func(eventstore.ResolvedEvent) bool { panic("oh") }
+	key := func(eventstore.ResolvedEvent) string { panic("oh") }
+	for _, test := range []struct {
+		callback string
+		cfg      listener.Config
+	}{
+		{"Pick", listener.Config{Stream: "s", Pick: pick}},
+		{"Pick", listener.Config{Stream: "s", Pick: pick, Parallel: 2}},
+		{"Pick", listener.Config{Stream: "s", Pick: pick, Partitions: 2}},
+		{"Key", listener.Config{Stream: "s", Key: key, Parallel: 2}},
+		{"Key", listener.Config{Stream: "s", Key: key, Partitions: 2}},
+	} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			write(t, c, 0, 1)
+			err := newOfKind(t, "plain", c, test.cfg, succeed).Run(t.Context())
+			require.ErrorContains(t, err, "event 0@s: Config."+test.callback+" panicked: oh")
+			require.ErrorAs(t, err, new(*eventstore.PanicError))
+		})
+	}
 }
 
 // A checkpoint in a stream is an event of $all too. A listener that does not get it must not save a new one at once.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
-	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/app/shares"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -123,10 +122,9 @@ func (b *balancer) route(e eventstore.ResolvedEvent) int {
 		return settings.NoPartition
 	}
 	filters.Unresolve(b.cfg.Filter, &e)
-	number := sharedpages.All
-	_ = invoke.Handler(func() error {
-		number = b.cfg.PartitionFor(e)
-		return nil
-	})
+	number, err := b.cfg.PartitionFor(e)
+	if err != nil {
+		return sharedpages.All
+	}
 	return number
 }

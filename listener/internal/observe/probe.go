@@ -58,7 +58,7 @@ func (v *View) Check(ctx context.Context, maxBehind time.Duration) error {
 // measure returns a panic of the store as an error.
 func (v *View) measure(ctx context.Context, load func(context.Context) (*progress.Model, error)) (m measurement, err error) {
 	ctx = bookkeeping.Mark(ctx)
-	err = invoke.Handler(func() (err error) {
+	err = invoke.Callback("the store or a hook", func() (err error) {
 		m.model, err = load(ctx)
 		if err == nil {
 			m.finding, err = v.finder.find(ctx, m.model)

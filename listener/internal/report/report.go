@@ -205,7 +205,7 @@ func (r *reporter) write(ctx context.Context, seen *observation, hasChanged bool
 	ctx, cancel := context.WithTimeout(ctx, reportLimit)
 	defer cancel()
 	stream := checkpoints.ReportPrefix + r.cfg.Name
-	err := invoke.Handler(func() error { return r.replaceLast(ctx, stream, seen, hasChanged) }) // the client's hooks can panic
+	err := invoke.Callback("a hook", func() error { return r.replaceLast(ctx, stream, seen, hasChanged) })
 	if err == nil {
 		r.failing.Over()
 		return true

@@ -102,15 +102,9 @@ func (h *holder) publish(set *held.Set) {
 }
 
 // keyOf calls Config.Key, and returns a key that fits into a record. The error is a panic.
-func (h *holder) keyOf(e *eventstore.ResolvedEvent) (key string, err error) {
-	err = invoke.Handler(func() error {
-		key = h.cfg.Key(*e)
-		return nil
-	})
-	if err != nil {
-		return "", fmt.Errorf("call Config.Key: %w", err)
-	}
-	return settings.StoredKey(key), nil
+func (h *holder) keyOf(e *eventstore.ResolvedEvent) (string, error) {
+	key, err := h.cfg.KeyOf(*e)
+	return settings.StoredKey(key), err
 }
 
 // sorted is the beginning of a batch, divided by whether the keys are held.

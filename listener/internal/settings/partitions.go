@@ -30,7 +30,6 @@ func (s *Settings) ForPartition(number int) *Settings {
 	part.partition = number
 	part.OnInit = nil
 	part.Logger = s.Logger.With(slog.Int("partition", number))
-	part.Pick = func(e eventstore.ResolvedEvent) bool { return s.PartitionFor(e) == number }
 	return &part
 }
 
@@ -56,14 +55,18 @@ func (s *Settings) CheckpointName() string {
 	return InPartition(s.Name, s.partition)
 }
 
-// PartitionFor returns the partition of an event that Config.Where matches, or NoPartition. It calls Config.Pick and Config.Key,
-// which can panic.
-func (s *Settings) PartitionFor(e eventstore.ResolvedEvent) int {
-	isLeftOut := s.Pick != nil && !s.Pick(e)
-	if isLeftOut || s.IsOwnRecord(&e) {
-		return NoPartition
+// PartitionFor returns the partition of an event that Config.Where matches, or NoPartition. The error is a panic of Config.Pick or
+// Config.Key.
+func (s *Settings) PartitionFor(e eventstore.ResolvedEvent) (int, error) {
+	isPicked, err := s.IsPicked(e)
+	if !isPicked || s.IsOwnRecord(&e) {
+		return NoPartition, err
 	}
-	return s.PartitionOf(StoredKey(s.Key(e)))
+	key, err := s.KeyOf(e)
+	if err != nil {
+		return NoPartition, err
+	}
+	return s.PartitionOf(StoredKey(key)), nil
 }
 
 // PartitionOf returns the partition of a key that comes from StoredKey.

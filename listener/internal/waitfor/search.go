@@ -9,7 +9,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
-	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -140,10 +139,11 @@ func (s *search) foundIfDelivered(e *eventstore.ResolvedEvent) error {
 		}
 		return nil
 	case s.cfg.Partitions > 0:
-		return invoke.Handler(func() error {
-			s.foundIn(s.cfg.PartitionFor(*e), place)
-			return nil
-		})
+		number, err := s.cfg.PartitionFor(*e)
+		if err == nil {
+			s.foundIn(number, place)
+		}
+		return err
 	}
 	isPicked, err := s.cfg.IsPicked(*e)
 	if isPicked {

@@ -234,7 +234,7 @@ func (g *waiting) serveWaiters(ctx context.Context, ws *waiters) {
 		}
 
 		var isComplete bool
-		err := invoke.Handler(func() (err error) { // no caller could recover from a panic of the store in this goroutine
+		err := invoke.Callback("the store or a hook", func() (err error) { // no caller could recover from a panic in this goroutine
 			isComplete, err = g.look(ctx, list, byRunner)
 			return err
 		})
