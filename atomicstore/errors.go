@@ -28,6 +28,6 @@ func (queueFullError) Is(target error) bool { return target == eventstore.ErrQue
 // errClosed is the cause of the contexts that Close ends.
 var errClosed = fmt.Errorf("the atomic store is closed: %w", eventstore.ErrClosed)
 
-func (cfg *Config[E]) invalid(format string, args ...any) error {
-	return fmt.Errorf("atomic store %q: %w: %s", cfg.Category, eventstore.ErrArgument, fmt.Sprintf(format, args...))
+func invalid(category, format string, args ...any) error {
+	return fmt.Errorf("atomic store %q: %w: %s", category, eventstore.ErrArgument, fmt.Sprintf(format, args...))
 }

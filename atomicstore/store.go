@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/box"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -42,7 +43,7 @@ type Config[E any] struct {
 
 // Store stores events that pass a validation, which receives all earlier events of the scope. It is safe for concurrent
 // use.
-type Store[E any] struct{ scopes *scopes[E, events[E]] }
+type Store[E any] struct{ scopes anyScopes }
 
 // events has the events of a scope. Lists share their memory, and only the first one that gets a further event uses the room
 // after them.
@@ -87,11 +88,12 @@ type Result[E any] struct {
 
 // New returns a store. It makes no requests and starts no goroutines.
 func New[E any](client *eventstore.Client, cfg Config[E]) (*Store[E], error) {
-	s, err := newScopes(client, cfg, 0, events[E].with, func(s events[E]) int { return len(s.list) })
+	length := func(list any) int { return len(box.Open[events[E]](list).list) }
+	undo := func(before, after any) { box.Open[events[E]](before).undo(box.Open[events[E]](after)) }
+	s, err := newLists(client, boxedConfig(cfg), boxedFold(events[E].with), length, undo)
 	if err != nil {
 		return nil, err
 	}
-	s.undo = events[E].undo
 	return &Store[E]{s}, nil
 }
 
@@ -124,23 +126,25 @@ func (s *Store[E]) StoreIfValid(
 func (s *Store[E]) StoreAllIfValid(
 	ctx context.Context, scope string, values []E, validate func(ctx context.Context, past []typed.Event[E]) error, opts ...Option,
 ) (Result[E], error) {
-	r, err := s.scopes.store(ctx, scope, values, func(ctx context.Context, past events[E]) error { return validate(ctx, past.all()) }, opts)
+	r, err := s.scopes.store(ctx, scope, box.All(values), func(ctx context.Context, past any) error {
+		return validate(ctx, box.Open[events[E]](past).all())
+	}, opts)
 	if err != nil {
 		return Result[E]{}, err
 	}
-	past := r.after.state
+	past, stored := box.Open[events[E]](r.state), eventsOf[E](r.stored)
 	if r.earlier != nil {
 		past.list = past.list[:past.before(r.earlier.Last+1)]
-		r.stored = past.all()[past.before(r.earlier.First):]
+		stored = past.all()[past.before(r.earlier.First):]
 	}
-	return Result[E]{Events: past.all(), Stored: r.stored, Repeated: r.earlier != nil}, nil
+	return Result[E]{Events: past.all(), Stored: stored, Repeated: r.earlier != nil}, nil
 }
 
 // Events returns all events of a scope, oldest first, or an empty list if there are none. It does not wait for running
 // validations.
 func (s *Store[E]) Events(ctx context.Context, scope string) ([]typed.Event[E], error) {
 	past, err := s.scopes.read(ctx, scope)
-	return past.all(), err
+	return box.Open[events[E]](past).all(), err
 }
 
 // Scopes returns the sorted names of the cached scopes.

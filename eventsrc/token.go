@@ -22,7 +22,7 @@ func (s State[A]) Token() Token { return Token{Stream: s.stream, Sequence: s.Seq
 
 // Token returns the token for the result of a successful [Stream.Save] with the given key.
 func (s *Stream[E]) Token(key string, result Result) Token {
-	return Token{Stream: s.name(key), Sequence: result.Sequence}
+	return s.core.Token(key, result)
 }
 
 // String formats the token, for example as account-7.41. The result contains only letters, digits and the characters -

@@ -1,7 +1,5 @@
 package typed
 
-import "github.com/goeventstore/eventstore"
-
 // Raw is an event of any type, with its data exactly as stored.
 type Raw struct {
 	Type string // the event type
@@ -11,9 +9,4 @@ type Raw struct {
 
 // NewRawRegistry returns a registry that accepts events of every type without decoding them. It is meant for programs
 // that only forward events.
-func NewRawRegistry() *Registry[Raw] {
-	return &Registry[Raw]{
-		toRaw:   func(v Raw) Raw { return v },
-		fromRaw: func(e *eventstore.Event) Raw { return Raw{Type: e.Type, JSON: e.JSON, Data: e.Data} },
-	}
-}
+func NewRawRegistry() *Registry[Raw] { return &Registry[Raw]{isRaw: true} }

@@ -10,15 +10,16 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/box"
 	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 // NewEvents holds encoded events, along with the same events as a reader would decode them.
-type NewEvents[E any] struct {
+type NewEvents struct {
 	Data    typed.NewEvents
 	Expiry  *erasure.Expiry // of the decoded events
-	decoded []typed.Event[E]
+	decoded []typed.Event[any]
 	ownIDs  bool
 	isAdded bool
 }
@@ -26,9 +27,9 @@ type NewEvents[E any] struct {
 // Encode encodes the events of a request and applies the options to them. It also decodes them again, because an event
 // that cannot be read back would make all later reads fail. It returns typed.ErrErased if the trace of ctx has a key
 // that was erased.
-func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
-	ctx context.Context, e *Engine[S], r *Request[S], registry *typed.Registry[E], values []E, options []O,
-) (n NewEvents[E], err error) {
+func Encode[S any, O ~func(typed.NewEvents) typed.NewEvents](
+	ctx context.Context, e *Engine[S], r *Request[S], registry *typed.Registry[any], values []any, options []O,
+) (n NewEvents, err error) {
 	if erasure.From(ctx) == nil { // with any trace, CachedKeys looks for copies of erased values
 		ctx, _ = Attempt(ctx, registry)
 	}
@@ -77,10 +78,10 @@ func (s *Streams) checkSize(stream string, events []eventstore.EventData) error 
 }
 
 // Decode decodes the events. Encode calls it once; call it again if they expired while their request was waiting.
-func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], stream string) (err error) {
+func (n *NewEvents) Decode(ctx context.Context, registry *typed.Registry[any], stream string) (err error) {
 	ctx, trace := Attempt(ctx, registry) // the caller has not read these keys
 	registry = registry.WithContext(ctx)
-	decoded := make([]typed.Event[E], len(n.Data))
+	decoded := make([]typed.Event[any], len(n.Data))
 	for i := range n.Data {
 		data := &n.Data[i]
 		event := &eventstore.Event{Stream: stream, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata}
@@ -97,7 +98,7 @@ func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], 
 }
 
 // Traced returns a registry for one call, and the trace of the keys with which it decrypts. Without keys, the trace is nil.
-func Traced[E any](ctx context.Context, registry *typed.Registry[E]) (*typed.Registry[E], *erasure.Trace) {
+func Traced(ctx context.Context, registry *typed.Registry[any]) (*typed.Registry[any], *erasure.Trace) {
 	if !hasKeys(ctx, registry) {
 		return registry, nil
 	}
@@ -106,12 +107,12 @@ func Traced[E any](ctx context.Context, registry *typed.Registry[E]) (*typed.Reg
 }
 
 // hasKeys relies on the fact that only a registry with keys needs a context.
-func hasKeys[E any](ctx context.Context, registry *typed.Registry[E]) bool {
+func hasKeys(ctx context.Context, registry *typed.Registry[any]) bool {
 	return registry.WithContext(ctx) != registry
 }
 
 // Attempt calls erasure.Attempt if the registry has a key store, and otherwise returns ctx and nil.
-func Attempt[E any](ctx context.Context, registry *typed.Registry[E]) (context.Context, *erasure.Trace) {
+func Attempt(ctx context.Context, registry *typed.Registry[any]) (context.Context, *erasure.Trace) {
 	if !hasKeys(ctx, registry) {
 		return ctx, nil
 	}
@@ -129,7 +130,7 @@ func AgainIfErased(read *erasure.Trace, err error) error {
 
 // Add appends the events to a list, numbered as they will be stored after event last. Because the server does not
 // return their timestamps, these come from the local clock until the events are read back.
-func Add[E, S any](t *Turn[S], list []typed.Event[E], n *NewEvents[E], last int64) []typed.Event[E] {
+func Add[S any](t *Turn[S], list []typed.Event[any], n *NewEvents, last int64) []typed.Event[any] {
 	t.isAlone = t.isAlone || n.ownIDs // a server recognizes repeated events only at the start of an append
 	if n.isAdded {                    // a state from an earlier attempt can still have them
 		n.decoded = slices.Clone(n.decoded)
@@ -146,4 +147,9 @@ func Add[E, S any](t *Turn[S], list []typed.Event[E], n *NewEvents[E], last int6
 		return slices.Clip(n.decoded)
 	}
 	return append(list, n.decoded...)
+}
+
+// EventOf returns an event as the program gets it.
+func EventOf[E any](e typed.Event[any]) typed.Event[E] {
+	return typed.Event[E]{ResolvedEvent: e.ResolvedEvent, Value: box.Open[E](e.Value), Erased: e.Erased, Err: e.Err}
 }

@@ -36,10 +36,12 @@ func (m *measurement) add(v reflect.Value, depth int) {
 	switch v.Kind() { //nolint:exhaustive // the others point to nothing that can be measured
 	case reflect.String:
 		m.bytes += v.Len()
-	case reflect.Pointer, reflect.Interface:
-		if !v.IsNil() && (v.Kind() == reflect.Interface || m.isNew(v)) {
+	case reflect.Pointer:
+		if !v.IsNil() && m.isNew(v) {
 			m.addWhole(v.Elem(), depth)
 		}
+	case reflect.Interface:
+		m.addBoxed(v.Elem(), depth)
 	case reflect.Struct:
 		s := shapeOf(v.Type())
 		m.hasLock = m.hasLock || s.hasLock
@@ -71,6 +73,17 @@ func (m *measurement) add(v reflect.Value, depth int) {
 func (m *measurement) addWhole(v reflect.Value, depth int) {
 	m.bytes += int(v.Type().Size())
 	m.add(v, depth)
+}
+
+// addBoxed adds the content of an interface. As in a field, a flat value is whole even if it has a lock.
+func (m *measurement) addBoxed(v reflect.Value, depth int) {
+	switch {
+	case !v.IsValid():
+	case shapeOf(v.Type()).isFlat:
+		m.bytes += int(v.Type().Size())
+	default:
+		m.addWhole(v, depth)
+	}
 }
 
 func (m *measurement) isNew(v reflect.Value) bool {

@@ -7,16 +7,18 @@ import (
 	"reflect"
 	"strings"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/box"
 )
 
 // Exact returns an error if a value that was decoded from JSON differs observably from the original. The error names
-// the field but does not include its content.
-func Exact[T any](original, restored T) error {
-	d := make(compared).find(reflect.ValueOf(&original).Elem(), reflect.ValueOf(&restored).Elem())
+// the field but does not include its content. Both are boxes with a value of type t.
+func Exact(t reflect.Type, original, restored any) error {
+	d := make(compared).find(box.Variable(t, original), box.Variable(t, restored))
 	if d == nil {
 		return nil
 	}
-	return fmt.Errorf("JSON does not store the whole value: %v%s %s", reflect.TypeFor[T](), d.path, d.problem)
+	return fmt.Errorf("JSON does not store the whole value: %v%s %s", t, d.path, d.problem)
 }
 
 type difference struct{ path, problem string }

@@ -16,7 +16,7 @@ func afterJSON[T any](t *testing.T, v T) error {
 	require.NoError(t, err)
 	var restored T
 	require.NoError(t, json.Unmarshal(data, &restored))
-	return Exact(v, restored)
+	return Exact(reflect.TypeFor[T](), v, restored)
 }
 
 func TestExact(t *testing.T) {
@@ -49,7 +49,7 @@ func TestExact(t *testing.T) {
 	type ring struct{ next *ring }
 	a, b := new(ring), new(ring)
 	a.next, b.next = a, b
-	require.NoError(t, Exact(a, b))
+	require.NoError(t, Exact(reflect.TypeFor[*ring](), a, b))
 }
 
 func TestWasExact(t *testing.T) {

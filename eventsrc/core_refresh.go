@@ -12,18 +12,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
-// Refresh rebuilds the state of a key from all its events and replaces its snapshots and epochs, or removes them if the
-// new state cannot be stored. Use it when a faulty Evolve has produced bad snapshots and you do not want to increase
-// [ViewConfig.Version]. Restart other processes first, because they may have the faulty state cached, and do not call
-// [View.Epoch] for the same key concurrently.
-//
-// If events were deleted, Refresh returns [ErrTruncated], unless the stream is empty and AllowTruncated is set. Even
-// then, it removes the snapshots and epochs of a deleted stream, and any snapshots from earlier releases that may
-// contain personal data.
-func (v *View[E, A]) Refresh(ctx context.Context, key string) (State[A], error) {
+func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) {
 	stream := v.streamKey(key)
 	err := checkKey(stream)
-	var en *entry[A]
+	var en *entry
 	if err == nil {
 		en, err = v.replay(ctx, stream)
 	}
@@ -42,13 +34,13 @@ func (v *View[E, A]) Refresh(ctx context.Context, key string) (State[A], error) 
 		}
 	}
 	if err != nil {
-		return State[A]{Sequence: -1}, v.failed("refresh", key, err)
+		return State[any]{Sequence: -1}, v.failed("refresh", key, err)
 	}
 	return v.state(en, key), nil
 }
 
 // replay computes an entry from all events.
-func (v *View[E, A]) replay(ctx context.Context, key string) (*entry[A], error) {
+func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
 	en, err := v.advance(ctx, key, v.noEvents(key), v.until(engine.End))
 	if errors.Is(err, ErrTruncated) && v.cfg.AllowTruncated {
 		if page, failed := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1); failed == nil && len(page.Events) == 0 {
@@ -60,7 +52,7 @@ func (v *View[E, A]) replay(ctx context.Context, key string) (*entry[A], error) 
 }
 
 // replaceSnapshots leaves one snapshot, and one epoch if there are any. It leaves none if the entry cannot be stored.
-func (v *View[E, A]) replaceSnapshots(ctx context.Context, key string, en *entry[A]) error {
+func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) error {
 	s, refused := v.snapshotOf(key, en)
 	if refused != nil && en.Expiry == nil {
 		v.warn(ctx, "store", key, refused)
@@ -93,7 +85,7 @@ func (v *View[E, A]) replaceSnapshots(ctx context.Context, key string, en *entry
 
 // removeUnused removes the snapshots and epochs of a key if the stream has none of their events. They can be the only
 // record of a stream that was truncated too far, so those stay, unless they can have personal data.
-func (v *View[E, A]) removeUnused(ctx context.Context, key string) error {
+func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
 	if !errors.Is(err, eventstore.ErrStreamDeleted) && (err != nil || len(page.Events) > 0 && !v.isPersonal) {
 		return err
@@ -103,7 +95,7 @@ func (v *View[E, A]) removeUnused(ctx context.Context, key string) error {
 }
 
 // remove removes all snapshots of a name, unless isNeeded returns true for one of them. isNeeded may be nil.
-func (v *View[E, A]) remove(ctx context.Context, name string, isNeeded func(Snapshot) (bool, error)) error {
+func (v *viewCore) remove(ctx context.Context, name string, isNeeded func(Snapshot) (bool, error)) error {
 	found := false
 	for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
 		if err == nil && s.Event == uuid.Nil {
@@ -127,7 +119,7 @@ func (v *View[E, A]) remove(ctx context.Context, name string, isNeeded func(Snap
 }
 
 // tidy is removeOld for a caller that does not get the error.
-func (v *View[E, A]) tidy(ctx context.Context, key string) {
+func (v *viewCore) tidy(ctx context.Context, key string) {
 	if !v.isPersonal || v.outage.lasts() {
 		return
 	}
@@ -141,7 +133,7 @@ func (v *View[E, A]) tidy(ctx context.Context, key string) {
 
 // removeOld removes the snapshots of earlier releases if they can have personal data. Without always, it leaves one that is
 // the only record of deleted events: the program must decide to lose that.
-func (v *View[E, A]) removeOld(ctx context.Context, key string, always bool) error {
+func (v *viewCore) removeOld(ctx context.Context, key string, always bool) error {
 	if !v.isPersonal {
 		return nil
 	}
@@ -163,7 +155,7 @@ func (v *View[E, A]) removeOld(ctx context.Context, key string, always bool) err
 }
 
 // newest returns the newest snapshot of a name that can be read. It is zero if there is none.
-func (v *View[E, A]) newest(ctx context.Context, name string) (Snapshot, error) {
+func (v *viewCore) newest(ctx context.Context, name string) (Snapshot, error) {
 	var failed error
 	for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
 		if failed = err; err == nil && s.Event != uuid.Nil {
@@ -174,7 +166,7 @@ func (v *View[E, A]) newest(ctx context.Context, name string) (Snapshot, error) 
 }
 
 // isOnlyRecord reports whether a snapshot includes deleted events that the view needs and no epoch has.
-func (v *View[E, A]) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bool, error) {
+func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bool, error) {
 	if has, err := v.stream.hasEventOf(ctx, key, s); !has || v.cfg.AllowTruncated {
 		return false, err
 	}

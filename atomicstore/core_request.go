@@ -13,68 +13,37 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Option is an option for a single request.
-type Option func(*options)
-
-type options struct {
-	requestID string
-	err       error
-	change    []func(typed.NewEvents) typed.NewEvents
-}
-
-// RequestID makes a request idempotent, so that it is safe to repeat, even after a restart or from another process. If
-// a request with the same ID was already accepted in the scope, the repeat returns the original result with Repeated
-// set, and does not call the validation. A rejected request is validated again. The ID must be 1 to 256 bytes of UTF-8,
-// and is stored in the events' metadata under the key atomicStoreRequest.
-func RequestID(id string) Option {
-	return func(o *options) { o.requestID, o.err = id, engine.CheckRequestID(id) }
-}
-
 // requestKey is the key of the RequestID in the metadata.
 const requestKey = "atomicStoreRequest"
 
-// With adds a value to the metadata of the new events. See [typed.NewEvents.With].
-func With(key string, value any) Option {
-	return func(o *options) {
-		o.change = append(o.change, func(events typed.NewEvents) typed.NewEvents { return events.With(key, value) })
-	}
-}
-
-// CausedBy records in the metadata of the new events which event caused them. See [typed.NewEvents.CausedBy].
-func CausedBy(cause eventstore.ResolvedEvent) Option {
-	return func(o *options) {
-		o.change = append(o.change, func(events typed.NewEvents) typed.NewEvents { return events.CausedBy(cause) })
-	}
-}
-
 // request is a call that wants to store events, and the result of its last validation.
-type request[E, S any] struct {
-	*scopes[E, S]
+type request struct {
+	*scopes
 	scope    string
-	events   engine.NewEvents[E]
-	validate func(context.Context, S) error
+	events   engine.NewEvents
+	validate func(context.Context, any) error
 
-	before    *past[S] // nil unless it has added its events
-	after     *past[S] // with the events of the request, and those that were stored before it in its round
-	stored    []typed.Event[E]
+	before    *past // nil unless it has added its events
+	after     *past // with the events of the request, and those that were stored before it in its round
+	stored    []typed.Event[any]
 	rejection error
 	earlier   *engine.Earlier // the request was accepted before, and after can have later events
 }
 
-// store returns a request that was accepted.
-func (s *scopes[E, S]) store(
-	ctx context.Context, scope string, values []E, validate func(context.Context, S) error, opts []Option,
-) (*request[E, S], error) {
+// store returns when a request is accepted or has failed.
+func (s *scopes) store(
+	ctx context.Context, scope string, values []any, validate func(context.Context, any) error, opts []Option,
+) (accepted, error) {
 	var o options
 	for _, set := range opts {
 		set(&o)
 	}
 	own, err := s.scopeOf(scope, values)
 	if err = cmp.Or(err, o.err); err != nil {
-		return nil, fmt.Errorf("store in scope %.200q of %q: %w", scope, s.cfg.Category, err)
+		return accepted{}, fmt.Errorf("store in scope %.200q of %q: %w", scope, s.cfg.Category, err)
 	}
-	r := &request[E, S]{scopes: s, scope: own, validate: validate}
-	call := engine.Request[round[S]]{Stream: s.stream(own), ID: o.requestID, Decide: r.decide}
+	r := &request{scopes: s, scope: own, validate: validate}
+	call := engine.Request[round]{Stream: s.stream(own), ID: o.requestID, Decide: r.decide}
 	err = s.untilClosed(ctx, func(ctx context.Context) (err error) {
 		if ctx.Value(validating{s, own}) != nil {
 			return fmt.Errorf("%w: a validation cannot store events in its own scope: do it after the validation", eventstore.ErrArgument)
@@ -94,15 +63,22 @@ func (s *scopes[E, S]) store(
 	})
 	switch {
 	case err != nil && r.rejection != nil:
-		return nil, fmt.Errorf("store in %q: the validation returned %q, but the scope may have newer events: %w", call.Stream, r.rejection.Error(), err)
+		return accepted{}, fmt.Errorf("store in %q: the validation returned %q, but the scope may have newer events: %w", call.Stream, r.rejection.Error(), err)
 	case err != nil:
-		return nil, fmt.Errorf("store in %q: %w", call.Stream, err)
+		return accepted{}, fmt.Errorf("store in %q: %w", call.Stream, err)
+	case r.rejection != nil:
+		return accepted{}, r.rejection
+	case r.earlier != nil && s.window > 0: // a folded state does not have the events
+		err = s.untilClosed(ctx, r.readEarlier)
+		if err != nil {
+			return accepted{}, engine.NoResult(call.Stream, err)
+		}
 	}
-	return r, r.rejection
+	return accepted{state: r.after.state, stored: r.stored, earlier: r.earlier}, nil
 }
 
 // renumber corrects the result if the server has given the new events other numbers than expected, and reports whether it has.
-func (r *request[E, S]) renumber(last int64) bool {
+func (r *request) renumber(last int64) bool {
 	if r.before == nil {
 		return false
 	}
@@ -117,7 +93,7 @@ func (r *request[E, S]) renumber(last int64) bool {
 }
 
 // scopeOf returns the scope of a request.
-func (s *scopes[E, S]) scopeOf(scope string, values []E) (string, error) {
+func (s *scopes) scopeOf(scope string, values []any) (string, error) {
 	if len(values) == 0 {
 		return "", fmt.Errorf("%w: there is no event to store", eventstore.ErrArgument)
 	}
@@ -131,7 +107,7 @@ func (s *scopes[E, S]) scopeOf(scope string, values []E) (string, error) {
 }
 
 // decide validates the request, which has the turn.
-func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (data []eventstore.EventData, err error) {
+func (r *request) decide(ctx context.Context, t *engine.Turn[round]) (data []eventstore.EventData, err error) {
 	defer func() {
 		if err == nil && r.cache.Purity.IsBroken() {
 			err = t.KeepState()
@@ -148,7 +124,7 @@ func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (d
 			p, err = r.latest(ctx, r.scope)
 		}
 		if err == nil {
-			t.State, err = round[S]{p, p}, t.Use(p.Mark, isOld)
+			t.State, err = round{p, p}, t.Use(p.Mark, isOld)
 		}
 		if err != nil {
 			return nil, err
@@ -195,7 +171,7 @@ type validating struct {
 
 // call calls the validation. If its context has ended when it returns, its answer does not count, and late says why the
 // context has ended. The next request gets the turn at that moment already.
-func (r *request[E, S]) call(parent context.Context, t *engine.Turn[round[S]]) (rejection, late error) {
+func (r *request) call(parent context.Context, t *engine.Turn[round]) (rejection, late error) {
 	ctx, cancel := context.WithTimeoutCause(parent, r.cfg.Timeout, ErrValidationTimeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, t.Abandon)

@@ -14,39 +14,39 @@ import (
 )
 
 // past is what a store has computed from the first events of a scope. It does not change after other goroutines can see it.
-type past[S any] struct {
+type past struct {
 	engine.Entry
-	state     S
-	ownsState bool                   // nobody else has the state or a part of it; otherwise it must pass engine.Guard.Own before fold gets it
-	isDeleted bool                   // the stream was deleted, and has no new event yet
-	isPartial bool                   // the registry has left out an event, or could not decode it
-	covered   *covered[S]            // later pasts share it
-	trail     engine.Trail[*past[S]] // only of a folded store. The Expiry of this past covers them
+	state     any
+	ownsState bool                // nobody else has the state or a part of it; otherwise it must pass engine.Guard.Own before fold gets it
+	isDeleted bool                // the stream was deleted, and has no new event yet
+	isPartial bool                // the registry has left out an event, or could not decode it
+	covered   *covered            // later pasts share it
+	trail     engine.Trail[*past] // only of a folded store. The Expiry of this past covers them
 }
 
 // covered says where the next snapshot begins.
-type covered[S any] struct {
+type covered struct {
 	atomic.Int64 // the number of the last event that is in a snapshot, or -1
 	// read is a past that was computed only from events that were read. A new event that this process has stored has the time
 	// of this computer instead. read is nil until there is such an event.
-	read atomic.Pointer[past[S]]
+	read atomic.Pointer[past]
 }
 
-func newPast[S any](m engine.Mark, state S) *past[S] {
-	p := &past[S]{Entry: engine.Entry{Mark: m}, state: state, covered: new(covered[S])}
+func newPast(m engine.Mark, state any) *past {
+	p := &past{Entry: engine.Entry{Mark: m}, state: state, covered: new(covered)}
 	p.covered.Store(m.Last)
 	return p
 }
 
 // copy returns a past to which events can be added.
-func (p *past[S]) copy() past[S] {
+func (p *past) copy() past {
 	next := *p
 	next.ownsState = false
 	return next
 }
 
 // addNew adds events that are not stored yet.
-func (s *scopes[E, S]) addNew(p *past[S], events []typed.Event[E]) {
+func (s *scopes) addNew(p *past, events []typed.Event[any]) {
 	for _, e := range events {
 		s.add(p, e, true)
 		if s.guard != nil && engine.HasReferences(e.Value) { // the result and the next attempt get the same event
@@ -56,10 +56,10 @@ func (s *scopes[E, S]) addNew(p *past[S], events []typed.Event[E]) {
 }
 
 // add adds the next event to a past that no other goroutine can see. For isNew, see engine.Step.
-func (s *scopes[E, S]) add(p *past[S], e typed.Event[E], isNew bool) {
+func (s *scopes) add(p *past, e typed.Event[any], isNew bool) {
 	if s.window > 0 && p.trail.IsDue(p.Last) {
 		older := *p
-		older.trail = engine.Trail[*past[S]]{}
+		older.trail = engine.Trail[*past]{}
 		p.trail.Add(&older)
 		if s.guard.Clones() { // otherwise p may go on appending, because whoever continues older clips it first
 			p.ownsState = false
@@ -74,27 +74,27 @@ func (s *scopes[E, S]) add(p *past[S], e typed.Event[E], isNew bool) {
 	p.Include(e.Original())
 }
 
-func (s *scopes[E, S]) foldGuarded(p *past[S], e typed.Event[E], isNew bool) {
+func (s *scopes) foldGuarded(p *past, e typed.Event[any], isNew bool) {
 	if !p.ownsState {
 		p.state = s.guard.Own(p.state)
 		p.ownsState = true
 	}
 	step := engine.Step{Stream: e.Original().Stream, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: isNew}
-	s.guard.Apply(step, p.state, func() S {
+	s.guard.Apply(step, p.state, func() any {
 		p.state = s.fold(p.state, e)
 		return p.state
 	})
 }
 
-func (s *scopes[E, S]) logChange(err error) {
+func (s *scopes) logChange(err error) {
 	s.logger().Error("an atomic store no longer caches its states, and its earlier snapshots may be wrong",
 		slog.String("category", s.cfg.Category), slog.Any("err", err))
 }
 
 // latest returns the past of a scope with all its events, and keeps it in memory.
-func (s *scopes[E, S]) latest(ctx context.Context, scope string) (*past[S], error) {
+func (s *scopes) latest(ctx context.Context, scope string) (*past, error) {
 	stream := s.stream(scope)
-	return s.cache.Load(ctx, stream, func(known *past[S]) (*past[S], error) {
+	return s.cache.Load(ctx, stream, func(known *past) (*past, error) {
 		p, err := s.upTo(ctx, scope, known, engine.End)
 		if p != nil {
 			s.cache.Replace(stream, known, p) // after an error, the next call continues there
@@ -105,10 +105,10 @@ func (s *scopes[E, S]) latest(ctx context.Context, scope string) (*past[S], erro
 
 // upTo returns the past that ends with the event until. It begins with known if the stream still has its events. known may be
 // nil.
-func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], until int64) (*past[S], error) {
-	var found foundSnapshot[S]
+func (s *scopes) upTo(ctx context.Context, scope string, known *past, until int64) (*past, error) {
+	var found foundSnapshot
 	for attempt := 0; ; attempt++ {
-		var start *past[S]
+		var start *past
 		var err error
 		switch attempt {
 		case 0:
@@ -117,7 +117,7 @@ func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], u
 			found, err = s.loadSnapshot(ctx, scope)
 			start = found.exact
 		case 2:
-			start = newPast(engine.Mark{Last: -1}, *new(S))
+			start = newPast(engine.Mark{Last: -1}, nil)
 		case 3:
 			start = found.lastResort
 		default:
@@ -146,7 +146,7 @@ func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], u
 
 // advance returns a past with the events after it. If a page cannot be read, it returns the past with the pages before and the
 // error.
-func (s *scopes[E, S]) advance(ctx context.Context, scope string, from *past[S], until int64) (*past[S], error) {
+func (s *scopes) advance(ctx context.Context, scope string, from *past, until int64) (*past, error) {
 	p := from.copy()
 	registry, trace := engine.Traced(ctx, s.cfg.Events)
 	var undecoded error
@@ -177,10 +177,10 @@ func (s *scopes[E, S]) advance(ctx context.Context, scope string, from *past[S],
 const firstKey = "atomicStoreFirst"
 
 // afterDeletion returns the empty past before the first event of a stream whose earlier events are gone.
-func (s *scopes[E, S]) afterDeletion(ctx context.Context, scope string) (*past[S], error) {
+func (s *scopes) afterDeletion(ctx context.Context, scope string) (*past, error) {
 	stream := s.stream(scope)
 	page, err := s.server.Client.ReadPage(ctx, stream, eventstore.End, 1, s.server.Calls, eventstore.Backward())
-	p := newPast(engine.Mark{Last: page.Last}, *new(S))
+	p := newPast(engine.Mark{Last: page.Last}, nil)
 	if p.isDeleted = errors.Is(err, eventstore.ErrStreamNotFound); p.isDeleted {
 		return p, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 
@@ -13,66 +14,79 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// scopes does the work of Store and FoldedStore. S is computed from the events of a scope.
-type scopes[E, S any] struct {
-	cfg    Config[E]
+// scopes does the work of Store and FoldedStore. It computes a state from the events of each scope.
+type scopes struct {
+	cfg    Config[any]
 	server engine.Server
-	fold   func(state S, e typed.Event[E]) S
-	guard  *engine.Guard[S]      // of fold; may be nil
-	undo   func(before, after S) // gives back what fold has taken for a state that nobody uses; may be nil
-	window int64                 // for how many further events a RequestID is remembered; 0: all
-	engine engine.Engine[round[S]]
-	cache  engine.Cache[*past[S]] // by stream
+	fold   func(state any, e typed.Event[any]) any
+	guard  *engine.Guard           // of fold; may be nil
+	undo   func(before, after any) // gives back what fold has taken for a state that nobody uses; may be nil
+	window int64                   // for how many further events a RequestID is remembered; 0: all
+	engine engine.Engine[round]
+	cache  engine.Cache[*past] // by stream
 
 	closed context.Context //nolint:containedctx // ends all requests
-	close  context.CancelFunc
+	cancel context.CancelFunc
 
 	snapshots     string // the category of the streams with snapshots; "" for none
 	snapshotEvery int64
+	stateType     reflect.Type
 	version       snapshotVersion
 	isPersonal    bool // events can have personal data
 }
 
 // round is what the requests that share an append pass on.
-type round[S any] struct{ stored, now *past[S] }
+type round struct{ stored, now *past }
 
-func newScopes[E, S any](
-	client *eventstore.Client, cfg Config[E], window int64, fold func(S, typed.Event[E]) S, weight func(S) int,
-) (*scopes[E, S], error) {
+func newScopes(
+	client *eventstore.Client, cfg Config[any], window int64, fold func(any, typed.Event[any]) any, weight func(any) int,
+) (*scopes, error) {
 	cfg.Timeout, cfg.Queue = cmp.Or(cfg.Timeout, 5*time.Second), cmp.Or(cfg.Queue, 10_000)
 	cfg.CacheSize, cfg.CacheBytes = cmp.Or(cfg.CacheSize, 100_000), cmp.Or(cfg.CacheBytes, engine.DefaultCacheBytes)
 	switch {
 	case client == nil:
-		return nil, cfg.invalid("the client is nil")
+		return nil, invalid(cfg.Category, "the client is nil")
 	case cfg.Events == nil:
-		return nil, cfg.invalid("Events is nil: set it to your event registry")
+		return nil, invalid(cfg.Category, "Events is nil: set it to your event registry")
 	case cfg.Timeout < 0:
-		return nil, cfg.invalid("Timeout must not be negative, got %v", cfg.Timeout)
+		return nil, invalid(cfg.Category, "Timeout must not be negative, got %v", cfg.Timeout)
 	case cfg.Queue < 0:
-		return nil, cfg.invalid("Queue must not be negative, got %d", cfg.Queue)
+		return nil, invalid(cfg.Category, "Queue must not be negative, got %d", cfg.Queue)
 	case cfg.CacheSize < 0:
-		return nil, cfg.invalid("CacheSize must not be negative, got %d", cfg.CacheSize)
+		return nil, invalid(cfg.Category, "CacheSize must not be negative, got %d", cfg.CacheSize)
 	case cfg.CacheBytes < 0:
-		return nil, cfg.invalid("CacheBytes must not be negative, got %d", cfg.CacheBytes)
+		return nil, invalid(cfg.Category, "CacheBytes must not be negative, got %d", cfg.CacheBytes)
 	}
 	if err := checkCategory(cfg.Category); err != nil {
 		return nil, fmt.Errorf("atomic store: Category: %w", err)
 	}
-	s := &scopes[E, S]{cfg: cfg, server: engine.OnServer(client, cfg.CallOptions...), fold: fold, window: window}
-	s.closed, s.close = context.WithCancel(context.Background()) // #nosec G118 -- Close calls it
-	s.cache = engine.Cache[*past[S]]{
-		MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(p *past[S]) int { return 1 + weight(p.state) },
+	s := &scopes{cfg: cfg, server: engine.OnServer(client, cfg.CallOptions...), fold: fold, window: window}
+	s.closed, s.cancel = context.WithCancel(context.Background()) // #nosec G118 -- Close calls it
+	s.cache = engine.Cache[*past]{
+		MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(p *past) int { return 1 + weight(p.state) },
 	}
-	s.engine = engine.Engine[round[S]]{
+	s.engine = engine.Engine[round]{
 		Streams: engine.NewStreams(s.server), Requests: engine.NewRequests(requestKey, window, cfg.CacheBytes), MaxWaiting: cfg.Queue,
 		Full: func(waiting int) error {
 			return fmt.Errorf("%w: %d already waiting: retry later, or raise Config.Queue", ErrQueueFull, waiting)
 		},
-		Commit: func(stream string, r round[S]) func(context.Context) {
+		Commit: func(stream string, r round) func(context.Context) {
 			s.cache.Replace(stream, r.stored, r.now)
 			return nil
 		},
 	}
+	return s, nil
+}
+
+// newLists returns the core of a Store, whose states are lists of events.
+func newLists(
+	client *eventstore.Client, cfg Config[any], add func(any, typed.Event[any]) any, length func(any) int, undo func(before, after any),
+) (anyScopes, error) {
+	s, err := newScopes(client, cfg, 0, add, length)
+	if err != nil {
+		return nil, err
+	}
+	s.undo = undo
 	return s, nil
 }
 
@@ -90,10 +104,10 @@ func checkScope(scope string) error {
 	return engine.CheckLength("scope", scope)
 }
 
-func (s *scopes[E, S]) stream(scope string) string { return s.cfg.Category + "-" + scope }
+func (s *scopes) stream(scope string) string { return s.cfg.Category + "-" + scope }
 
 // names returns the scopes in memory.
-func (s *scopes[E, S]) names() []string {
+func (s *scopes) names() []string {
 	names := s.cache.Keys()
 	for i := range names {
 		names[i] = strings.TrimPrefix(names[i], s.stream(""))
@@ -101,8 +115,10 @@ func (s *scopes[E, S]) names() []string {
 	return names
 }
 
+func (s *scopes) close() { s.cancel() }
+
 // untilClosed calls work with a context that Close ends.
-func (s *scopes[E, S]) untilClosed(ctx context.Context, work func(context.Context) error) error {
+func (s *scopes) untilClosed(ctx context.Context, work func(context.Context) error) error {
 	if s.closed.Err() != nil {
 		return errClosed
 	}
@@ -113,7 +129,7 @@ func (s *scopes[E, S]) untilClosed(ctx context.Context, work func(context.Contex
 }
 
 // read returns the state of a scope after its last event.
-func (s *scopes[E, S]) read(ctx context.Context, scope string) (state S, err error) {
+func (s *scopes) read(ctx context.Context, scope string) (state any, err error) {
 	if err := checkScope(scope); err != nil {
 		return state, fmt.Errorf("read a scope of %q: %w", s.cfg.Category, err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/box"
 	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
@@ -35,7 +36,7 @@ func (a *snapshotAge) add(e *eventstore.Event) {
 }
 
 // snapshotName returns the first part of the names of the snapshots, or "" for a view without snapshots.
-func (v *View[E, A]) snapshotName() string {
+func (v *viewCore) snapshotName() string {
 	if v.cfg.Snapshots == nil {
 		return ""
 	}
@@ -43,7 +44,7 @@ func (v *View[E, A]) snapshotName() string {
 }
 
 // due reports whether it is time to store a snapshot.
-func (v *View[E, A]) due(en *entry[A]) bool {
+func (v *viewCore) due(en *entry) bool {
 	c, age := &v.cfg, en.age
 	return c.Snapshots != nil && en.Expiry == nil && age.events > 0 && age.events >= en.many.size() && (age.events >= c.SnapshotEvery ||
 		c.SnapshotBytes > 0 && age.bytes >= c.SnapshotBytes || c.SnapshotAfter > 0 && time.Since(age.first) >= c.SnapshotAfter)
@@ -51,7 +52,7 @@ func (v *View[E, A]) due(en *entry[A]) bool {
 
 // saveSnapshot stores a snapshot of an entry in the cache if it is time. Only one goroutine does it. An error is only
 // logged. The entry must be computed only from events that were read.
-func (v *View[E, A]) saveSnapshot(ctx context.Context, key string, en *entry[A]) *entry[A] {
+func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *entry {
 	if !v.due(en) || v.outage.lasts() {
 		return en
 	}
@@ -74,7 +75,7 @@ func (v *View[E, A]) saveSnapshot(ctx context.Context, key string, en *entry[A])
 }
 
 // store stores a snapshot or an epoch. keep is the argument of SnapshotStorage.Store.
-func (v *View[E, A]) store(ctx context.Context, key, kind string, s Snapshot, keep int) error {
+func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep int) error {
 	switch {
 	case kind == kindSnapshot:
 		if keep > 1 && v.removeOld(ctx, key, false) != nil {
@@ -111,16 +112,17 @@ var errPersonal = fmt.Errorf("%w: the value may contain personal data, which cou
 	"or move that data to another stream", eventstore.ErrArgument)
 
 // snapshotOf returns the snapshot of an entry. It returns an error if the entry must not be stored.
-func (v *View[E, A]) snapshotOf(key string, en *entry[A]) (Snapshot, error) {
+func (v *viewCore) snapshotOf(key string, en *entry) (Snapshot, error) {
 	if en.Expiry != nil {
 		return Snapshot{}, errPersonal
 	}
 	s := Snapshot{Sequence: en.Last, Event: en.ID, Time: en.time, Version: v.version, Values: make(map[string]SnapshotValue)}
 	var failed error
-	add := func(key string, state State[A]) {
+	add := func(key string, state State[any]) {
 		value := SnapshotValue{Sequence: state.Sequence, Time: state.Time, Deleted: state.Status == StatusDeleted}
 		if state.Status == StatusValue {
-			data, err := json.Marshal(&state.Value) // a pointer, so that JSON calls all methods
+			pointer := box.Variable(v.valueType, state.Value).Addr() // so that JSON calls all methods
+			data, err := json.Marshal(pointer.Interface())
 			if err != nil {
 				failed = fmt.Errorf("encode the value: %w", err)
 			}
@@ -145,15 +147,15 @@ func (v *View[E, A]) snapshotOf(key string, en *entry[A]) (Snapshot, error) {
 }
 
 // checkRestored returns an error if a snapshot does not give back exactly the values of an entry.
-func (v *View[E, A]) checkRestored(key string, en *entry[A], s Snapshot) error {
+func (v *viewCore) checkRestored(key string, en *entry, s Snapshot) error {
 	restored, err := v.restore(key, s)
 	if err != nil {
 		return fmt.Errorf("the value cannot be read back: %w", err)
 	}
-	err = jsonshape.Exact(en.one.Value, restored.one.Value)
-	en.many.all(func(key string, state State[A]) {
+	err = jsonshape.Exact(v.valueType, en.one.Value, restored.one.Value)
+	en.many.all(func(key string, state State[any]) {
 		if err == nil {
-			err = jsonshape.Exact(state.Value, restored.many.get(key).Value)
+			err = jsonshape.Exact(v.valueType, state.Value, restored.many.get(key).Value)
 		}
 	})
 	if err != nil {
@@ -180,7 +182,7 @@ func snapshotNames(category, view, kind, key string) []string {
 	return []string{name + strconv.Itoa(len(category)) + "-" + key, name + "-" + key}
 }
 
-func (v *View[E, A]) names(kind, key string) []string {
+func (v *viewCore) names(kind, key string) []string {
 	return snapshotNames(v.stream.category, v.cfg.Name, kind, key)
 }
 
@@ -195,8 +197,8 @@ const (
 
 // stored returns the snapshots that end at the event until or before it, the newest of each kind first. The error of one that
 // cannot be used is followed by the next ones.
-func (v *View[E, A]) stored(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry[A], error] {
-	return func(yield func(*entry[A], error) bool) {
+func (v *viewCore) stored(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
+	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
 			return
 		}
@@ -218,7 +220,7 @@ func (v *View[E, A]) stored(ctx context.Context, key string, until int64, why pu
 					return
 				}
 			case s.Sequence > until:
-			case s.Version == v.snapshotVersion, isOld && !hasChanged && wasExact[A](s):
+			case s.Version == v.snapshotVersion, isOld && !hasChanged && v.wasExact(s):
 				if !yield(v.restore(key, s)) {
 					return
 				}
@@ -238,13 +240,13 @@ func (v *View[E, A]) stored(ctx context.Context, key string, until int64, why pu
 }
 
 // yieldEpochs is the part of stored for epochs. It returns false if yield does.
-func (v *View[E, A]) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry[A], error) bool) bool {
+func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry, error) bool) bool {
 	for s, err := range v.ofKind(ctx, 0, kindEpoch, key) {
 		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal) // an earlier release has stored it
 		if err == nil && (s.Sequence > until || isPersonal && why != toReplaceEvents) {
 			continue
 		}
-		var en *entry[A]
+		var en *entry
 		if err == nil {
 			en, err = v.restore(key, s)
 		}
@@ -259,9 +261,9 @@ func (v *View[E, A]) yieldEpochs(ctx context.Context, key string, until int64, w
 }
 
 // wasExact reports whether a snapshot of an earlier release is sure to have the values from which it was made.
-func wasExact[A any](s Snapshot) bool {
+func (v *viewCore) wasExact(s Snapshot) bool {
 	for key, saved := range s.Values {
-		if strings.ContainsRune(key, utf8.RuneError) || !jsonshape.WasExact(reflect.TypeFor[A](), saved.Value) {
+		if strings.ContainsRune(key, utf8.RuneError) || !jsonshape.WasExact(v.valueType, saved.Value) {
 			return false
 		}
 	}
@@ -269,7 +271,7 @@ func wasExact[A any](s Snapshot) bool {
 }
 
 // ofKind returns the snapshots of a kind that belong to the view, under all their names. See limited for limit.
-func (v *View[E, A]) ofKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
+func (v *viewCore) ofKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		for i, name := range v.names(kind, key) {
 			for s, err := range v.limited(ctx, limit, name) {
@@ -286,7 +288,7 @@ func (v *View[E, A]) ofKind(ctx context.Context, limit time.Duration, kind, key 
 }
 
 // limited returns the snapshots of a name. Each time that it waits for the storage, it waits for limit at most. 0: no limit.
-func (v *View[E, A]) limited(ctx context.Context, limit time.Duration, name string) iter.Seq2[Snapshot, error] {
+func (v *viewCore) limited(ctx context.Context, limit time.Duration, name string) iter.Seq2[Snapshot, error] {
 	if _, isMemory := v.cfg.Snapshots.(*memorySnapshots); limit == 0 || isMemory {
 		return v.cfg.Snapshots.Snapshots(ctx, name)
 	}
@@ -309,7 +311,7 @@ func (v *View[E, A]) limited(ctx context.Context, limit time.Duration, name stri
 }
 
 // restore returns the entry of a snapshot, or of an epoch that may have another version.
-func (v *View[E, A]) restore(key string, s Snapshot) (*entry[A], error) {
+func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 	en := v.noEvents(key)
 	en.Last, en.ID, en.time = s.Sequence, s.Event, s.Time
 	if s.Sequence < 0 {
@@ -319,7 +321,7 @@ func (v *View[E, A]) restore(key string, s Snapshot) (*entry[A], error) {
 		en.one.Sequence, en.one.Time = s.Sequence, s.Time
 	}
 	for key, saved := range s.Values {
-		state := State[A]{Status: StatusDeleted, Sequence: saved.Sequence, Time: saved.Time}
+		state := State[any]{Status: StatusDeleted, Sequence: saved.Sequence, Time: saved.Time}
 		if !saved.Deleted {
 			value, err := v.decodeValue(s.Version, saved.Value)
 			if err != nil {
@@ -336,9 +338,11 @@ func (v *View[E, A]) restore(key string, s Snapshot) (*entry[A], error) {
 	return en, nil
 }
 
-func (v *View[E, A]) decodeValue(version string, data json.RawMessage) (value A, err error) {
+func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any, err error) {
 	if strings.HasPrefix(version+".", v.version+".") || strings.HasPrefix(version+".", v.formerVersion+".") {
-		return v.decode(data)
+		pointer := reflect.New(v.valueType)
+		err = v.decode(data, pointer.Interface())
+		return pointer.Elem().Interface(), err
 	}
 	number, _, _ := strings.Cut(version, ".")
 	old, err := strconv.Atoi(number)

@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/box"
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -42,32 +43,32 @@ type snapshotVersion struct {
 	Events string `json:"events"`
 }
 
-func versionOf[S, E any](events *typed.Registry[E]) snapshotVersion {
-	return snapshotVersion{checksum(jsonshape.Describe(reflect.TypeFor[S]())), events.Checksum()}
+func versionOf(stateType reflect.Type, events *typed.Registry[any]) snapshotVersion {
+	return snapshotVersion{checksum(jsonshape.Describe(stateType)), events.Checksum()}
 }
 
 func checksum(description string) string {
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(description)))
 }
 
-// hasStateType reports whether a snapshot was made from a state of type S, also by an earlier release on Go 1.27.
-func (s *scopes[E, S]) hasStateType(v snapshotVersion) bool {
-	return v.State == s.version.State || v.State == checksum(jsonshape.WithV2Names(jsonshape.Describe(reflect.TypeFor[S]())))
+// hasStateType reports whether a snapshot was made from a state of the same type, also by an earlier release on Go 1.27.
+func (s *scopes) hasStateType(v snapshotVersion) bool {
+	return v.State == s.version.State || v.State == checksum(jsonshape.WithV2Names(jsonshape.Describe(s.stateType)))
 }
 
-func (s *scopes[E, S]) snapshotStream(scope string) string { return s.snapshots + "-" + scope }
+func (s *scopes) snapshotStream(scope string) string { return s.snapshots + "-" + scope }
 
-func (s *scopes[E, S]) logger() *slog.Logger { return s.server.Client.Logger() }
+func (s *scopes) logger() *slog.Logger { return s.server.Client.Logger() }
 
 // foundSnapshot says what the last snapshot of a scope is good for. At most one field is set.
-type foundSnapshot[S any] struct {
-	exact      *past[S] // the events give the same state
-	lastResort *past[S] // they may give another one, so it is only used if they were deleted
-	isPersonal bool     // an earlier release has stored it, and it can have personal data in clear text
+type foundSnapshot struct {
+	exact      *past // the events give the same state
+	lastResort *past // they may give another one, so it is only used if they were deleted
+	isPersonal bool  // an earlier release has stored it, and it can have personal data in clear text
 }
 
 // loadSnapshot reads the last snapshot of a scope.
-func (s *scopes[E, S]) loadSnapshot(ctx context.Context, scope string) (found foundSnapshot[S], err error) {
+func (s *scopes) loadSnapshot(ctx context.Context, scope string) (found foundSnapshot, err error) {
 	if s.snapshots == "" {
 		return found, nil
 	}
@@ -86,17 +87,17 @@ func (s *scopes[E, S]) loadSnapshot(ctx context.Context, scope string) (found fo
 	if found.isPersonal || isOtherType {
 		return found, nil
 	}
-	var state S
+	state := reflect.New(s.stateType)
 	if err == nil {
-		err = json.Unmarshal(last.State, &state)
+		err = json.Unmarshal(last.State, state.Interface())
 	}
 	if err != nil || last.Event < 0 || last.ID == uuid.Nil {
 		s.logger().WarnContext(ctx, "cannot decode a snapshot, reading all events of the scope", slog.String("scope", scope), slog.Any("err", err))
 		return found, nil
 	}
-	p := newPast(engine.Mark{Last: last.Event, ID: last.ID}, state)
+	p := newPast(engine.Mark{Last: last.Event, ID: last.ID}, state.Elem().Interface())
 	switch p.isPartial = last.Partial; {
-	case last.Version == s.version, isOld && jsonshape.WasExact(reflect.TypeFor[S](), last.State):
+	case last.Version == s.version, isOld && jsonshape.WasExact(s.stateType, last.State):
 		found.exact = p
 	case !last.Partial:
 		found.lastResort = p
@@ -105,7 +106,7 @@ func (s *scopes[E, S]) loadSnapshot(ctx context.Context, scope string) (found fo
 }
 
 // removeSnapshots removes the snapshots of a scope. An error does not matter for the request.
-func (s *scopes[E, S]) removeSnapshots(ctx context.Context, scope string) {
+func (s *scopes) removeSnapshots(ctx context.Context, scope string) {
 	stream := s.snapshotStream(scope)
 	written, err := s.server.Client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(removedType, struct{}{}), s.server.Calls)
 	if err == nil {
@@ -117,7 +118,7 @@ func (s *scopes[E, S]) removeSnapshots(ctx context.Context, scope string) {
 }
 
 // saveSnapshot stores a snapshot of a past if it is time. An error does not matter for the request.
-func (s *scopes[E, S]) saveSnapshot(ctx context.Context, scope string, p *past[S]) {
+func (s *scopes) saveSnapshot(ctx context.Context, scope string, p *past) {
 	covered := p.covered.Load()
 	// The snapshot counts also if it cannot be stored, so that not every request tries it.
 	if s.snapshots == "" || p.Expiry != nil || p.ID == uuid.Nil || p.Last-covered < s.snapshotEvery || !p.covered.CompareAndSwap(covered, p.Last) {
@@ -130,22 +131,25 @@ func (s *scopes[E, S]) saveSnapshot(ctx context.Context, scope string, p *past[S
 	}
 }
 
-func (s *scopes[E, S]) storeSnapshot(ctx context.Context, scope string, p *past[S]) (err error) {
+func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *past) (err error) {
 	if read := &p.covered.read; read.Load() != nil {
 		if p, err = s.upTo(ctx, scope, read.Load(), p.Last); err != nil || p.Expiry != nil || p.ID == uuid.Nil {
 			return err
 		}
 		read.Store(p)
 	}
-	data, err := json.Marshal(&p.state) // a pointer, so that JSON calls all methods
+	state := box.Variable(s.stateType, p.state)
+	data, err := json.Marshal(state.Addr().Interface()) // a pointer, so that JSON calls all methods
 	if err != nil {
 		return fmt.Errorf("encode the state: %w", err)
 	}
-	var restored S
-	if err := json.Unmarshal(data, &restored); err != nil {
+	restored := reflect.New(s.stateType)
+	err = json.Unmarshal(data, restored.Interface())
+	if err != nil {
 		return fmt.Errorf("the state cannot be read back: %w", err)
 	}
-	if err := jsonshape.Exact(p.state, restored); err != nil {
+	err = jsonshape.Exact(s.stateType, state.Interface(), restored.Elem().Interface()) // the state as its MarshalJSON has left it
+	if err != nil {
 		return err
 	}
 	stream, event := s.snapshotStream(scope), eventstore.JSONEvent(snapshotType, snapshot{p.Last, p.ID, data, s.version, p.isPartial})

@@ -13,40 +13,40 @@ import (
 
 // entry is what a view has computed from the first events of a stream. It does not change after other goroutines can see
 // it: a change makes a copy.
-type entry[A any] struct {
+type entry struct {
 	engine.Entry
 	name string    // of the stream in the storage
 	time time.Time // of the last event
 	// source is the stream of the last event, which differs from name if a program's storage renames streams. It is "" in a snapshot.
 	source string
 
-	one  State[A]  // of a view without ViewConfig.Keys
-	many states[A] // of a view with ViewConfig.Keys
+	one  State[any] // of a view without ViewConfig.Keys
+	many states     // of a view with ViewConfig.Keys
 	// generation grows whenever somebody else gets the values. A value that Evolve has returned in this generation belongs to this
 	// entry alone, and any other must pass engine.Guard.Own first.
 	generation int64
 
 	// read is the newest entry that was computed only from events that were read. A new event that this process has stored
 	// has the time of this computer, until it is read. read is nil if it is this entry.
-	read  *entry[A]
+	read  *entry
 	age   snapshotAge
-	trail engine.Trail[*entry[A]] // only if the program uses RequestID
+	trail engine.Trail[*entry] // only if the program uses RequestID
 }
 
 // noEvents returns the entry before the first event.
-func (v *View[E, A]) noEvents(key string) *entry[A] {
-	return &entry[A]{Entry: engine.Entry{Mark: engine.Mark{Last: -1}}, name: v.stream.name(key)}
+func (v *viewCore) noEvents(key string) *entry {
+	return &entry{Entry: engine.Entry{Mark: engine.Mark{Last: -1}}, name: v.stream.name(key)}
 }
 
 // include sets the last event of the entry.
-func (en *entry[A]) include(e *eventstore.Event) {
+func (en *entry) include(e *eventstore.Event) {
 	en.Include(e)
 	en.time, en.source = e.Created, e.Stream
 	en.age.add(e)
 }
 
 // copy returns an entry that can be changed.
-func (en *entry[A]) copy() *entry[A] {
+func (en *entry) copy() *entry {
 	next := *en
 	next.many.shared = true
 	next.generation++
@@ -54,7 +54,7 @@ func (en *entry[A]) copy() *entry[A] {
 }
 
 // state returns the state of a view key.
-func (v *View[E, A]) state(en *entry[A], key string) State[A] {
+func (v *viewCore) state(en *entry, key string) State[any] {
 	s := en.one
 	if v.cfg.Keys != nil {
 		s = en.many.get(key)
@@ -65,15 +65,15 @@ func (v *View[E, A]) state(en *entry[A], key string) State[A] {
 }
 
 // span is a part of a stream that a view reads.
-type span[E, A any] struct {
+type span struct {
 	engine.Span
 	// visit gets the entry after each event, until it returns false. It must not keep the entry. It may be nil.
-	visit func(en *entry[A], e typed.Event[E]) bool
+	visit func(en *entry, e typed.Event[any]) bool
 }
 
 // until returns the span that a view needs for its state after an event.
-func (v *View[E, A]) until(last int64) span[E, A] {
-	return span[E, A]{Span: engine.Span{Until: last, Tail: v.tail}}
+func (v *viewCore) until(last int64) span {
+	return span{Span: engine.Span{Until: last, Tail: v.tail}}
 }
 
 // errEnough ends a read when span.visit has returned false.
@@ -81,7 +81,7 @@ var errEnough = errors.New("no further event is needed")
 
 // advance returns the entry with the events after it. If a page cannot be read, it returns the entry with the pages before
 // and the error.
-func (v *View[E, A]) advance(ctx context.Context, key string, en *entry[A], s span[E, A]) (*entry[A], error) {
+func (v *viewCore) advance(ctx context.Context, key string, en *entry, s span) (*entry, error) {
 	if en.read != nil {
 		en = en.read
 	}
@@ -112,9 +112,9 @@ func (v *View[E, A]) advance(ctx context.Context, key string, en *entry[A], s sp
 }
 
 // addPage adds the events of a page.
-func (v *View[E, A]) addPage(
-	en *entry[A], key string, registry *typed.Registry[E], trace *erasure.Trace, events []eventstore.ResolvedEvent,
-	visit func(*entry[A], typed.Event[E]) bool,
+func (v *viewCore) addPage(
+	en *entry, key string, registry *typed.Registry[any], trace *erasure.Trace, events []eventstore.ResolvedEvent,
+	visit func(*entry, typed.Event[any]) bool,
 ) error {
 	included := 0
 	include := func(until int64) {
@@ -122,7 +122,7 @@ func (v *View[E, A]) addPage(
 		for ; included < len(events) && events[included].Original().Number <= until; included++ {
 			if v.stream.usesIDs.Load() && v.tail == 0 && en.trail.IsDue(en.Last) {
 				older := en.copy()
-				older.trail, en.many.shared = engine.Trail[*entry[A]]{}, true
+				older.trail, en.many.shared = engine.Trail[*entry]{}, true
 				en.trail.Add(older)
 				v.share(en)
 			}

@@ -12,7 +12,7 @@ import (
 const noGeneration = 0
 
 // add changes the values after an event. The caller has called include before.
-func (v *View[E, A]) add(en *entry[A], key string, e typed.Event[E]) {
+func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 	if v.cfg.Keys == nil {
 		en.one = v.evolve(en, key, en.one, e)
 		return
@@ -36,7 +36,7 @@ func (v *View[E, A]) add(en *entry[A], key string, e typed.Event[E]) {
 }
 
 // evolve applies an event to a state of the entry, without an effect on others who have that state.
-func (v *View[E, A]) evolve(en *entry[A], key string, s State[A], e typed.Event[E]) State[A] {
+func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any]) State[any] {
 	if v.guard == nil {
 		return v.callEvolve(key, s, e)
 	}
@@ -45,7 +45,7 @@ func (v *View[E, A]) evolve(en *entry[A], key string, s State[A], e typed.Event[
 	}
 	s.generation = noGeneration // EvolveState may compare states
 	step := engine.Step{Stream: en.name, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: en.read != nil}
-	v.guard.Apply(step, s.Value, func() A {
+	v.guard.Apply(step, s.Value, func() any {
 		s = v.callEvolve(key, s, e)
 		return s.Value
 	})
@@ -56,7 +56,7 @@ func (v *View[E, A]) evolve(en *entry[A], key string, s State[A], e typed.Event[
 	return s
 }
 
-func (v *View[E, A]) callEvolve(key string, s State[A], e typed.Event[E]) State[A] {
+func (v *viewCore) callEvolve(key string, s State[any], e typed.Event[any]) State[any] {
 	if v.cfg.EvolveState != nil {
 		s = v.cfg.EvolveState(key, s, e)
 	} else {
@@ -68,14 +68,14 @@ func (v *View[E, A]) callEvolve(key string, s State[A], e typed.Event[E]) State[
 
 // share notes that somebody else has got the values of an entry to which more events are added. Without Clone, the entry may go on
 // appending to their slices, because all others clip them first.
-func (v *View[E, A]) share(en *entry[A]) {
+func (v *viewCore) share(en *entry) {
 	if v.guard.Clones() {
 		en.generation++
 	}
 }
 
 // setGuard also tells the cache, which keeps nothing once Evolve was seen to change its argument.
-func (v *View[E, A]) setGuard(guard *engine.Guard[A]) {
+func (v *viewCore) setGuard(guard *engine.Guard) {
 	v.guard = guard
 	v.cache.Purity = guard.Purity()
 }

@@ -1,0 +1,45 @@
+package atomicstore
+
+import (
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/box"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// These functions convert between the program's types and those of the core. Their literals name no fields, so that the compiler
+// notices a new one.
+
+func boxedConfig[E any](c Config[E]) Config[any] {
+	var scope func(any) string
+	if c.Scope != nil {
+		scope = func(event any) string { return c.Scope(box.Open[E](event)) }
+	}
+	events := (*typed.Registry[any])(c.Events)
+	return Config[any]{c.Category, events, scope, c.Timeout, c.Queue, c.CacheSize, c.CacheBytes, c.AllowTruncated, c.CallOptions}
+}
+
+func boxedFoldedConfig[E, S any](c FoldedConfig[E, S]) FoldedConfig[any, any] {
+	var clone func(any) any
+	if c.Clone != nil {
+		clone = func(state any) any { return c.Clone(box.Open[S](state)) }
+	}
+	return FoldedConfig[any, any]{boxedConfig(c.Config), boxedFold(c.Fold), clone, c.Snapshots, c.SnapshotEvery}
+}
+
+func boxedFold[E, S any](fold func(S, typed.Event[E]) S) func(any, typed.Event[any]) any {
+	if fold == nil {
+		return nil
+	}
+	return func(state any, e typed.Event[any]) any { return fold(box.Open[S](state), engine.EventOf[E](e)) }
+}
+
+func eventsOf[E any](boxed []typed.Event[any]) []typed.Event[E] {
+	if boxed == nil {
+		return nil
+	}
+	events := make([]typed.Event[E], len(boxed))
+	for i := range boxed {
+		events[i] = engine.EventOf[E](boxed[i])
+	}
+	return events
+}

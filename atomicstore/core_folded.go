@@ -1,0 +1,64 @@
+package atomicstore
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// foldedWeight is how many events a folded scope counts as in Config.CacheSize.
+const foldedWeight = 50
+
+func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConfig[any, any]) (anyScopes, error) {
+	if cfg.SnapshotEvery == 0 {
+		cfg.SnapshotEvery = 100
+	}
+	e, err := newScopes(client, cfg.Config, engine.RequestWindow, cfg.Fold, func(any) int { return foldedWeight })
+	switch {
+	case err != nil:
+		return nil, err
+	case cfg.Fold == nil:
+		return nil, invalid(cfg.Category, "Fold is nil")
+	case cfg.SnapshotEvery < 0:
+		return nil, invalid(cfg.Category, "SnapshotEvery must not be negative, got %d", cfg.SnapshotEvery)
+	case cfg.Snapshots == cfg.Category:
+		return nil, invalid(cfg.Category, "Snapshots must differ from Category, got %q for both", cfg.Category)
+	}
+	e.guard = engine.NewGuard(stateType, cfg.Clone, engine.NewPurity(stateType, "Fold", false, e.logChange))
+	e.cache.Purity = e.guard.Purity()
+	if cfg.Snapshots != "" {
+		if err := checkCategory(cfg.Snapshots); err != nil {
+			return nil, fmt.Errorf("atomic store %q: Snapshots: %w", cfg.Category, err)
+		}
+		if err := jsonshape.Check(stateType); err != nil {
+			return nil, invalid(cfg.Category, "Snapshots cannot store the state: %v", err)
+		}
+		e.snapshots, e.snapshotEvery = cfg.Snapshots, int64(cfg.SnapshotEvery)
+		e.stateType, e.version, e.isPersonal = stateType, versionOf(stateType, cfg.Events), cfg.Events.IsPersonal()
+	}
+	return e, nil
+}
+
+// readEarlier reads the result of a request that was accepted before.
+func (r *request) readEarlier(ctx context.Context) (err error) {
+	r.stored = nil
+	_, err = r.engine.Streams.Read(ctx, r.stream(r.scope), engine.Mark{Last: r.earlier.First - 1}, engine.Span{Until: r.earlier.Last},
+		func(events []eventstore.ResolvedEvent) error {
+			for e, err := range typed.EventsOfPage(r.cfg.Events.WithContext(ctx), events) {
+				if err != nil {
+					return err
+				}
+				r.stored = append(r.stored, e)
+			}
+			return nil
+		})
+	if err == nil && r.after.Last != r.earlier.Last {
+		r.after, err = r.upTo(ctx, r.scope, r.after.trail.UpTo(r.earlier.Last), r.earlier.Last)
+	}
+	return err
+}

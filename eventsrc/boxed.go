@@ -1,0 +1,68 @@
+package eventsrc
+
+import (
+	"encoding/json"
+	"iter"
+
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/box"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// These functions convert between the program's types and those of the cores. Their literals name no fields, so that the compiler
+// notices a new one.
+
+func stateOf[A any](s State[any]) State[A] {
+	return State[A]{box.Open[A](s.Value), s.Status, s.Sequence, s.Time, s.Repeated, s.stream, s.generation}
+}
+
+func boxedState[A any](s State[A]) State[any] {
+	return State[any]{s.Value, s.Status, s.Sequence, s.Time, s.Repeated, s.stream, s.generation}
+}
+
+func resultOf[A any](s State[any], err error) (State[A], error) { return stateOf[A](s), err }
+
+func statesOf[A any](states iter.Seq2[State[any], error]) iter.Seq2[State[A], error] {
+	return func(yield func(State[A], error) bool) {
+		states(func(s State[any], err error) bool { return yield(stateOf[A](s), err) })
+	}
+}
+
+func eventsOf[E any](events iter.Seq2[typed.Event[any], error]) iter.Seq2[typed.Event[E], error] {
+	return func(yield func(typed.Event[E], error) bool) {
+		events(func(e typed.Event[any], err error) bool { return yield(engine.EventOf[E](e), err) })
+	}
+}
+
+func boxedDecision[E, A any](decide func(State[A]) ([]E, error)) func(State[any]) ([]any, error) {
+	return func(s State[any]) ([]any, error) {
+		events, err := decide(stateOf[A](s))
+		return box.All(events), err
+	}
+}
+
+func boxedConfig[E, A any](c ViewConfig[E, A]) ViewConfig[any, any] {
+	var boxed ViewConfig[any, any]
+	if c.Evolve != nil {
+		boxed.Evolve = func(value any, e typed.Event[any]) any { return c.Evolve(box.Open[A](value), engine.EventOf[E](e)) }
+	}
+	if c.EvolveState != nil {
+		boxed.EvolveState = func(key string, s State[any], e typed.Event[any]) State[any] {
+			return boxedState(c.EvolveState(key, stateOf[A](s), engine.EventOf[E](e)))
+		}
+	}
+	if c.Clone != nil {
+		boxed.Clone = func(value any) any { return c.Clone(box.Open[A](value)) }
+	}
+	if c.Keys != nil {
+		boxed.Keys = func(e typed.Event[any]) []string { return c.Keys(engine.EventOf[E](e)) }
+	}
+	if c.ConvertEpoch != nil {
+		boxed.ConvertEpoch = func(version int, value json.RawMessage) (any, error) { return c.ConvertEpoch(version, value) }
+	}
+	return ViewConfig[any, any]{
+		boxed.Evolve, boxed.EvolveState, boxed.Clone, c.StreamKey, boxed.Keys,
+		c.Name, c.Version, c.Snapshots, c.SnapshotEvery, c.SnapshotBytes, c.SnapshotAfter, c.SnapshotTimeout, boxed.ConvertEpoch, c.AllowTruncated,
+		c.CacheSize, c.CacheBytes, c.Logger,
+	}
+}

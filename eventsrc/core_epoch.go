@@ -1,0 +1,138 @@
+package eventsrc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// viewOfStream is a viewCore or an otherView.
+type viewOfStream interface {
+	snapshotName() string
+	// epochs returns the epochs of a stream key that the view can use. The newest comes first.
+	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
+}
+
+func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, err error) {
+	fail := func(err error) (int64, error) {
+		return 0, fmt.Errorf("store an epoch of view %q for %.200q: %w", v.cfg.Name, v.stream.name(streamKey), err)
+	}
+	if err := checkKey(streamKey); err != nil {
+		return fail(err)
+	}
+	if v.cfg.Snapshots == nil {
+		return fail(fmt.Errorf("%w: the view stores no snapshots: set ViewConfig.Snapshots", eventstore.ErrArgument))
+	}
+	en, err := v.latest(ctx, streamKey)
+	if err != nil {
+		return fail(err)
+	}
+	if en.Last < 0 {
+		return 0, nil
+	}
+	s, err := v.snapshotOf(streamKey, en)
+	if err != nil {
+		return fail(err)
+	}
+	for _, kind := range []string{kindEpoch, kindSnapshot} {
+		if err := v.store(ctx, streamKey, kind, s, keptSnapshots); err != nil {
+			return fail(err)
+		}
+	}
+	oldest, err := v.oldestEpoch(ctx, streamKey)
+	if err != nil || oldest < 1 {
+		return max(oldest, 0), err
+	}
+	// The last event of the oldest epoch is left, so that the views can see that the stream is still the same.
+	if err := v.stream.storage.TruncateBefore(ctx, v.stream.name(streamKey), oldest); err != nil {
+		return fail(err)
+	}
+	return oldest, nil
+}
+
+// oldestEpoch returns the lowest sequence among the newest epochs of all views of the stream. It returns -1 if a view has
+// none.
+func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
+	v.stream.mu.Lock()
+	views := v.stream.views[:len(v.stream.views):len(v.stream.views)]
+	v.stream.mu.Unlock()
+	for _, name := range v.stream.options.otherViews {
+		views = append(views, otherView{v.cfg.Snapshots, v.stream.category, name})
+	}
+	oldest := int64(math.MaxInt64)
+	for _, view := range views {
+		last, err := v.stream.lastEpoch(ctx, key, view)
+		if err != nil || last < 0 {
+			return -1, err
+		}
+		oldest = min(oldest, last)
+	}
+	return oldest, nil
+}
+
+// lastEpoch returns the sequence of the newest epoch of a view, or -1. An epoch does not count if its last event is not in
+// the stream, because the events come from a backup.
+func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
+	for epoch, err := range view.epochs(ctx, key) {
+		if err != nil {
+			return -1, err
+		}
+		if has, err := s.hasEventOf(ctx, key, epoch); err != nil {
+			return -1, err
+		} else if has {
+			return epoch.Sequence, nil
+		}
+	}
+	return -1, nil
+}
+
+// hasEventOf reports whether the stream of a key has the last event of a snapshot.
+func (s *streamCore) hasEventOf(ctx context.Context, key string, snapshot Snapshot) (bool, error) {
+	page, err := s.storage.ReadPage(ctx, s.name(key), max(snapshot.Sequence, 0), 1)
+	if errors.Is(err, eventstore.ErrStreamDeleted) {
+		return false, nil
+	}
+	return err == nil && len(page.Events) > 0 && page.Events[0].Original().ID == snapshot.Event, err
+}
+
+func (v *viewCore) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error] {
+	return func(yield func(Snapshot, error) bool) {
+		if v.cfg.Snapshots == nil {
+			return
+		}
+		for s, err := range v.ofKind(ctx, 0, kindEpoch, key) {
+			if err == nil {
+				if _, err := v.restore(key, s); err != nil { // the view was changed
+					continue
+				}
+			}
+			if !yield(s, err) {
+				return
+			}
+		}
+	}
+}
+
+// otherView is a view that is known by its name.
+type otherView struct {
+	snapshots      SnapshotStorage
+	category, name string
+}
+
+func (o otherView) snapshotName() string { return o.category + "_" + o.name }
+
+func (o otherView) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error] {
+	return func(yield func(Snapshot, error) bool) {
+		for _, name := range snapshotNames(o.category, o.name, kindEpoch, key) {
+			for s, err := range o.snapshots.Snapshots(ctx, name) {
+				if !yield(s, err) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,308 @@
+package eventsrc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+func (v *viewCore) Get(ctx context.Context, key string, opts ...GetOption) (State[any], error) {
+	o := getOptions{stream: v.stream.name(v.streamKey(key)), atLeast: -1}
+	for _, set := range opts {
+		set(&o)
+	}
+	en, err := v.get(ctx, v.streamKey(key), o)
+	if err == nil && en.Last < o.atLeast && !o.stored {
+		err = &SequenceError{Expected: o.atLeast, Actual: en.Last, AtLeast: true}
+	}
+	s := State[any]{Sequence: -1}
+	if en != nil {
+		if s = v.state(en, key); en.Expiry != nil {
+			erasure.From(ctx).AddValue(en.Expiry)
+		}
+	}
+	if err != nil {
+		err = v.failed("read", key, err)
+	}
+	return s, err
+}
+
+func (v *viewCore) failed(what, key string, err error) error {
+	return fmt.Errorf("%s view %q for %.200q: %w", what, v.cfg.Name, v.stream.name(v.streamKey(key)), err)
+}
+
+func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, error) {
+	if err := checkKey(key); err != nil {
+		return nil, err
+	}
+	if o.stored {
+		return v.getStored(ctx, key, o)
+	}
+	if o.atLeast >= 0 {
+		if en := v.cache.Get(key); en != nil && en.Last >= o.atLeast && en.Connection == v.stream.engine.Streams.Connection() {
+			return en, nil
+		}
+	}
+	return v.latest(ctx, key)
+}
+
+func (v *viewCore) getStored(ctx context.Context, key string, o getOptions) (*entry, error) {
+	if v.cfg.Snapshots == nil {
+		return nil, fmt.Errorf("%w: the view stores no snapshots: set ViewConfig.Snapshots", eventstore.ErrArgument)
+	}
+	v.tidy(ctx, key)
+	found := v.noEvents(key)
+	var unusable error
+	for en, err := range v.stored(ctx, key, o.before-1, toShow) {
+		if err != nil {
+			unusable = err
+			continue
+		}
+		if found.Last < 0 || en.Last < found.Last {
+			found = en
+		}
+		if !o.earliest {
+			break
+		}
+	}
+	if found.Last < 0 && unusable != nil && !errors.Is(unusable, errEpochVersion) {
+		return nil, unusable
+	}
+	return found, nil
+}
+
+func (v *viewCore) At(ctx context.Context, key string, sequence int64) (State[any], error) {
+	stream := v.streamKey(key)
+	err := checkKey(stream)
+	en := v.noEvents(stream)
+	if err == nil && sequence >= 0 {
+		en, err = v.from(ctx, stream, v.until(sequence))
+	}
+	if err != nil {
+		return State[any]{Sequence: -1}, v.failed("read", key, err)
+	}
+	return v.state(en, key), nil
+}
+
+// from returns the entry at the end of a span. It begins with the entry in memory if that is early enough.
+func (v *viewCore) from(ctx context.Context, key string, s span) (*entry, error) {
+	en := v.cache.Get(key)
+	if en != nil && en.Last > s.Until {
+		en = en.trail.UpTo(s.Until)
+	}
+	if en != nil {
+		next, err := v.advance(ctx, key, en, s)
+		if err == nil && !v.changesInPlace() {
+			return next, nil
+		}
+	}
+	return v.load(ctx, key, s)
+}
+
+func (v *viewCore) AtTime(ctx context.Context, key string, t time.Time) (State[any], error) {
+	sequence := int64(-1)
+	err := checkKey(v.streamKey(key))
+	if err == nil {
+		sequence, err = v.stream.lastAt(ctx, v.streamKey(key), t)
+	}
+	if err != nil {
+		return State[any]{Sequence: -1}, v.failed("read", key, err)
+	}
+	return v.At(ctx, key, sequence)
+}
+
+// lastAt returns the number of the last event that was stored at a time or before it, or -1.
+func (s *streamCore) lastAt(ctx context.Context, key string, t time.Time) (int64, error) {
+	page, err := s.storage.ReadPage(ctx, s.name(key), 0, 1)
+	if err != nil {
+		return -1, err
+	}
+	found, after := int64(-1), page.Last+1 // the event is not before found, and before after
+	if len(page.Events) > 0 {
+		found = page.Events[0].Original().Number - 1 // the events before may have been deleted
+	}
+	for {
+		for _, e := range page.Events {
+			if original := e.Original(); original.Created.After(t) {
+				after = min(after, original.Number)
+			} else {
+				found = original.Number
+			}
+		}
+		if found+1 >= after {
+			return found, nil
+		}
+		middle := found + 1 + (after-found-1)/2
+		if page, err = s.storage.ReadPage(ctx, s.name(key), middle, 1); err != nil {
+			return -1, err
+		}
+		if len(page.Events) == 0 || page.Events[0].Original().Number >= after { // the events from middle on were deleted
+			after = middle
+		}
+	}
+}
+
+func (v *viewCore) History(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[any], error] {
+	stream := v.streamKey(key)
+	first, err := firstNumber(stream, from)
+	if err != nil {
+		return failed[State[any]](v.failed("read the history of", key, err))
+	}
+	return func(yield func(State[any], error) bool) {
+		ctx, w := v.beginWalk(ctx, stream)
+		en, first, err := v.before(ctx, stream, first)
+		if err == nil && en.Last == first && !yield(v.state(en, key), nil) {
+			return
+		}
+		if err == nil {
+			rest := engine.Span{Until: engine.End, Gaps: v.cfg.AllowTruncated}
+			var stopped error
+			_, err = v.advance(ctx, stream, en, span{rest, func(en *entry, e typed.Event[any]) bool {
+				if en.Last < first || !v.concerns(e, key) {
+					return true
+				}
+				stopped = w.renew(ctx, en)
+				v.share(en)
+				return stopped == nil && yield(v.state(en, key), nil)
+			}})
+			err = cmp.Or(err, stopped)
+		}
+		if err != nil {
+			yield(State[any]{Sequence: -1}, v.failed("read the history of", key, err))
+		}
+	}
+}
+
+// before returns the entry before the event first. If the events before it were deleted, it returns the epoch that ends with
+// it. With AllowTruncated, it also returns a later first event if that one was deleted.
+func (v *viewCore) before(ctx context.Context, stream string, first int64) (*entry, int64, error) {
+	isCut := false
+	if v.cfg.AllowTruncated {
+		page, err := v.stream.storage.ReadPage(ctx, v.stream.name(stream), 0, 1)
+		if err != nil {
+			return nil, first, err
+		}
+		if len(page.Events) > 0 {
+			oldest := page.Events[0].Original().Number
+			first, isCut = max(first, oldest), oldest >= first
+		}
+	}
+	if first == 0 {
+		return v.noEvents(stream), first, nil
+	}
+	en, err := v.from(ctx, stream, v.until(first-1))
+	if (isCut || errors.Is(err, ErrTruncated)) && v.cfg.Keys == nil {
+		if epoch, failed := v.from(ctx, stream, v.until(first)); failed == nil && epoch.Last == first {
+			return epoch, first, nil
+		}
+	}
+	return en, first, err
+}
+
+func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[any], error] {
+	stream := v.streamKey(key)
+	first, err := firstNumber(stream, from)
+	if err != nil {
+		return failed[State[any]](v.failed("follow", key, err))
+	}
+	return func(yield func(State[any], error) bool) {
+		ctx, w := v.beginWalk(ctx, stream)
+		en, first, err := v.before(ctx, stream, first)
+		if err != nil {
+			yield(State[any]{Sequence: -1}, v.failed("follow", key, err))
+			return
+		}
+		if en.Last == first && !yield(v.state(en, key), nil) {
+			return
+		}
+		en = en.copy()
+		each := func(yield func(eventstore.ResolvedEvent, error) bool) {
+			loaded := lastLoaded{stream: cmp.Or(en.source, en.name), number: en.Last, id: en.ID}
+			for e, err := range v.stream.storage.Follow(loaded.in(ctx), en.name, en.Last+1) {
+				if err == nil {
+					if original := e.Original(); original.Number == en.Last+1 || v.cfg.AllowTruncated {
+						en.include(original)
+					} else {
+						err = engine.Truncated(en.name, original.Number)
+					}
+				}
+				if !yield(e, err) || err != nil {
+					return
+				}
+			}
+		}
+		for e, err := range typed.Events(v.stream.events.WithContext(ctx), each) {
+			if err != nil {
+				yield(State[any]{Sequence: -1}, v.failed("follow", key, err))
+				return
+			}
+			if !w.isSpoiled() { // otherwise this would change a value that another caller has got, and renew discards the result
+				v.add(en, stream, e)
+			}
+			if en.Last >= first && v.concerns(e, key) {
+				if err := w.renew(ctx, en); err != nil {
+					yield(State[any]{Sequence: -1}, v.failed("follow", key, err))
+					return
+				}
+				v.share(en)
+				if !yield(v.state(en, key), nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// walk is a call of History or Follow, which carries one entry from event to event.
+type walk struct {
+	view     *viewCore
+	key      string         // of the stream
+	trace    *erasure.Trace // of the entry
+	isShared bool           // the entry may have begun with one from the cache
+}
+
+func (v *viewCore) beginWalk(ctx context.Context, key string) (context.Context, *walk) {
+	ctx, trace := erasure.Begin(ctx)
+	return ctx, &walk{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
+}
+
+// isSpoiled reports whether Evolve may have changed the values of the entry for another caller.
+func (w *walk) isSpoiled() bool { return w.isShared && w.view.changesInPlace() }
+
+// renew computes the entry again if it is spoiled, or if a key from which it was computed has been erased. No other goroutine can
+// see the entry.
+func (w *walk) renew(ctx context.Context, en *entry) error {
+	isValid, err := w.trace.Renew(ctx)
+	if err != nil {
+		return err
+	}
+	if isValid && !w.isSpoiled() {
+		return nil
+	}
+	w.isShared = false
+	again, err := w.view.load(ctx, w.key, w.view.until(en.Last))
+	if err == nil && again.Last != en.Last {
+		err = engine.ErrOtherEvents
+	}
+	if err == nil {
+		*en = *again.copy()
+	}
+	return err
+}
+
+// concerns reports whether an event can change the value of a key.
+func (v *viewCore) concerns(e typed.Event[any], key string) bool {
+	if v.cfg.Keys == nil {
+		return true
+	}
+	return slices.Contains(v.cfg.Keys(e), key)
+}

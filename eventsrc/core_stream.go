@@ -1,0 +1,113 @@
+package eventsrc
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"math"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// streamCore does the work of a Stream.
+type streamCore struct {
+	storage  Storage
+	category string
+	events   *typed.Registry[any]
+	options  streamOptions
+	engine   engine.Engine[round]
+	usesIDs  atomic.Bool // a call has had a RequestID
+
+	mu    sync.Mutex
+	views []viewOfStream // those of NewView, in their order
+}
+
+func newStream(storage Storage, category string, events *typed.Registry[any], opts ...StreamOption) anyStream {
+	switch {
+	case storage == nil:
+		panic("eventsrc: the storage is nil")
+	case events == nil:
+		panic("eventsrc: the event registry is nil")
+	case category == "" || strings.Contains(category, "-") || strings.HasPrefix(category, "$"):
+		panic(fmt.Sprintf("eventsrc: the category must not be empty, contain \"-\" or begin with \"$\", got %q", category))
+	}
+	s := &streamCore{storage: storage, category: category, events: events}
+	s.options.backoff = FullJitter(20, 5*time.Millisecond, 2)
+	for _, set := range opts {
+		set(&s.options)
+	}
+	if s.options.backoff == nil {
+		panic("eventsrc: the function passed to WithBackoff is nil")
+	}
+	s.engine = engine.Engine[round]{
+		Streams: engine.NewStreams(storage), Backoff: s.options.backoff, Commit: commit,
+		Requests: engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
+		Patience: time.Second, // without it, an Update inside the function of another one would wait for ever
+	}
+	return s
+}
+
+func (s *streamCore) name(key string) string { return s.category + "-" + key }
+
+func checkKey(key string) error {
+	if err := engine.CheckLength("key", key); err != nil {
+		return err
+	}
+	switch {
+	case key == "":
+		return fmt.Errorf("%w: the key is empty", eventstore.ErrArgument)
+	case !utf8.ValidString(key): // a storage may take two such keys for the same
+		return fmt.Errorf("%w: the key %q is not valid UTF-8", eventstore.ErrArgument, key)
+	}
+	return nil
+}
+
+func (s *streamCore) Events(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[any], error] {
+	first, err := firstNumber(key, from)
+	if err != nil {
+		return failed[typed.Event[any]](fmt.Errorf("read the events of %.200q: %w", s.name(key), err))
+	}
+	return typed.Events(s.events.WithContext(ctx), engine.Events(ctx, s.storage, s.name(key), first))
+}
+
+func (s *streamCore) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[any], error] {
+	first, err := firstNumber(key, from)
+	if err != nil {
+		return failed[typed.Event[any]](fmt.Errorf("follow %.200q: %w", s.name(key), err))
+	}
+	return typed.Events(s.events.WithContext(ctx), s.storage.Follow(ctx, s.name(key), first))
+}
+
+// firstNumber returns the number of the first event from a checkpoint on.
+func firstNumber(key string, from eventstore.Checkpoint) (int64, error) {
+	n, ok := from.Number()
+	switch {
+	case from.IsStart():
+		n = 0
+	case !ok:
+		return 0, fmt.Errorf("%w: the checkpoint must be Start, At or After, got %v", eventstore.ErrArgument, from)
+	case n < 0:
+		return 0, fmt.Errorf("%w: an event number must not be negative, got %d", eventstore.ErrArgument, n)
+	case from.Exclusive() && n < math.MaxInt64:
+		n++
+	}
+	return n, checkKey(key)
+}
+
+func failed[T any](err error) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		var none T
+		yield(none, err)
+	}
+}
+
+func (s *streamCore) Token(key string, result Result) Token {
+	return Token{Stream: s.name(key), Sequence: result.Sequence}
+}

@@ -1,0 +1,82 @@
+package eventsrc
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+)
+
+func (v *viewCore) Read(tx *Tx, key string) (State[any], error) {
+	_, state := v.join(tx, key)
+	state.Value = v.guard.ForDecision(state.Value)
+	return state, tx.run.Err()
+}
+
+func (v *viewCore) Emit(tx *Tx, key string, events ...any) {
+	if a, _ := v.join(tx, key); a != nil && len(events) > 0 {
+		if err := a.add(tx.ctx, events, tx.options, nil); err != nil {
+			tx.run.Fail(a.request.Stream, fmt.Errorf("emit to %q: %w", a.request.Stream, engine.AgainIfErased(tx.read, err)))
+		}
+	}
+}
+
+// join returns the stream of a key in a run, and the state of the key. The stream is nil if the run has failed.
+func (v *viewCore) join(tx *Tx, key string) (*attempt, State[any]) {
+	if tx.run == nil {
+		panic("eventsrc: Tx used after the function passed to Transact returned")
+	}
+	if tx.run.Err() == nil {
+		var state State[any]
+		a, err := v.attemptIn(tx, v.streamKey(key))
+		if err == nil {
+			tx.run.Read(func() { state, err = v.use(tx.ctx, a, key) })
+		}
+		if err == nil {
+			return a, state
+		}
+		tx.run.Fail(v.stream.name(v.streamKey(key)), v.failed("read", key, err))
+	}
+	return nil, State[any]{Sequence: -1}
+}
+
+// attemptIn returns the use of the stream with a key in a run. The first call adds it.
+func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
+	name := v.stream.name(key)
+	if known, ok := tx.streams[name]; ok {
+		if a = known.(*attempt); a.stream != v.stream {
+			return nil, fmt.Errorf("%w: the transaction already uses this stream through another Stream value: call NewStream only once per category", eventstore.ErrArgument)
+		}
+		return a, nil
+	}
+	if err := checkKey(key); err != nil {
+		return nil, err
+	}
+	if !isSameStorage(tx.storage, v.stream.storage) {
+		return nil, fmt.Errorf("%w: the view's Stream uses a different storage than Transact, or other credentials: pass the same value to both, as a pointer if the type is your own", eventstore.ErrArgument)
+	}
+	a = &attempt{stream: v.stream, key: key, read: tx.read}
+	a.request = engine.Request[round]{Stream: name, Decide: func(ctx context.Context, _ *engine.Turn[round]) ([]eventstore.EventData, error) {
+		// A person may have been erased since Emit.
+		return a.finish(), engine.AgainIfErased(tx.read, tx.read.CheckEncoded(ctx, a.expiry))
+	}}
+	tx.streams[name] = a
+	a.turn, err = engine.Join(tx.run, &v.stream.engine, a.request, func() int64 {
+		if en := v.cache.Get(key); en != nil {
+			return en.Last
+		}
+		return -1
+	})
+	return a, err
+}
+
+// isSameStorage reports whether two storages are known to have the same events and the same credentials.
+func isSameStorage(a, b Storage) bool {
+	if a, ok := a.(clientStorage); ok {
+		b, ok := b.(clientStorage)
+		return ok && a.Client == b.Client && a.Client.Transport(a.Calls).HasCredentialsOf(b.Client.Transport(b.Calls))
+	}
+	return reflect.ValueOf(a).Comparable() && a == b
+}

@@ -1,0 +1,175 @@
+package eventsrc
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+func (v *viewCore) UpdateState(ctx context.Context, key string, decide func(State[any]) ([]any, error), opts ...WriteOption) (State[any], error) {
+	u, err := v.update(ctx, key, decide, opts)
+	if err != nil {
+		return u.after, err
+	}
+	u.after.Repeated = u.earlier != nil
+	return u.after, u.reason
+}
+
+// updated is the result of an update.
+type updated struct {
+	before, after State[any]
+	reason        error // the error of the function. Then nothing was stored
+	retries       int
+	earlier       *engine.Earlier // the call was repeated, and before is not set
+}
+
+func (v *viewCore) update(ctx context.Context, key string, decide func(State[any]) ([]any, error), opts []WriteOption) (u updated, err error) {
+	a, err := v.stream.save(ctx, v.streamKey(key), []operation{v.decide(key, decide, &u.before).With(opts...)})
+	u.retries, u.earlier = a.result.Retries, a.earlier
+	switch {
+	case err != nil:
+		u.after = State[any]{Sequence: -1}
+	case a.earlier != nil:
+		u.after, err = v.repeated(ctx, key, a.earlier.Last)
+	case len(a.reasons) > 0:
+		u.after, u.reason = u.before, a.reasons[0]
+	default:
+		used := a.views[v.indexIn(a)]
+		now := used.now
+		if len(a.data) > 0 {
+			if events := engine.Renumbered(a.events, a.result.Sequence); events != nil { // Evolve may use the numbers
+				now = (&viewUse{v, used.key, used.stored, used.stored}).with(events, a.expiry).now
+			}
+		}
+		u.after = v.state(now, key)
+		erasure.From(ctx).AddValue(now.Expiry)
+	}
+	return u, err
+}
+
+// repeated returns the state after the events that a call has stored before.
+func (v *viewCore) repeated(ctx context.Context, key string, sequence int64) (State[any], error) {
+	stream := v.streamKey(key)
+	en := v.cache.Get(stream)
+	var err error
+	if en == nil || en.Last < sequence { // further calls can begin with this entry or its trail
+		_, err = v.latest(ctx, stream)
+	}
+	if err == nil {
+		en, err = v.from(ctx, stream, v.until(sequence))
+	}
+	if err == nil && (en.Last != sequence || en.ID == uuid.Nil) {
+		err = engine.Truncated(en.name, sequence+1)
+	}
+	if err != nil {
+		return State[any]{Sequence: -1}, engine.NoResult(v.stream.name(stream), err)
+	}
+	return v.state(en, key), nil
+}
+
+func (v *viewCore) Decide(key string, decide func(State[any]) ([]any, error)) operation {
+	return v.decide(key, decide, new(State[any]))
+}
+
+// decide returns an operation that also tells the state before its events.
+func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), before *State[any]) operation {
+	return operation{makesEvents: true, decide: func(ctx context.Context, a *attempt) (events []any, err error) {
+		now, err := v.use(ctx, a, key)
+		if err != nil {
+			return nil, err
+		}
+		*before = now
+		now.Value = v.guard.ForDecision(now.Value)
+		var reason error
+		if a.turn.Call(func() { events, reason = decide(now) }); reason != nil {
+			a.reasons = append(a.reasons, reason)
+		}
+		return events, nil
+	}}
+}
+
+// viewUse is a view with its entry for the stream of a round.
+type viewUse struct {
+	view        *viewCore
+	key         string
+	stored, now *entry // without and with the events of the round
+}
+
+// indexIn returns where the view is in attempt.views, or -1.
+func (v *viewCore) indexIn(a *attempt) int {
+	return slices.IndexFunc(a.views, func(u *viewUse) bool { return u.view == v })
+}
+
+// mostUnread is how many events of this process an entry has before the view reads them.
+const mostUnread = engine.PageSize - 1
+
+// use returns the state of a key after the events of an attempt until now.
+func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any], err error) {
+	if v.stream != a.stream {
+		return s, fmt.Errorf("%w: view %q was created from another Stream value: use the one that you passed to NewView", eventstore.ErrArgument, v.cfg.Name)
+	}
+	if own := v.streamKey(key); own != a.key {
+		return s, fmt.Errorf("%w: the events for key %q of view %q are in %q: call Save with key %q", eventstore.ErrArgument, key, v.cfg.Name, v.stream.name(own), own)
+	}
+	i := v.indexIn(a)
+	if i < 0 {
+		en := v.cache.Get(a.key)
+		isOld := en == nil || a.turn.IsOld(en.Mark) || en.read != nil && en.Last-en.read.Last >= mostUnread
+		if isOld {
+			en, err = v.latest(ctx, a.key)
+		}
+		if err == nil {
+			err = a.turn.Use(en.Mark, isOld)
+		}
+		if err != nil {
+			return s, err
+		}
+		i, a.views = len(a.views), append(a.views, &viewUse{v, a.key, en, en})
+	}
+	a.views[i] = a.views[i].with(a.numbered(), a.expiry)
+	now := a.views[i].now
+	a.read.AddValue(now.Expiry)
+	return v.state(now, key), nil
+}
+
+// with returns a copy that has all events of the round.
+func (u *viewUse) with(events []typed.Event[any], expiry *erasure.Expiry) *viewUse {
+	events = events[u.now.Last-u.stored.Last:]
+	if len(events) == 0 {
+		return u
+	}
+	next := u.now.copy()
+	if next.Expiry = next.Expiry.And(expiry); next.read == nil {
+		next.read = u.stored
+	}
+	for _, e := range events {
+		next.include(e.Event)
+		u.view.add(next, u.key, e)
+	}
+	return &viewUse{u.view, u.key, u.stored, next}
+}
+
+// changesInPlace reports whether the entry must not be passed on to another caller.
+func (u *viewUse) changesInPlace() bool { return u.view.changesInPlace() }
+
+// commit keeps the entry in memory, and reports whether it is time for saveSnapshot.
+func (u *viewUse) commit() bool {
+	u.view.cache.Replace(u.key, u.stored, u.now)
+	return u.view.due(u.now) && !u.view.outage.lasts()
+}
+
+func (u *viewUse) saveSnapshot(ctx context.Context) {
+	limited, cancel := context.WithTimeoutCause(ctx, u.view.cfg.SnapshotTimeout, errSnapshotTimeout)
+	defer cancel()
+	defer u.view.outage.note(ctx, limited)
+	if _, err := u.view.refresh(limited, u.key, u.now); err != nil { // refresh stores it
+		u.view.warn(ctx, "store", u.key, err)
+	}
+}

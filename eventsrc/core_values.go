@@ -1,0 +1,62 @@
+package eventsrc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore/internal/app/engine"
+)
+
+// valuesCore does the work of Values.
+type valuesCore struct{ view *viewCore }
+
+// newValues takes over a view whose events each have the whole value.
+func newValues(of anyView) anyValues {
+	view := of.(*viewCore)
+	view.tail = 1
+	view.setGuard(nil)
+	return valuesCore{view}
+}
+
+// Save needs the event that inserts the new value in Decision.Value.
+func (s valuesCore) Save(ctx context.Context, key string, decide func(State[any]) Decision[any], opts []WriteOption) (Change[any], error) {
+	kind := Unchanged
+	u, err := s.view.update(ctx, key, func(now State[any]) ([]any, error) {
+		d := decide(now)
+		kind = d.Kind
+		switch kind {
+		case Inserted, Updated:
+			return []any{d.Value}, nil
+		case Deleted:
+			return []any{valueDeleted{}}, nil
+		case Rejected:
+			return nil, cmp.Or(d.Reason, errNoReason)
+		default:
+			kind = Unchanged
+			return nil, nil
+		}
+	}, opts)
+	if err == nil && u.earlier != nil {
+		u.before, err = s.view.At(ctx, key, u.earlier.First-1)
+		switch {
+		case err != nil:
+			err = engine.NoResult(s.view.stream.name(key), err)
+		case !u.after.Exists():
+			kind = Deleted
+		case u.before.Status != StatusDeleted && u.earlier.First > 0: // the old value may be gone
+			kind = Updated
+		default:
+			kind = Inserted
+		}
+	}
+	if err != nil {
+		return Change[any]{}, err
+	}
+	if u.reason != nil {
+		err = &RejectedError{Stream: s.view.stream.name(key), Sequence: u.after.Sequence, Reasons: []error{u.reason}}
+	}
+	return Change[any]{Kind: kind, Old: u.before, New: u.after, Retries: u.retries, Repeated: u.earlier != nil}, err
+}
+
+var errNoReason = errors.New("the operation rejected the change without a reason")
