@@ -61,9 +61,7 @@ func (s *scopes) add(p *past, e typed.Event[any], isNew bool) {
 		older := *p
 		older.trail = engine.Trail[*past]{}
 		p.trail.Add(&older)
-		if s.guard.Clones() { // otherwise p may go on appending, because whoever continues older clips it first
-			p.ownsState = false
-		}
+		p.ownsState = false // also without Clone: slices.Insert moves the elements that older has, and no check sees that
 	}
 	if s.guard == nil {
 		p.state = s.fold(p.state, e)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -91,5 +92,34 @@ func TestAFoldInPlaceIsLoggedOnceAndExact(t *testing.T) {
 		require.NoError(t, last.Event.Decode(&snapshot))
 		require.Greater(t, snapshot.Event, 20, "snapshots go on")
 		require.Equal(t, itemCounts{"pen": snapshot.Event + 1}, snapshot.State)
+	})
+}
+
+// The check misses this Fold, because a new event gets a clipped slice, which Insert copies. A later run of events does move elements.
+func TestAnInsertIntoASliceLeavesTheStateOfARepeatAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		var stores [2]*atomicstore.FoldedStore[int, []int]
+		for i := range stores {
+			var err error
+			stores[i], err = atomicstore.NewFolded(client, atomicstore.FoldedConfig[int, []int]{
+				Config: atomicstore.Config[int]{Category: "auction", Events: typed.NewRegistry[int](typed.JSON[int]("bid"))},
+				Fold:   func(bids []int, e typed.Event[int]) []int { return slices.Insert(bids, 0, e.Value) },
+			})
+			require.NoError(t, err)
+		}
+		bid := func(process, n int) []int {
+			accept := func(context.Context, []int) error { return nil }
+			result, err := stores[process].StoreIfValid(t.Context(), "7", n, accept, atomicstore.RequestID(fmt.Sprint(n)))
+			require.NoError(t, err)
+			return result.State
+		}
+		var first [][]int
+		for n := range 1020 {
+			first = append(first, slices.Clone(bid(n/600, n)))
+		}
+		for n := 110; n < len(first); n += 100 {
+			require.Equal(t, first[n], bid(0, n))
+		}
 	})
 }

@@ -124,7 +124,7 @@ func (v *viewCore) addPage(
 				older := en.copy()
 				older.trail, en.many.shared = engine.Trail[*entry]{}, true
 				en.trail.Add(older)
-				v.share(en)
+				en.generation++ // also without Clone: slices.Insert moves the elements that older has, and no check sees that
 			}
 			en.include(events[included].Original())
 		}

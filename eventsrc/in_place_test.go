@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -243,5 +245,27 @@ func BenchmarkLoad(b *testing.B) {
 		view := eventsrc.NewView(eventsrc.NewStream(storage, "basket", itemEvents), eventsrc.ViewConfig[string, basket]{Evolve: addToCopy})
 		_, err := view.Get(b.Context(), "7")
 		require.NoError(b, err)
+	}
+}
+
+// The check misses this Evolve, because a new event gets a clipped slice, which Insert copies. A later run of events does move elements.
+func TestAnInsertIntoASliceLeavesTheStateOfARepeatAlone(t *testing.T) {
+	view := viewOfItems(eventsrc.Memory(), receiptConfig{Evolve: func(r receipt, e typed.Event[string]) receipt {
+		return receipt{Items: slices.Insert(r.Items, 0, e.Value)}
+	}})
+	add := func(n int) []string {
+		item := strconv.Itoa(n)
+		s, err := view.Update(t.Context(), "7", func(receipt) ([]string, error) { return []string{item}, nil }, eventsrc.RequestID(item))
+		require.NoError(t, err)
+		return s.Value.Items
+	}
+	var first [][]string
+	for n := range 1020 {
+		first = append(first, slices.Clone(add(n)))
+	}
+	_, err := view.Get(t.Context(), "7")
+	require.NoError(t, err)
+	for n := 110; n < len(first); n += 100 {
+		require.Equal(t, first[n], add(n))
 	}
 }
