@@ -53,14 +53,7 @@ const otherContent = "decodes to a different value: use valid UTF-8, and check i
 func (c compared) find(a, b reflect.Value) *difference {
 	switch a.Kind() {
 	case reflect.Struct:
-		for i := range a.NumField() {
-			if d := c.find(a.Field(i), b.Field(i)); d != nil && a.Type() == reflect.TypeFor[time.Time]() {
-				return &difference{problem: "loses its time zone or its monotonic clock: use UTC, and keep the name of the zone in another field"}
-			} else if d != nil {
-				return d.in("." + a.Type().Field(i).Name)
-			}
-		}
-		return nil
+		return c.findInFields(a, b)
 	case reflect.Array:
 		return c.findInElements(a, b)
 	case reflect.Pointer, reflect.Interface, reflect.Map, reflect.Slice, reflect.Func:
@@ -75,6 +68,25 @@ func (c compared) find(a, b reflect.Value) *difference {
 		}
 	}
 	return &difference{problem: otherContent}
+}
+
+func (c compared) findInFields(a, b reflect.Value) *difference {
+	for i := range a.NumField() {
+		d := c.find(a.Field(i), b.Field(i))
+		if d == nil {
+			continue
+		}
+		field := a.Type().Field(i)
+		switch {
+		case a.Type() == reflect.TypeFor[time.Time]():
+			return &difference{problem: "loses its time zone or its monotonic clock: use UTC, and keep the name of the zone in another field"}
+		case hasMethods(a.Type()) && !field.IsExported(): // advice about the inside of such a type cannot be followed
+			return &difference{problem: "decodes to a different value or form, as a decimal does from 3.00 to 3: " +
+				"keep it in the form that its marshaling methods give back, or use an integer or a string"}
+		}
+		return d.in("." + field.Name)
+	}
+	return nil
 }
 
 // findBehind is find for values that can be nil.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"math/big"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -65,4 +66,24 @@ func TestWasExact(t *testing.T) {
 	}{}} {
 		require.False(t, WasExact(reflect.TypeOf(v), nil), "%T", v)
 	}
+}
+
+// decimal drops the zeros after its point when it is stored.
+type decimal struct{ digits string }
+
+func (d decimal) MarshalText() ([]byte, error) {
+	return []byte(strings.TrimSuffix(d.digits, ".00")), nil
+}
+
+func (d *decimal) UnmarshalText(text []byte) error {
+	d.digits = string(text)
+	return nil
+}
+
+func TestADecimalGetsAdviceThatFits(t *testing.T) {
+	type invoice struct{ Total decimal }
+	require.NoError(t, afterJSON(t, invoice{decimal{"3"}}))
+	err := afterJSON(t, invoice{decimal{"3.00"}})
+	require.ErrorContains(t, err, "invoice.Total decodes to a different value or form")
+	require.NotContains(t, err.Error(), "UTF-8")
 }
