@@ -124,7 +124,10 @@ func (h *Server) connState(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
 		h.running.Add(1)
+		_ = conn.SetReadDeadline(time.Now().Add(headerDeadline)) // early patches of Go 1.26 wait for the first bytes without one
 		return
+	case http.StateIdle:
+		_ = conn.SetReadDeadline(time.Time{}) // HTTP/2 would keep that deadline until its first request
 	case http.StateClosed, http.StateHijacked:
 		h.running.Done()
 	default:
