@@ -19,11 +19,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        include: # the two newest releases of Go
-          - go: "1.26"
-            steps: "" # all
-          - go: "1.27"
-            steps: setup tests race external programs # the other steps check the source, so once is enough
+        go: ["1.26", "1.27"] # the two newest releases
+        steps: [tests external programs, race]
+        include:
+          - go: "1.26" # these check the source, so once is enough
+            steps: lint generated api modules places
     steps:
       - uses: actions/checkout@v5
         with:
@@ -33,4 +33,4 @@ jobs:
           go-version: ${{ matrix.go }}
           cache-dependency-path: "**/go.sum"
       - run: sudo apt-get update && sudo apt-get install -y postgresql
-      - run: .ci/run ${{ matrix.steps }}
+      - run: .ci/run setup ${{ matrix.steps }}
