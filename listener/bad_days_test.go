@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
@@ -84,6 +85,7 @@ var (
 
 // A listener reacts to trouble: it moves leases and partitions, and shrinks transactions. That must not make a bad day much worse.
 func TestBadDays(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	for name, day := range badDays {
 		t.Run(name, func(t *testing.T) {
 			fixed := day.endure(t, (*dayRun).withFixedShares).handledIn(0, badDayLasts)
@@ -96,6 +98,7 @@ func TestBadDays(t *testing.T) {
 }
 
 func TestAFurtherReplicaGetsOnlyItsShare(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	for _, name := range []string{"overload despite a further replica", "a further replica, but no partition"} {
 		run := badDays[name].endure(t, (*dayRun).asInProduction)
 		for from := furtherReplica.startsAt; from < badDayLasts; from += time.Minute {

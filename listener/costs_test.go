@@ -82,6 +82,7 @@ func counted(cfg *listener.Config) *countedStore {
 }
 
 func TestTheCostOfIdlePartitions(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	perMinute := func(replicas, n int) (calls int64) {
 		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 			writeTypes(t, c, "order-1", "placed")
@@ -98,7 +99,7 @@ func TestTheCostOfIdlePartitions(t *testing.T) {
 		})
 		return calls
 	}
-	for _, replicas := range []int{10, testenv.ByLane(30, 100)} {
+	for _, replicas := range []int{10, 100} {
 		whole := perMinute(replicas, 0)
 		for _, n := range []int{8, 64} {
 			split := perMinute(replicas, n)

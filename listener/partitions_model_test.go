@@ -40,6 +40,7 @@ func TestPartitionsUnderFire(t *testing.T) {
 
 // Most of these bugs are harmless until a certain fault happens, so each gets several seeds.
 func TestPartitionsModelFindsPlantedBugs(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	cases := []struct {
 		bug           plantedBug
 		kind, finding string
@@ -49,7 +50,7 @@ func TestPartitionsModelFindsPlantedBugs(t *testing.T) {
 		{sharesLeases, "plain", "at the same time"},
 		{loadsFurthest, "NewTx", "has confirmed the unhandled event"},
 	}
-	for _, c := range testenv.ByLane(cases[:2], cases) {
+	for _, c := range cases {
 		t.Run(string(c.bug), func(t *testing.T) {
 			for seed := range uint64(30) {
 				s := scenario{kind: c.kind, policy: listener.RetryThenHold(2), cfg: modelSources[0], partitions: 4, bug: c.bug}

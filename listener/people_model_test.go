@@ -37,7 +37,8 @@ func TestPeopleUnderFire(t *testing.T) {
 }
 
 func TestPeopleModelFindsPlantedBugs(t *testing.T) {
-	for _, bug := range testenv.ByLane([]plantedBug{patchesWithoutLease}, []plantedBug{patchesWithoutLease, forgetsTheKey, repairsWithoutLock}) {
+	testenv.FullLaneOnly(t)
+	for _, bug := range []plantedBug{patchesWithoutLease, forgetsTheKey, repairsWithoutLock} {
 		t.Run(string(bug), func(t *testing.T) {
 			for seed := range uint64(60) {
 				err := playPeople(t, seed, bug)

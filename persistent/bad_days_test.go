@@ -298,17 +298,16 @@ func (day badDay) compare(t *testing.T, s setup) {
 
 // On a bad day, a worker parks and repeats about as few good messages as with a fixed window of 10.
 func TestABadDayIsNotMuchWorseThanWithAFixedWindow(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	const ms, s = time.Millisecond, time.Second
 	troubles := map[string]badDay{
-		"an outage":          {trouble: outage(0), lasts: 150 * s},
-		"a rate limit":       {trouble: rateLimit(4, s), lasts: 300 * s},
-		"one broken replica": {trouble: brokenReplica, lasts: 150 * s, takes: s},
-		"a slowdown":         {trouble: slowdown(26 * s), lasts: 100 * s},
-		"a crash loop":       {trouble: crashLoop(0), lasts: 20 * s},
-	}
-	if testenv.ByLane(false, true) {
-		troubles["a short outage"] = badDay{trouble: outage(0), lasts: 30 * s}
-		troubles["an outage with timeouts"] = badDay{trouble: outage(10 * s), lasts: 300 * s}
+		"an outage":               {trouble: outage(0), lasts: 150 * s},
+		"a rate limit":            {trouble: rateLimit(4, s), lasts: 300 * s},
+		"one broken replica":      {trouble: brokenReplica, lasts: 150 * s, takes: s},
+		"a slowdown":              {trouble: slowdown(26 * s), lasts: 100 * s},
+		"a crash loop":            {trouble: crashLoop(0), lasts: 20 * s},
+		"a short outage":          {trouble: outage(0), lasts: 30 * s},
+		"an outage with timeouts": {trouble: outage(10 * s), lasts: 300 * s},
 	}
 	loads := []struct {
 		name                         string
@@ -320,12 +319,12 @@ func TestABadDayIsNotMuchWorseThanWithAFixedWindow(t *testing.T) {
 		{name: "live traffic", handlers: 8, perSecond: 20, begins: 40},
 	}
 	for name, day := range troubles {
-		for _, l := range testenv.ByLane(loads[:1], loads) {
-			for workers, fast := range map[int]setup{1: grpc261, 3: tcp2310} {
+		for _, l := range loads {
+			for _, workers := range []int{1, 3} {
 				day.workers, day.handlers, day.backlog, day.perSecond, day.begins = workers, l.handlers, l.backlog, l.perSecond, l.begins
 				day.takes, day.roundTrip = cmp.Or(day.takes, 5*ms), 5*ms
 				t.Run(fmt.Sprintf("%s, %d workers, %s", name, workers, l.name), func(t *testing.T) {
-					for _, s := range testenv.ByLane([]setup{fast}, []setup{tcp41, tcp2310, grpc261}) {
+					for _, s := range []setup{tcp41, tcp2310, grpc261} {
 						day.compare(t, s)
 					}
 				})

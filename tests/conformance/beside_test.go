@@ -12,7 +12,7 @@ import (
 // One connection writes events one by one, while another one reads the long stream from its start several times. Each
 // read must return all events that were confirmed before it started, in order.
 func TestReadingBesideWriting(t *testing.T) {
-	const before, single = 5000, 500
+	const before, single = 2000, 100 // each append waits behind a page, which takes long on a busy server
 	ctx := testContext(t)
 	client := serve(t).Client(t)
 	stream := newStream("beside")

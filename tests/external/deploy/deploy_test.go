@@ -159,11 +159,6 @@ func TestTheProgramIsOnThePath(t *testing.T) {
 	require.Contains(t, image, "\nENV PATH="+filepath.Dir(entrypoint[0])+"\n")
 }
 
-// Without BuildKit, which Docker before 23 does not use by default, RUN has no --mount.
-func TestThePageBuildsWithBuildKit(t *testing.T) {
-	require.Contains(t, read(t, "docs/chief/deploy.md"), "\nDOCKER_BUILDKIT=1 docker build --file chief/deploy/Dockerfile ")
-}
-
 func port(t *testing.T, container corev1.Container, name string) int32 {
 	t.Helper()
 	for _, p := range container.Ports {

@@ -50,7 +50,7 @@ type recordedSession struct {
 
 func readSessions(t *testing.T, server, scenario string) (all []recordedSession) {
 	t.Helper()
-	archive, err := zip.OpenReader("../../../testdata/captures/grpc/" + server + ".zip")
+	archive, err := zip.OpenReader("../../testdata/captures/grpc/" + server + ".zip")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, archive.Close()) }()
 	lines, err := fs.ReadFile(archive, scenario+".jsonl")
