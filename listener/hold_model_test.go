@@ -171,6 +171,7 @@ func TestHeldKeysEndAsInACleanRun(t *testing.T) {
 }
 
 func TestSkippedEventsDoNotEndAsInACleanRun(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	got, want, _ := playPoison(t, 0, listener.RetryThenSkip(2))
 	require.NotEqual(t, want, got)
 }

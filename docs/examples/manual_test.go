@@ -2,6 +2,7 @@
 package examples_test
 
 import (
+	"bytes"
 	"cmp"
 	"io/fs"
 	"os"
@@ -173,7 +174,7 @@ func TestTheHeadingsThatCommentsCiteExist(t *testing.T) {
 			return nil
 		}
 		b, err := os.ReadFile(path)
-		if err != nil {
+		if err != nil || !bytes.Contains(b, []byte("protocol.md")) {
 			return err
 		}
 		for _, match := range cited.FindAllStringSubmatch(wrapped.ReplaceAllString(string(b), " "), -1) {

@@ -37,6 +37,7 @@ func listened(ctx context.Context, c *es.Client, cfg listener.Config) events {
 // gRPC, a call gets 16 MiB in a round trip, and each further call needs one more to confirm the node. Over TCP, the window has
 // room for 2,048 events.
 func TestRoundTripsOfACatchUp(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	const n, overTCP = 100_000, 55
 	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
 		w.write(t, stream, n, eventSize)
@@ -55,9 +56,6 @@ func TestRoundTripsOfACatchUp(t *testing.T) {
 				return listened(ctx, c, listener.Config{Stream: es.AllStreams, Where: where})
 			}, 8},
 		} {
-			if testenv.ByLane(tt.name != "ReadStream" && tt.name != "a listener with a filter", false) {
-				continue
-			}
 			for target, most := range map[string]int{w.AdminURL(): overTCP, w.grpc(): tt.grpc} {
 				c := w.far(t, target, es.WithHooks(new(calls)))
 				begun, trips := time.Now(), 0

@@ -109,7 +109,7 @@ func TestAllocPendingAppends(t *testing.T) {
 	events := []eventstore.EventData{{Type: "happened", Data: bytes.Repeat([]byte("x"), 256)}}
 	for _, streams := range []int{1, callers} {
 		c := canned(t, nil)
-		got := testing.AllocsPerRun(3, func() {
+		got := testing.AllocsPerRun(testenv.ByLane(1, 3), func() {
 			var group sync.WaitGroup
 			for i := range callers {
 				stream := strconv.Itoa(i % streams)

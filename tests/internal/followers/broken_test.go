@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -272,6 +273,7 @@ func requireCaught(t *testing.T, kind string, want string, breaks func(k *Kind))
 // The checker must find mistakes of subscriptions, fan-outs and listeners, with the same plans that the real ones
 // pass.
 func TestABrokenFollowerIsCaught(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	errRetry := errors.New("retry on purpose")
 	for name, tt := range map[string]struct {
 		kind, want string
