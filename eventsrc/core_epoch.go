@@ -27,6 +27,9 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 	if v.cfg.Snapshots == nil {
 		return fail(fmt.Errorf("%w: the view stores no snapshots: set ViewConfig.Snapshots", eventstore.ErrArgument))
 	}
+	if v.stream.engine.AllRequests.IsCached(v.stream.name(streamKey)) {
+		return fail(fmt.Errorf("%w: the key gets calls with Once, which needs all its events: do not call Epoch for it", eventstore.ErrArgument))
+	}
 	en, err := v.latest(ctx, streamKey)
 	if err != nil {
 		return fail(err)

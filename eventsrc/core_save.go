@@ -17,8 +17,11 @@ type operation struct {
 	isBlind     bool // decide needs nothing of the stream
 	makesEvents bool // a function of the program makes the events from a state
 	options     []WriteOption
-	ids         []string // of RequestID
+	ids         []string // of RequestID and Once
+	isOnce      bool
 }
+
+func (o operation) needsState() bool { return !o.isBlind }
 
 // decideFunc returns the new events. If the condition is not met, it adds the reason to the attempt.
 type decideFunc = func(ctx context.Context, a *attempt) ([]any, error)
@@ -27,6 +30,7 @@ func (o operation) With(opts ...WriteOption) operation {
 	for _, option := range opts {
 		if id, ok := requestIDOf(option); ok {
 			o.ids = append(slices.Clip(o.ids), id)
+			o.isOnce = o.isOnce || isOnce(option)
 		} else {
 			o.options = append(slices.Clip(o.options), option)
 		}
@@ -113,7 +117,10 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 	a := &attempt{stream: s, key: key, operations: operations, result: Result{Sequence: -1}}
 	a.request = engine.Request[round]{Stream: s.name(key), Blind: true, Decide: a.decide}
 	err := a.check()
-	if err == nil {
+	if err == nil && a.request.Once {
+		a.earlier, err = s.engine.AllRequests.Search(ctx, s.engine.Streams, a.request.Stream, a.request.ID)
+	}
+	if err == nil && a.earlier == nil {
 		var done engine.Result
 		done, err = s.engine.Do(ctx, a.request)
 		if a.result.Retries = done.Retries; err == nil {
@@ -141,9 +148,10 @@ func (a *attempt) check() (err error) {
 		if a.request.ID, err = onlyID(a.request.ID, o.ids); err != nil {
 			return err
 		}
-		if len(o.ids) > 0 {
+		if len(o.ids) > 0 && !o.isOnce { // a repeat with Once needs no earlier state
 			a.stream.usesIDs.Store(true)
 		}
+		a.request.Once = a.request.Once || o.isOnce
 		a.request.Blind = a.request.Blind && o.isBlind && len(o.ids) == 0
 	}
 	return checkKey(a.key)
@@ -196,6 +204,10 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		if err != nil {
 			return nil, err
 		}
+	}
+	hasOutcome := len(a.data) > 0 || len(a.reasons) > 0
+	if a.request.Once && !hasOutcome && slices.ContainsFunc(a.operations, operation.needsState) {
+		a.reasons = []error{errNoOutcome} // unlike an error, a reason counts only if the state was current
 	}
 	if len(a.reasons) > 0 {
 		return nil, nil

@@ -48,8 +48,9 @@ func newStream(storage Storage, category string, events *typed.Registry[any], op
 	}
 	s.engine = engine.Engine[round]{
 		Streams: engine.NewStreams(storage), Backoff: s.options.backoff, Commit: commit,
-		Requests: engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
-		Patience: time.Second, // without it, an Update inside the function of another one would wait for ever
+		Requests:    engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
+		AllRequests: engine.NewAllRequests(requestKey, engine.DefaultCacheBytes),
+		Patience:    time.Second, // without it, an Update inside the function of another one would wait for ever
 	}
 	return s
 }

@@ -36,6 +36,11 @@ func (v *viewCore) update(ctx context.Context, key string, decide func(State[any
 	switch {
 	case err != nil:
 		u.after = State[any]{Sequence: -1}
+	case a.earlier != nil && a.request.Once && v.tail == 0: // the original state would cost a read from the start, except in Values
+		u.after, err = v.Get(ctx, key, AtLeast(a.earlier.Last))
+		if err != nil {
+			err = engine.NoResult(a.request.Stream, err)
+		}
 	case a.earlier != nil:
 		u.after, err = v.repeated(ctx, key, a.earlier.Last)
 	case len(a.reasons) > 0:

@@ -94,6 +94,7 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 		}
 	}
 	stream.views = append(stream.views, v)
+	stream.engine.AllRequests.RaiseLimit(cfg.CacheBytes)
 	return v
 }
 

@@ -15,7 +15,7 @@ type spy struct {
 	beforeAppend func(ctx context.Context, stream string) error
 	beforeRead   func(ctx context.Context, stream string) error
 
-	appends, reads atomic.Int64
+	appends, reads, eventsRead atomic.Int64
 }
 
 func (s *spy) Append(
@@ -37,5 +37,7 @@ func (s *spy) ReadPage(ctx context.Context, stream string, from int64, count int
 			return eventstore.Page{Last: -1}, err
 		}
 	}
-	return s.Storage.ReadPage(ctx, stream, from, count)
+	page, err := s.Storage.ReadPage(ctx, stream, from, count)
+	s.eventsRead.Add(int64(len(page.Events)))
+	return page, err
 }

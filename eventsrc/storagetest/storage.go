@@ -46,6 +46,7 @@ func Run(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		{"events that are not valid", testInvalidEvents},
 		{"several streams at once", testAppendStreams},
 		{"checks of other streams", testWriteSkew},
+		{"calls with Once", testOnce},
 		{"rewriting", testRewrite},
 		{"listing", testList},
 	} {
