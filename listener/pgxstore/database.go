@@ -32,7 +32,7 @@ func (d *database) Connections() (inUse, limit int) {
 }
 
 func (*database) Exec(_ context.Context, tx *Tx, statement string, args ...any) error {
-	tx.Queue(statement, args...)
+	tx.queue.addOwn(statement, args)
 	return nil
 }
 
@@ -147,6 +147,6 @@ func (d *database) once(ctx context.Context, from connections, f func(*Tx) error
 			err = fmt.Errorf("%w: %w", sqltx.ErrConnectionLost, err)
 		}
 	}()
-	q.add(`BEGIN ISOLATION LEVEL READ COMMITTED`, nil)
+	q.addOwn(`BEGIN ISOLATION LEVEL READ COMMITTED`, nil)
 	return q.end(f(&Tx{queue: q}))
 }

@@ -15,6 +15,7 @@ var ErrRowCount = errors.New("expected one affected row")
 type rowCounts struct {
 	sent, answered int // all statements of the queue
 	unchecked      []expectedRow
+	texts          []string // of the statements that are not answered yet
 }
 
 type expectedRow struct {
@@ -37,6 +38,12 @@ func (q *queue) addOne(text string, args []any) {
 	}
 }
 
+// add is called for each statement that is sent.
+func (c *rowCounts) add(text string) {
+	c.sent++
+	c.texts = append(c.texts, text)
+}
+
 // expectOne applies to the statement that was sent last.
 func (c *rowCounts) expectOne(text string) {
 	c.unchecked = append(c.unchecked, expectedRow{c.sent, text})
@@ -45,6 +52,7 @@ func (c *rowCounts) expectOne(text string) {
 // check is called with the result of each statement.
 func (c *rowCounts) check(tag pgconn.CommandTag) error {
 	c.answered++
+	c.texts = c.texts[1:]
 	if len(c.unchecked) == 0 || c.unchecked[0].number != c.answered {
 		return nil
 	}

@@ -97,3 +97,32 @@ func TestAMissingRowFailsTheEventThatHasQueuedItsUpdate(t *testing.T) {
 	require.EqualValues(t, 2, failure.Number)
 	require.Equal(t, []int64{2}, d.effects())
 }
+
+func TestARefusedValueNamesItsStatement(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t)
+	d.exec(`CREATE TABLE cities (name varchar(5), size int)`)
+	for statement, args := range map[string][]any{
+		`INSERT INTO cities VALUES ($1)`:           {"Copenhagen"},
+		`INSERT INTO cities VALUES ('Copenhagen')`: nil,
+		`INSERT INTO cities VALUES ($1, 'large')`:  {"Rome"},
+		`INSERT INTO cities VALUES ('Rome', 'x')`:  nil,
+	} {
+		for _, before := range []int{0, 1500} { // the second transaction knows the types, and has several chunks
+			err := d.inTx(func(tx *pgxstore.Tx) {
+				for n := range before {
+					tx.Queue(`INSERT INTO effects (n) VALUES ($1)`, n)
+				}
+				tx.Queue(statement, args...)
+				tx.Queue(`DELETE FROM effects WHERE n = $1`, 1)
+			})
+			require.ErrorContains(t, err, fmt.Sprintf("in the queued statement %q", statement))
+			require.NotContains(t, err.Error(), "effects")
+		}
+	}
+
+	d.exec(`ALTER TABLE checkpoints ALTER checkpoint TYPE varchar(1)`)
+	err := d.inTx(func(tx *pgxstore.Tx) { tx.Queue(`DELETE FROM effects`) })
+	require.ErrorContains(t, err, "value too long")
+	require.NotContains(t, err.Error(), "queued statement", "the statement is the store's own")
+}
