@@ -118,7 +118,7 @@ func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, name string, opts 
 
 // ReadPage implements eventsrc.Storage.
 func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count int) (page eventstore.Page, err error) {
-	err = s.read(ctx, stream, func(tx *sql.Tx) error {
+	err = s.read(ctx, stream, func(tx sqltx.Querier) error {
 		last := int64(-1)
 		err := tx.QueryRowContext(ctx, s.sql.last, stream).Scan(&last)
 		if err != nil && !errors.Is(err, sql.ErrNoRows) {
@@ -143,7 +143,7 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 }
 
 // events reads at most count events of a stream with the numbers from first to last.
-func (s *Storage) events(ctx context.Context, tx *sql.Tx, stream string, first, last int64, count int) (events []eventstore.ResolvedEvent, err error) {
+func (s *Storage) events(ctx context.Context, tx sqltx.Querier, stream string, first, last int64, count int) (events []eventstore.ResolvedEvent, err error) {
 	rows, err := tx.QueryContext(ctx, s.sql.events, stream, first, last, count)
 	if err != nil {
 		return nil, err
@@ -216,26 +216,27 @@ func (s *Storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc
 
 // do calls f in a transaction that changes a stream. It may call it several times.
 func (s *Storage) do(ctx context.Context, stream string, f func(tx *sql.Tx) error) error {
-	return s.inTx(ctx, stream, sqltx.IdleLimit, f)
+	return checked(ctx, stream, func() error { return s.db.Do(ctx, sqltx.IdleLimit, f) })
 }
 
-// read is do for a transaction that has no locks.
-func (s *Storage) read(ctx context.Context, stream string, f func(tx *sql.Tx) error) error {
-	err := s.inTx(ctx, stream, 0, f)
+// read is do for queries. They take no lock, and each may see later commits than the one before.
+func (s *Storage) read(ctx context.Context, stream string, f func(tx sqltx.Querier) error) error {
+	err := checked(ctx, stream, func() error { return s.db.Read(ctx, 0, f) })
 	if errors.Is(err, sqltx.ErrCommitLost) {
 		return nil // f has read everything
 	}
 	return err
 }
 
-func (s *Storage) inTx(ctx context.Context, stream string, limit time.Duration, f func(tx *sql.Tx) error) error {
+// checked checks the arguments before a call, and names the end of ctx in its error.
+func checked(ctx context.Context, stream string, call func() error) error {
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
 	if err := checkName(stream); err != nil {
 		return err
 	}
-	err := s.db.Do(ctx, limit, f)
+	err := call()
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return pause.ContextError(ctx, err) // some drivers return another error
 	}

@@ -2,10 +2,11 @@ package sqlstorage
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"iter"
 	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
 // namesAtOnce is how many names one query returns.
@@ -16,7 +17,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 	return func(yield func(string, error) bool) {
 		for last, more := "", true; more; {
 			var names []string
-			err := s.read(ctx, prefix, func(tx *sql.Tx) (err error) {
+			err := s.read(ctx, prefix, func(tx sqltx.Querier) (err error) {
 				names, err = s.names(ctx, tx, last)
 				return err
 			})
@@ -35,7 +36,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 }
 
 // names returns the names that follow the name last.
-func (s *Storage) names(ctx context.Context, tx *sql.Tx, last string) (names []string, err error) {
+func (s *Storage) names(ctx context.Context, tx sqltx.Querier, last string) (names []string, err error) {
 	rows, err := tx.QueryContext(ctx, s.sql.names, last, namesAtOnce)
 	if err != nil {
 		return nil, err

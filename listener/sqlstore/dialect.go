@@ -67,6 +67,10 @@ func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 	})
 }
 
+func (d database) Read(ctx context.Context, f func(sqltx.Querier) error) error {
+	return d.db.Read(ctx, 0, f)
+}
+
 func (database) Exec(ctx context.Context, tx *sql.Tx, statement string, args ...any) error {
 	_, err := tx.ExecContext(ctx, statement, args...)
 	return err

@@ -86,6 +86,12 @@
 //
 // # SQLite
 //
+// These drivers are tested, with these settings after the name of the file:
+//
+//	modernc.org/sqlite             ?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)&_txlock=immediate
+//	github.com/glebarez/go-sqlite  the same
+//	github.com/mattn/go-sqlite3    ?_journal_mode=wal&_busy_timeout=10000&_txlock=immediate
+//
 // Because SQLite allows only one write transaction at a time, listeners that share a database take turns, and a handler
 // deadlocks if it writes in another transaction than the one it is given. A busy Store rests for a fifth of the time, so
 // that your application can write too, which works best if all listeners of a process share one Store. With PRAGMA

@@ -8,9 +8,16 @@
 //
 // # Erasure
 //
-// Erase deletes a row, but the database may not overwrite it on disk until later. PostgreSQL does so after a VACUUM,
-// and the key can also remain in its write-ahead log and WAL archives. SQLite does so when it reuses the space, or
-// immediately with PRAGMA secure_delete = ON.
+// Erase deletes a row, which stays in the database's files. In PostgreSQL, run VACUUM FULL on the table once all older transactions
+// have ended, because a plain VACUUM can leave the key there. It also stays in the write-ahead log until that is overwritten, and in WAL
+// archives. In SQLite, set PRAGMA secure_delete = ON on every connection or run VACUUM, and with a write-ahead log then run
+// PRAGMA wal_checkpoint(TRUNCATE).
+//
+// PostgreSQL keeps a sample of each column in pg_stats, where an erased key could still be selected. New turns that off for the keys,
+// though not for the people's IDs, when it creates the table. For a table that you or an earlier release have created, run this once.
+// Its first part discards the old sample:
+//
+//	ALTER TABLE person_keys ALTER secret TYPE bytea, ALTER secret SET STATISTICS 0;
 //
 // Old backups still contain an erased key, so delete them too. Do not keep copies of the events in the same database,
 // because its backups would then hold both the data and the keys.
@@ -68,8 +75,11 @@ func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, table string) (typ
 		find:       fmt.Sprintf(`SELECT secret FROM "%s" WHERE person = %s`, table, first),
 		deleteWith: fmt.Sprintf(`DELETE FROM "%s" WHERE person = %s`, table, first),
 	}
-	create := fmt.Sprintf(`CREATE TABLE IF NOT EXISTS "%s" (person TEXT NOT NULL PRIMARY KEY, secret %s NOT NULL)`, table, bytes)
-	err := k.db.Do(ctx, sqltx.IdleLimit, func(tx *sql.Tx) error { return k.db.CreateTable(ctx, tx, `"`+table+`"`, create) })
+	create := []string{fmt.Sprintf(`CREATE TABLE IF NOT EXISTS "%s" (person TEXT NOT NULL PRIMARY KEY, secret %s NOT NULL)`, table, bytes)}
+	if d == sqlstore.Postgres { // otherwise ANALYZE copies keys to pg_stats, where Erase does not reach them
+		create = append(create, fmt.Sprintf(`ALTER TABLE "%s" ALTER secret SET STATISTICS 0`, table))
+	}
+	err := k.db.Do(ctx, sqltx.IdleLimit, func(tx *sql.Tx) error { return k.db.CreateTable(ctx, tx, `"`+table+`"`, create...) })
 	if err != nil {
 		if _, _, findErr := k.Find(ctx, ""); findErr == nil {
 			err = nil // PostgreSQL returns an error if two processes create the table at the same time
@@ -99,12 +109,12 @@ func (k *keys) Key(ctx context.Context, person string) (typed.Key, error) {
 // Find implements typed.Keys.
 func (k *keys) Find(ctx context.Context, person string) (key typed.Key, found bool, err error) {
 	var secret []byte
-	err = k.inTx(ctx, person, func(tx *sql.Tx) error { return tx.QueryRowContext(ctx, k.find, person).Scan(&secret) })
+	err = k.db.Read(ctx, sqltx.IdleLimit, func(q sqltx.Querier) error { return q.QueryRowContext(ctx, k.find, person).Scan(&secret) })
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return key, false, nil
 	case err != nil && !errors.Is(err, sqltx.ErrCommitLost): // otherwise the key was read before
-		return key, false, err
+		return key, false, explain(err, person)
 	case len(secret) != len(key):
 		return key, false, fmt.Errorf("sqlkeys: the key of %q has %d bytes, want %d", person, len(secret), len(key))
 	}
@@ -116,17 +126,16 @@ func (k *keys) Erase(ctx context.Context, person string) error {
 	return k.exec(ctx, k.deleteWith, person)
 }
 
+// exec uses a transaction, because a pooler may send the two steps of a single statement to different connections.
 func (k *keys) exec(ctx context.Context, statement, person string, more ...any) error {
-	return k.inTx(ctx, person, func(tx *sql.Tx) error {
+	err := k.db.Do(ctx, sqltx.IdleLimit, func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, statement, append([]any{person}, more...)...)
 		return err
 	})
+	return explain(err, person)
 }
 
-// inTx calls f in a transaction, because a pooler may send the two steps of a single statement to different connections. It
-// may call f several times.
-func (k *keys) inTx(ctx context.Context, person string, f func(tx *sql.Tx) error) error {
-	err := k.db.Do(ctx, sqltx.IdleLimit, f)
+func explain(err error, person string) error {
 	if refuses(err, person) {
 		return fmt.Errorf("sqlkeys: %w: PostgreSQL rejected the person ID: use a short UTF-8 string without NUL bytes: %w", eventstore.ErrArgument, err)
 	}

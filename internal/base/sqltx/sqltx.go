@@ -70,8 +70,12 @@ func (e NotBusy) Unwrap() error { return e.Err }
 // the pooler to PostgreSQL then know different statements. So the next attempt has a new connection to the pooler, and
 // PostgreSQL forgets its statements. The pool of database/sql can still have other old connections.
 func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) error) error {
+	return db.repeat(ctx, func(reset bool) error { return db.once(ctx, limit, reset, f) })
+}
+
+func (db DB) repeat(ctx context.Context, attempt func(reset bool) error) error {
 	for resets := 0; ; {
-		err := db.once(ctx, limit, resets > 0, f)
+		err := attempt(resets > 0)
 		switch {
 		case db.isBusy(err):
 		case db.SQLite:
@@ -87,15 +91,37 @@ func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) err
 	}
 }
 
+// Querier is a transaction or a connection.
+type Querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+}
+
+// Read is Do for queries. In SQLite they run without a transaction, which with _txlock=immediate would take the write lock.
+// TxOptions.ReadOnly does not help, because some drivers ignore it and others refuse it.
+func (db DB) Read(ctx context.Context, limit time.Duration, f func(q Querier) error) error {
+	if !db.SQLite {
+		return db.Do(ctx, limit, func(tx *sql.Tx) error { return f(tx) })
+	}
+	return db.repeat(ctx, func(bool) error {
+		t, err := untilConnected(func() (*transaction, error) { return db.connect(ctx) })
+		if err != nil {
+			return err
+		}
+		defer t.close(ctx, nil)
+		return f(t.conn)
+	})
+}
+
 // isBusy reports whether SQLite has returned an error instead of waiting for a lock. The drivers have no common error
 // for this.
 func (db DB) isBusy(err error) bool {
 	var other NotBusy
-	return db.SQLite && !errors.As(err, &other) && sqlerr.Mentions(err, "database is locked", "table is locked", "SQLITE_BUSY")
+	return db.SQLite && !errors.As(err, &other) && sqlerr.Mentions(err, "database is locked", "table is locked", "schema is locked", "SQLITE_BUSY")
 }
 
 func (db DB) once(ctx context.Context, limit time.Duration, reset bool, f func(tx *sql.Tx) error) (err error) {
-	t, err := db.begin(ctx, limit, reset)
+	t, err := untilConnected(func() (*transaction, error) { return db.begin(ctx, limit, reset) })
 	if err != nil {
 		return err
 	}
@@ -111,7 +137,7 @@ func (db DB) once(ctx context.Context, limit time.Duration, reset bool, f func(t
 	return err
 }
 
-// transaction is a transaction on a connection of its own. All statements are in transactions: behind a pooler such as
+// transaction is a transaction on a connection of its own. In PostgreSQL, all statements are in transactions: behind a pooler such as
 // PgBouncer, a statement with arguments can otherwise be prepared on one connection and executed on another. See DB.Do for
 // drivers that keep prepared statements after a transaction.
 type transaction struct {
@@ -122,36 +148,51 @@ type transaction struct {
 	isReset bool // PostgreSQL was told to forget the prepared statements of the connection
 }
 
-// begin begins a transaction. If reset is set, PostgreSQL first forgets the prepared statements of its connection. close
-// must be called.
-//
-// Connections of the pool can be lost, for example after a restart of the database. database/sql replaces them for its
-// other methods, but not for those of sql.Conn.
-func (db DB) begin(ctx context.Context, limit time.Duration, reset bool) (*transaction, error) {
+// untilConnected calls try again while it gets a lost connection of the pool, for example after a restart of the database. database/sql
+// replaces those for its other methods, but not for those of sql.Conn.
+func untilConnected(try func() (*transaction, error)) (*transaction, error) {
 	for lost := 0; ; lost++ {
-		t, err := db.beginOnce(ctx, limit, reset)
+		t, err := try()
 		if !errors.Is(err, driver.ErrBadConn) || lost == maxLost {
 			return t, err
 		}
 	}
 }
 
-func (db DB) beginOnce(ctx context.Context, limit time.Duration, reset bool) (*transaction, error) {
+// connect returns a transaction that has its connection, but has not begun. close must be called.
+func (db DB) connect(ctx context.Context) (*transaction, error) {
 	conn, err := db.Conn(ctx)
 	if err != nil {
 		return nil, err
 	}
-	t := &transaction{db: db, conn: conn, isReset: reset}
-	isolation := sql.LevelReadCommitted
+	t := &transaction{db: db, conn: conn}
 	if db.SQLite {
-		isolation = sql.LevelDefault
 		// While SQLite waits for a lock, it ignores ctx. So it does not wait here, and Do tries again.
-		if err := conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&t.timeout); err != nil {
+		err = conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&t.timeout)
+		if err != nil {
 			return nil, errors.Join(err, conn.Close())
 		}
 		t.setBusyTimeout(ctx, 0)
 	}
-	t.Tx, err = conn.BeginTx(ctx, &sql.TxOptions{Isolation: isolation})
+	return t, nil
+}
+
+// begin begins a transaction. If reset is set, PostgreSQL first forgets the prepared statements of its connection. close
+// must be called.
+func (db DB) begin(ctx context.Context, limit time.Duration, reset bool) (*transaction, error) {
+	t, err := db.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t.isReset = reset
+	isolation := sql.LevelReadCommitted
+	if db.SQLite {
+		isolation = sql.LevelDefault
+	}
+	t.Tx, err = t.conn.BeginTx(ctx, &sql.TxOptions{Isolation: isolation})
+	if err != nil && ctx.Err() != nil { // a driver can report the end of ctx although BEGIN has run
+		t.endInSQLite(ctx)
+	}
 	if err == nil && reset {
 		_, err = t.ExecContext(ctx, `DEALLOCATE ALL`)
 	}
@@ -215,10 +256,21 @@ func (t *transaction) commit(ctx context.Context) error {
 		return err // COMMIT was not sent
 	}
 	err := t.Commit()
+	if err != nil {
+		t.endInSQLite(ctx)
+	}
 	if err != nil && !t.db.SQLite && !isRefused(err) {
 		return fmt.Errorf("%w: %w", ErrCommitLost, err)
 	}
 	return err
+}
+
+// endInSQLite rolls back a transaction that database/sql takes for ended. SQLite keeps it open after a refused COMMIT, and so do some
+// drivers. The application's next write on this connection would join it, succeed, and never be stored.
+func (t *transaction) endInSQLite(ctx context.Context) {
+	if t.db.SQLite {
+		_, _ = t.conn.ExecContext(context.WithoutCancel(ctx), `ROLLBACK`) // fails if the driver has rolled back
+	}
 }
 
 // isRefused reports whether an error of Commit says that the transaction was rolled back. An error of PostgreSQL says so,

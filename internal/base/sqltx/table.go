@@ -40,15 +40,21 @@ func FindTable(quoted string, isSQLite bool, queryRow QueryRow) (string, error) 
 	return qualified, err
 }
 
-// CreateTable executes the statement create unless FindTable finds the quoted name.
-func (db DB) CreateTable(ctx context.Context, tx *sql.Tx, quoted, create string) error {
+// CreateTable executes the statements create unless FindTable finds the quoted name.
+func (db DB) CreateTable(ctx context.Context, tx *sql.Tx, quoted string, create ...string) error {
 	_, err := FindTable(quoted, db.SQLite, func(query string, args []any, into ...any) error {
 		return tx.QueryRowContext(ctx, query, args...).Scan(into...)
 	})
-	if errors.Is(err, ErrNoTable) {
-		_, err = tx.ExecContext(ctx, create)
+	if !errors.Is(err, ErrNoTable) {
+		return err
 	}
-	return err
+	for _, statement := range create {
+		_, err = tx.ExecContext(ctx, statement)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // IsText reports whether PostgreSQL can store a string as text.

@@ -54,7 +54,8 @@ func isExcused(ctx context.Context, err error) bool {
 		// case, but skipping it would.
 		return !txcontext.From(ctx).HoldsEvents
 	case sqlerr.State(err) == "": // a message of PostgreSQL could quote these words from an event
-		return sqlerr.Mentions(err, "database is locked", "SQLITE_BUSY", "disk I/O error", "disk is full")
+		// With a colon, another connection has locked the table. Without one, the handler is in its own way.
+		return sqlerr.Mentions(err, "database is locked", "database table is locked: ", "SQLITE_BUSY", "disk I/O error", "disk is full")
 	}
 	return sqlerr.IsMisplaced(err) || sqlerr.IsReadOnly(err) || isState(err,
 		"08",             // the connection to a foreign server

@@ -19,6 +19,11 @@ func (s *Store[T]) do(ctx context.Context, f func(tx T) error) error {
 		hasBegun = true
 		return f(tx)
 	})
+	return s.explainWait(ctx, err, hasBegun)
+}
+
+// explainWait names a full pool as the reason why a call has not begun in time.
+func (s *Store[T]) explainWait(ctx context.Context, err error, hasBegun bool) error {
 	hasWaitedInVain := err != nil && !hasBegun && ctx.Err() != nil
 	if hasWaitedInVain && s.isPoolFull() {
 		_, limit := s.db.Connections()

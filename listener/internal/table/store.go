@@ -34,6 +34,12 @@ type Database[T any] interface {
 	Connections() (inUse, limit int)
 }
 
+// Reader is a Database that can be SQLite.
+type Reader interface {
+	// Read is Do for queries, and takes no write lock.
+	Read(ctx context.Context, f func(sqltx.Querier) error) error
+}
+
 // Store is a listener.TxStore, Leaser and Remover.
 type Store[T any] struct {
 	db        Database[T]
@@ -216,8 +222,16 @@ func (s *Store[T]) saveWithID(ctx context.Context, tx T, r *row, at eventstore.C
 	return s.db.Exec(ctx, tx, s.sql.forget, idName(r.name))
 }
 
-// read runs a query. Like every statement, it is in a transaction, so that a pooler keeps it on one connection.
+// read runs a query. In PostgreSQL it is in a transaction, so that a pooler keeps it on one connection.
 func (s *Store[T]) read(ctx context.Context, query string, args []any, into ...any) error {
+	if reader, ok := s.db.(Reader); ok && s.db.IsSQLite() {
+		hasBegun := false
+		err := reader.Read(ctx, func(q sqltx.Querier) error {
+			hasBegun = true
+			return q.QueryRowContext(ctx, query, args...).Scan(into...)
+		})
+		return s.explainWait(ctx, err, hasBegun)
+	}
 	return s.do(ctx, func(tx T) error {
 		err := s.limitIdle(ctx, tx)
 		if err != nil {

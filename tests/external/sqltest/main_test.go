@@ -78,23 +78,47 @@ func (d database) open(t *testing.T) *sql.DB {
 // store returns a store in the table checkpoints.
 func (d database) store(t *testing.T) *sqlstore.Store {
 	t.Helper()
-	db := d.open(t)
+	return d.storeOn(t, d.open(t))
+}
+
+// storeOn is store for a pool that the test uses too.
+func (d database) storeOn(t *testing.T, db *sql.DB) *sqlstore.Store {
+	t.Helper()
 	require.NoError(t, sqlstore.CreateTable(t.Context(), db, d.dialect, "checkpoints"))
 	s, err := sqlstore.New(t.Context(), db, d.dialect, "checkpoints")
 	require.NoError(t, err)
 	return s
 }
 
-// sqlite creates a database with these settings.
-func sqlite(t *testing.T, pragmas ...string) database {
+// sqlite creates a database with these settings, such as "busy_timeout(0)".
+func sqlite(t *testing.T, settings ...string) database {
 	t.Helper()
-	return database{sqlstore.SQLite, "sqlite", "file:" + filepath.Join(t.TempDir(), "test.db") + "?_pragma=" + strings.Join(pragmas, "&_pragma=")}
+	return database{sqlstore.SQLite, "sqlite", "file:" + filepath.Join(t.TempDir(), "test.db") + "?" + spell(settings)}
 }
+
+// spell returns the query of a connection string for the driver of this test binary.
+func spell(settings []string) string {
+	var query []string
+	for _, setting := range settings {
+		name, value, _ := strings.Cut(strings.TrimSuffix(setting, ")"), "(")
+		if name == "txlock" || isMattn() {
+			query = append(query, "_"+name+"="+value)
+		} else {
+			query = append(query, "_pragma="+setting)
+		}
+	}
+	return strings.Join(query, "&")
+}
+
+func isMattn() bool { return slices.Contains(sql.Drivers(), "sqlite3") }
 
 var databases atomic.Int32 // number of PostgreSQL databases
 
-// usual are the settings of an SQLite database that several processes use.
-var usual = []string{"busy_timeout(30000)", "journal_mode(wal)", "synchronous(off)"}
+// ofGuide are the settings of SQLite that the guide teaches. Most tests use them, without waiting for the disk.
+var (
+	ofGuide = []string{"journal_mode(wal)", "busy_timeout(10000)", "txlock(immediate)"}
+	usual   = slices.Concat(ofGuide, []string{"synchronous(off)"})
+)
 
 // postgres creates a database. See pg.Need for when the test is skipped.
 func postgres(t *testing.T) database {

@@ -130,7 +130,8 @@ func TestBrokenConstraintsAreFailuresOfTheHandlerPostgres(t *testing.T) {
 
 func brokenConstraint(t *testing.T, d database) {
 	t.Helper()
-	db, s := d.open(t), d.store(t)
+	db := d.open(t)
+	s := d.storeOn(t, db)
 	_, err := db.ExecContext(t.Context(), `CREATE TABLE accounts (id INTEGER PRIMARY KEY)`)
 	require.NoError(t, err)
 	_, err = db.ExecContext(t.Context(), `CREATE TABLE moves (account INTEGER REFERENCES accounts (id) DEFERRABLE INITIALLY DEFERRED)`)
@@ -140,6 +141,11 @@ func brokenConstraint(t *testing.T, d database) {
 		return eventstore.After(1), err
 	})
 	require.ErrorIs(t, err, listener.ErrCommitRefused)
+
+	_, err = db.ExecContext(t.Context(), `INSERT INTO accounts VALUES (8)`)
+	require.NoError(t, err)
+	err = d.open(t).QueryRowContext(t.Context(), `SELECT id FROM accounts`).Scan(new(int))
+	require.NoError(t, err, "the application's next write has joined the refused transaction")
 }
 
 // isCommit reports whether a message to PostgreSQL has the statement COMMIT. The zero byte ends a statement, so "begin

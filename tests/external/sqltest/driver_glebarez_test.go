@@ -1,0 +1,5 @@
+//go:build glebarez
+
+package sqltest
+
+import _ "github.com/glebarez/go-sqlite" // the driver "sqlite"
