@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +22,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -135,4 +140,53 @@ func TestGroupsAreReadAtTheTranslatedAddressOfTheLeader(t *testing.T) {
 		_, err = refusing.Group(t.Context(), "jobs", "g")
 		require.ErrorIs(t, err, errUnknown)
 	})
+}
+
+func TestAFollowerListsTheGroupsOfItsLeaderOrFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory())
+		nodes.Elect(0)
+		require.NoError(t, persistent.Create(t.Context(), nodes.Client(t), "orders", "billing", persistent.DefaultSettings()))
+		a, err := admin.New(nodes.HTTPURL(1), eventstore.WithCredentials("admin", "changeit"), eventstore.WithDialer(nodes.Dial))
+		require.NoError(t, err)
+		for _, stream := range []string{"", "orders"} {
+			groups, err := a.GroupsOf(t.Context(), stream)
+			require.NoError(t, err)
+			require.Len(t, groups, 1)
+		}
+		_, err = a.Group(t.Context(), "orders", "billing")
+		require.NoError(t, err)
+
+		nodes.Kill(0)
+		nodes.Kill(2)
+		for _, wait := range []time.Duration{0, time.Minute} {
+			time.Sleep(wait)
+			_, err = a.Groups(t.Context())
+			require.ErrorAs(t, err, new(*admin.StatusError))
+		}
+	})
+}
+
+// The server refuses the name, as a real 5.0 does, and a proxy needs it.
+func TestAdminReachesAServerByItsName(t *testing.T) {
+	srv, err := server.Start(server.Config{HTTP: "127.0.0.1:0"})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, srv.Close()) }()
+	node, err := url.Parse(srv.HTTPURL())
+	require.NoError(t, err)
+	routes := http.NewServeMux()
+	routes.Handle("db.test/", &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(node) }})
+	proxy := httptest.NewServer(routes)
+	defer proxy.Close()
+
+	for _, addr := range []string{node.Host, proxy.Listener.Addr().String()} {
+		dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		}
+		a, err := admin.New("discover://admin:changeit@db.test:2113", eventstore.WithDialer(dial))
+		require.NoError(t, err)
+		users, err := a.Users(t.Context())
+		require.NoError(t, err)
+		require.NotEmpty(t, users)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 
+	"github.com/goeventstore/eventstore/server/internal/groupservice"
 	"github.com/goeventstore/eventstore/server/internal/httpapi"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
@@ -21,6 +22,18 @@ func (h *httpHost) State() quorum.State {
 
 // Serves implements httpapi.Host.
 func (h *httpHost) Serves() bool { return h.cluster == nil || h.cluster.serves() }
+
+// LeaderGroups implements httpapi.Host.
+func (h *httpHost) LeaderGroups() *groupservice.Service {
+	if h.State() == quorum.Master {
+		return h.groups
+	}
+	leader, err := h.cluster.cluster.node(h.cluster.role.Load().whom)
+	if err != nil {
+		return nil
+	}
+	return leader.server.groups
+}
 
 // Connections implements httpapi.Host.
 func (h *httpHost) Connections() []httpapi.Connection {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"os"
 	"strings"
 	"time"
@@ -83,7 +84,7 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 		return 0, err
 	}
 	r.SetBasicAuth(b.target.User, b.target.Password)
-	reply, err := (&http.Transport{DialContext: side.Dial, TLSClientConfig: side.TLS, DisableKeepAlives: true}).RoundTrip(r)
+	reply, err := askByNameOrAddress(&http.Transport{DialContext: side.Dial, TLSClientConfig: side.TLS, DisableKeepAlives: true}, r)
 	if err != nil {
 		return 0, err
 	}
@@ -97,6 +98,19 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 	}
 	reason, _ := io.ReadAll(io.LimitReader(body, 300))
 	return 0, fmt.Errorf("the server responded with %s: %s", reply.Status, strings.TrimSpace(string(reason)))
+}
+
+// askByNameOrAddress sends a request without a body. After the status 400, with which the embedded server refuses a name that it does
+// not know as its own, it repeats the request with the server's address as the Host.
+func askByNameOrAddress(transport *http.Transport, r *http.Request) (*http.Response, error) {
+	byAddress := r.Clone(r.Context())
+	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { byAddress.Host = c.Conn.RemoteAddr().String() }}
+	reply, err := transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	if err != nil || reply.StatusCode != http.StatusBadRequest {
+		return reply, err
+	}
+	_ = reply.Body.Close()
+	return transport.RoundTrip(byAddress)
 }
 
 // stallGuard runs a timer during each read. So a slow writer of the backup does not count.

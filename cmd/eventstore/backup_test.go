@@ -173,3 +173,18 @@ func TestABackupIsADatabase(t *testing.T) {
 		require.Empty(t, left)
 	}
 }
+
+func TestABackupReachesAServerByItsName(t *testing.T) {
+	srv, err := server.Start(server.Config{HTTP: "127.0.0.1:0", DB: t.TempDir()})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, srv.Close()) }()
+	var b backup
+	b.Connect = "http://admin:changeit@db.test:2113"
+	require.NoError(t, b.check())
+	b.dial = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, strings.TrimPrefix(srv.HTTPURL(), "http://"))
+	}
+	size, err := b.download(t.Context(), streams{}, io.Discard)
+	require.NoError(t, err)
+	require.Positive(t, size)
+}

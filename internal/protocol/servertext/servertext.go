@@ -6,6 +6,7 @@
 package servertext
 
 import (
+	"bytes"
 	"strconv"
 	"strings"
 )
@@ -20,6 +21,14 @@ func RefusesKnownFilter(text string) bool { return strings.Contains(text, "comma
 // DeniesScavenge reports whether a 4.x server has refused a scavenge for lack of permission. See
 // docs/maintainers/protocol.md, "Scavenge".
 func DeniesScavenge(text string) bool { return text == "Access denied." }
+
+// Error messages of the HTTP API.
+
+// InvalidHost is the body of the status 400 with which a server up to 5.0 that listens on one address refuses a name as the Host.
+const InvalidHost = "<h1>Bad Request (Invalid host)</h1>"
+
+// RefusesHost reports whether the body of a reply has InvalidHost.
+func RefusesHost(body []byte) bool { return bytes.Contains(body, []byte(InvalidHost)) }
 
 // Error messages of both protocols.
 

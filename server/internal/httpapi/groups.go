@@ -68,9 +68,9 @@ func (a *api) groupRoutes() []route {
 	routes := slices.Concat(
 		allowed(consume, a.messageRoutes(group)...),
 		allowed(signedIn,
-			of(http.MethodGet, "/subscriptions", (*call).listGroups, nil),
-			of(http.MethodGet, "/subscriptions/{stream}", (*call).listGroups, nil),
-			of(http.MethodGet, group+"/info", (*call).groupInfo, nil),
+			of(http.MethodGet, "/subscriptions", atLeader((*call).listGroups), nil),
+			of(http.MethodGet, "/subscriptions/{stream}", atLeader((*call).listGroups), nil),
+			of(http.MethodGet, group+"/info", atLeader((*call).groupInfo), nil),
 		),
 		change,
 	)
@@ -87,6 +87,17 @@ func withGroups(serve func(*call) response) func(*call) response {
 			return response{status: http.StatusServiceUnavailable}
 		}
 		return serve(c)
+	}
+}
+
+// atLeader answers from the groups of the leader, because a real follower forwards the request.
+func atLeader(serve func(*call, *groupservice.Service) response) func(*call) response {
+	return func(c *call) response {
+		service := c.host.LeaderGroups()
+		if service == nil || !service.Running() {
+			return response{status: http.StatusServiceUnavailable}
+		}
+		return serve(c, service)
 	}
 }
 
@@ -173,7 +184,7 @@ func (c *call) groupLinks(s *groups.Settings) groupLinks {
 }
 
 // listGroups replies with all groups, or those of a stream.
-func (c *call) listGroups() response {
+func (c *call) listGroups(service *groupservice.Service) response {
 	type summary struct {
 		Links     []hrefRel `json:"links"`
 		Stream    string    `json:"eventStreamId"`
@@ -192,7 +203,7 @@ func (c *call) listGroups() response {
 	if len(c.params) > 0 {
 		stream = c.params[0]
 	}
-	known := c.groups.AllStats(stream)
+	known := service.AllStats(stream)
 	for i := range known {
 		g := &known[i]
 		links := c.groupLinks(&g.Settings)
@@ -242,8 +253,8 @@ func (c *call) totalInFlight(g *groups.Stats) int {
 // anonymousName is the user name of a consumer without credentials.
 const anonymousName = "anonymous"
 
-func (c *call) groupInfo() response {
-	g, ok := c.groups.Stats(c.params[0], c.params[1])
+func (c *call) groupInfo(service *groupservice.Service) response {
+	g, ok := service.Stats(c.params[0], c.params[1])
 	if !ok {
 		return response{status: http.StatusNotFound, media: mediaJSON}
 	}
@@ -265,7 +276,7 @@ func (c *call) groupInfo() response {
 		outstanding = g.InFlight
 	}
 	if c.since(core.Generation2110) || g.Settings.Log != nil {
-		parked = c.groups.ParkedCount(c.params[0], c.params[1])
+		parked = service.ParkedCount(c.params[0], c.params[1])
 	}
 	return c.json(http.StatusOK, struct {
 		Links         []hrefRel     `json:"links"`

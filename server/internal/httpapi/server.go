@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 	"github.com/goeventstore/eventstore/server/internal/held"
@@ -65,6 +66,8 @@ type Host interface {
 	State() quorum.State
 	// Serves reports whether the node leads or knows the leader.
 	Serves() bool
+	// LeaderGroups returns the groups of the leader that the node knows, or nil if there is none or it does not run.
+	LeaderGroups() *groupservice.Service
 	// Connections returns the open connections of the TCP side.
 	Connections() []Connection
 	// ShutDown makes the server refuse requests. The caller sends its reply and then calls rest, which ends the
@@ -214,7 +217,7 @@ func (g *originCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !trusted:
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.WriteHeader(http.StatusBadRequest)
-		_, _ = io.WriteString(w, "<h1>Bad Request (Invalid host)</h1>") // the body of a real server
+		_, _ = io.WriteString(w, servertext.InvalidHost)
 	case origin != "" && origin != g.scheme+r.Host:
 		http.Error(w, "requests from other origins are refused", http.StatusForbidden)
 	default:
