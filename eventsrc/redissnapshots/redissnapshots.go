@@ -5,9 +5,11 @@
 //		Snapshots: redissnapshots.New(redisClient, "bank:"),
 //	})
 //
-// While Redis is unavailable, views build their state from all events. A view first waits until the Redis client gives
-// up, which takes several seconds with the client's defaults, or until [eventsrc.ViewConfig.SnapshotTimeout] expires.
-// So configure a short ReadTimeout and a low MaxRetries.
+// While Redis is unavailable, views build their state from all events. A view leaves Redis alone for 10 s once
+// [eventsrc.ViewConfig.SnapshotTimeout] has expired, but not if the Redis client gives up earlier. So set a short
+// SnapshotTimeout, such as 250 ms, and keep the client's defaults.
+//
+// Snapshots never expire, and each stream has up to ten. Under a volatile maxmemory-policy, they push out all keys that do expire.
 //
 // # Epochs
 //
