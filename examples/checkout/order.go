@@ -6,7 +6,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Paid is the event of a payment.
+// Paid is the event of a payment. Store it once, and only for an order that was placed: the process manager uses Order as a key.
 type Paid struct {
 	Order string
 	Cents int64
@@ -26,7 +26,7 @@ type Confirmed struct {
 	PaidAt time.Time
 }
 
-// Expired closes an order that was not paid in time.
+// Expired closes an order that was still unpaid when the job found it overdue.
 type Expired struct{}
 
 // PaymentRefused records that an order was not open for a payment, which must be refunded.

@@ -16,7 +16,7 @@ func NewAllRequests(key string, cacheBytes int) *Requests {
 }
 
 var errMayBeRepeat = errors.New("so Once cannot tell whether this call is a repeat: " +
-	"pass the same ID to RequestID for this stream, and do not replay its causes")
+	"remove the stream's limit if no scavenge has run since, or else pass the same ID to RequestID for this stream and do not replay its causes")
 
 // RaiseLimit makes the memory limit at least cacheBytes.
 func (r *Requests) RaiseLimit(cacheBytes int) {
