@@ -314,7 +314,7 @@ func resultError(r messages.OperationResult, message string) error {
 	return fmt.Errorf("%w: result %s %s", ErrProtocol, r, message)
 }
 
-// PanicError reports a panic in a handler of package listener or persistent, or in a function passed to
+// PanicError reports a panic in a handler or callback of package listener or persistent, or in a function passed to
 // [WithCredentialsFunc] or [WithTokenFunc].
 type PanicError struct {
 	Value any    // the argument of panic

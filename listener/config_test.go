@@ -104,6 +104,7 @@ func TestParallelHasALimit(t *testing.T) {
 // The errors of both packages for a checkpoint past the end are the same.
 func TestErrBeyondEnd(t *testing.T) {
 	err := &listener.BeyondEndError{Checkpoint: eventstore.After(9), End: eventstore.After(5)}
+	require.ErrorContains(t, err, "Config.Stream")
 	require.ErrorIs(t, err, listener.ErrBeyondEnd)
 	require.ErrorIs(t, err, subscription.ErrBeyondEnd)
 	require.ErrorIs(t, err, subscription.ErrBeyond) //nolint:staticcheck // the older name is what is tested

@@ -234,6 +234,9 @@ func (l *List) next(p Kind) string {
 
 // leaseAdvice says what to do about a wait for the lease.
 func (l *List) leaseAdvice() string {
+	if !l.cfg.ReclaimLease && !l.cfg.IsTx { // without transactions, a process whose lease was reclaimed could still write
+		return "this is normal if another instance is running; after a crash, the lease expires within Config.LeaseTTL"
+	}
 	if !l.cfg.ReclaimLease {
 		return "this is normal if another instance is running; to resume immediately after a crash, " +
 			"give each instance a fixed name in Config.Owner and set Config.ReclaimLease"
