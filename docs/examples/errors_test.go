@@ -35,7 +35,7 @@ func _(ctx context.Context, client *eventstore.Client, event eventstore.EventDat
 // The page has every error that the packages export.
 func TestThePageOfErrorsIsComplete(t *testing.T) {
 	text := page(t, "reference/errors.md")
-	for _, folder := range []string{"../..", "../../listener", "../../persistent"} {
+	for _, folder := range []string{"../..", "../../listener", "../../listener/pgxstore", "../../persistent"} {
 		source, err := exec.CommandContext(t.Context(), "go", "doc", "-all", folder).Output()
 		require.NoError(t, err)
 		names := regexp.MustCompile(`(?m)^(?:var |\t)(Err[A-Z]\w*)(?: error)? += `).FindAllStringSubmatch(string(source), -1)
