@@ -62,7 +62,7 @@ func reactingWorker(ctx context.Context, c *eventstore.Client, name string, h li
 	if err != nil {
 		return err
 	}
-	defer func() { _ = sub.Close() }()
+	defer func() { _ = sub.Close() }() //nolint:contextcheck // Close takes none
 	return sub.RunEvents(ctx, 4, h)
 }
 

@@ -331,7 +331,7 @@ func (r *handoverRun) changeSpeeds() { r.setDelays(0, 5*time.Millisecond, 200*ti
 func (r *handoverRun) restartOne() {
 	reader := anyOf(r.random, r.readers...)
 	if reader.mayRestart {
-		assert.NoError(r.t, reader.stop(), reader.name)
+		assert.NoError(r.t, reader.stop(), reader.name) //nolint:testifylint // the other readers must be stopped too
 		reader.stop = start(r.t, reader.Listener)
 	}
 }
@@ -369,7 +369,7 @@ func (r *handoverRun) finish() {
 	assert.EqualValues(r.t, 1, r.downloaded.Load()/size, "downloads of the last event")
 	for _, reader := range r.readers {
 		assert.False(r.t, reader.isBehind.Load(), "%s: no OnCaughtUp has followed NoticeFellBehind", reader.name)
-		assert.NoError(r.t, reader.stop(), reader.name)
+		assert.NoError(r.t, reader.stop(), reader.name) //nolint:testifylint // the other readers must be stopped too
 		got := reader.serials()
 		assert.Equal(r.t, reader.byKey(r.want), reader.byKey(got), "%s: handled %d of %d events", reader.name, len(got), len(r.want))
 	}

@@ -26,8 +26,9 @@ func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	for _, rival := range []eventsrc.Storage{storage, open(t)} {
 		rivals.Go(func() {
 			result, err := react(rival, "post/é")
-			assert.NoError(t, err)
-			assert.Equal(t, int64(1), result.Sequence)
+			if assert.NoError(t, err) {
+				assert.Equal(t, int64(1), result.Sequence)
+			}
 		})
 	}
 	rivals.Wait()
