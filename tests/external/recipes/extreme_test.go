@@ -64,6 +64,9 @@ func (s lastEvents) InTx(ctx context.Context, name string, do func(*sql.Tx, even
 }
 
 func processPush(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error {
+	if e.Event == nil || e.Event.Type == "$metadata" {
+		return nil // a stream was deleted
+	}
 	_, err := tx.ExecContext(ctx, "INSERT INTO people VALUES ($1)", e.StreamKey())
 	return err
 }
