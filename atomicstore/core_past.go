@@ -152,7 +152,8 @@ func (s *scopes) advance(ctx context.Context, scope string, from *past, until in
 	m, err := s.engine.Streams.Read(ctx, s.stream(scope), p.Mark, span, func(events []eventstore.ResolvedEvent) error {
 		decoded := 0
 		for e, err := range typed.EventsOfPage(registry, events) {
-			if undecoded = err; err != nil {
+			undecoded = err
+			if err != nil {
 				return err
 			}
 			s.add(&p, e, false)
@@ -179,14 +180,17 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*past, error)
 	stream := s.stream(scope)
 	page, err := s.server.Client.ReadPage(ctx, stream, eventstore.End, 1, s.server.Calls, eventstore.Backward())
 	p := newPast(engine.Mark{Last: page.Last}, nil)
-	if p.isDeleted = errors.Is(err, eventstore.ErrStreamNotFound); p.isDeleted {
+	p.isDeleted = errors.Is(err, eventstore.ErrStreamNotFound)
+	if p.isDeleted {
 		return p, nil
 	}
-	if page, err = s.server.ReadPage(ctx, stream, 0, 1); err != nil {
+	page, err = s.server.ReadPage(ctx, stream, 0, 1)
+	if err != nil {
 		return nil, err
 	}
 	isFirst := false
-	if p.Last = page.Last; len(page.Events) > 0 {
+	p.Last = page.Last
+	if len(page.Events) > 0 {
 		p.Last = page.Events[0].Original().Number - 1
 		_, _ = typed.Metadata(page.Events[0], firstKey, &isFirst) // other programs can write other metadata
 	}

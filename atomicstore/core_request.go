@@ -39,7 +39,8 @@ func (s *scopes) store(
 		set(&o)
 	}
 	own, err := s.scopeOf(scope, values)
-	if err = cmp.Or(err, o.err); err != nil {
+	err = cmp.Or(err, o.err)
+	if err != nil {
 		return accepted{}, fmt.Errorf("store in scope %.200q of %q: %w", scope, s.cfg.Category, err)
 	}
 	r := &request{scopes: s, scope: own, validate: validate}
@@ -48,7 +49,8 @@ func (s *scopes) store(
 		if ctx.Value(validating{s, own}) != nil {
 			return fmt.Errorf("%w: a validation cannot store events in its own scope: do it after the validation", eventstore.ErrArgument)
 		}
-		if r.events, err = engine.Encode(ctx, &s.engine, &call, s.cfg.Events, values, o.change); err != nil {
+		r.events, err = engine.Encode(ctx, &s.engine, &call, s.cfg.Events, values, o.change)
+		if err != nil {
 			return err
 		}
 		done, err := s.engine.Do(ctx, call)
@@ -99,7 +101,8 @@ func (s *scopes) scopeOf(scope string, values []any) (string, error) {
 	}
 	for i := 0; s.cfg.Scope != nil && i < len(values); i++ {
 		own := s.cfg.Scope(values[i])
-		if scope = cmp.Or(scope, own); own != "" && own != scope {
+		scope = cmp.Or(scope, own)
+		if own != "" && own != scope {
 			return "", fmt.Errorf("%w: event %T belongs to scope %.200q, not to %.200q", eventstore.ErrArgument, values[i], own, scope)
 		}
 	}
@@ -117,7 +120,8 @@ func (r *request) decide(ctx context.Context, t *engine.Turn[round]) (data []eve
 	if t.WasUnseen && r.undo != nil && r.before != nil {
 		r.undo(r.before.state, r.after.state)
 	}
-	if r.before = nil; t.State.now == nil {
+	r.before = nil
+	if t.State.now == nil {
 		p := r.cache.Get(r.stream(r.scope))
 		isOld := p == nil || p.Last < 0 || t.IsOld(p.Mark) // an append does not show that an empty scope was written and deleted
 		if isOld {
@@ -131,12 +135,14 @@ func (r *request) decide(ctx context.Context, t *engine.Turn[round]) (data []eve
 		}
 	}
 	earlier, isRepeated, err := t.Repeated(ctx)
-	if r.after, r.rejection, r.earlier = t.State.now, nil, nil; isRepeated || err != nil {
+	r.after, r.rejection, r.earlier = t.State.now, nil, nil
+	if isRepeated || err != nil {
 		r.earlier = &earlier
 		return nil, err
 	}
 	read.AddValue(r.after.Expiry)
-	if r.rejection, err = r.call(ctx, t); read.IsStale(r.rejection) {
+	r.rejection, err = r.call(ctx, t)
+	if read.IsStale(r.rejection) {
 		r.rejection, err = nil, r.rejection
 	} else if r.rejection == nil && err == nil {
 		err = read.CheckEncoded(ctx, r.events.Expiry)
@@ -150,7 +156,8 @@ func (r *request) decide(ctx context.Context, t *engine.Turn[round]) (data []eve
 		}
 	}
 	next := r.after.copy()
-	if next.Expiry = next.Expiry.And(r.events.Expiry); r.snapshots != "" && next.Expiry == nil {
+	next.Expiry = next.Expiry.And(r.events.Expiry)
+	if r.snapshots != "" && next.Expiry == nil {
 		next.covered.read.CompareAndSwap(nil, r.after)
 	}
 	data, r.stored = r.events.Data, engine.Add(t, nil, &r.events, next.Last)

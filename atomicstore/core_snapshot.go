@@ -133,7 +133,8 @@ func (s *scopes) saveSnapshot(ctx context.Context, scope string, p *past) {
 
 func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *past) (err error) {
 	if read := &p.covered.read; read.Load() != nil {
-		if p, err = s.upTo(ctx, scope, read.Load(), p.Last); err != nil || p.Expiry != nil || p.ID == uuid.Nil {
+		p, err = s.upTo(ctx, scope, read.Load(), p.Last)
+		if err != nil || p.Expiry != nil || p.ID == uuid.Nil {
 			return err
 		}
 		read.Store(p)

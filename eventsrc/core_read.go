@@ -26,7 +26,8 @@ func (v *viewCore) Get(ctx context.Context, key string, opts ...GetOption) (Stat
 	}
 	s := State[any]{Sequence: -1}
 	if en != nil {
-		if s = v.state(en, key); en.Expiry != nil {
+		s = v.state(en, key)
+		if en.Expiry != nil {
 			erasure.From(ctx).AddValue(en.Expiry)
 		}
 	}
@@ -142,7 +143,8 @@ func (s *streamCore) lastAt(ctx context.Context, key string, t time.Time) (int64
 			return found, nil
 		}
 		middle := found + 1 + (after-found-1)/2
-		if page, err = s.storage.ReadPage(ctx, s.name(key), middle, 1); err != nil {
+		page, err = s.storage.ReadPage(ctx, s.name(key), middle, 1)
+		if err != nil {
 			return -1, err
 		}
 		if len(page.Events) == 0 || page.Events[0].Original().Number >= after { // the events from middle on were deleted

@@ -59,7 +59,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 	}
 	hasEpochs := false
 	for _, err := range v.ofKind(ctx, 0, kindEpoch, key) {
-		if hasEpochs = true; err != nil {
+		hasEpochs = true
+		if err != nil {
 			return err
 		}
 		break
@@ -101,7 +102,8 @@ func (v *viewCore) remove(ctx context.Context, name string, isNeeded func(Snapsh
 		if err == nil && s.Event == uuid.Nil {
 			continue
 		}
-		if found = true; isNeeded == nil {
+		found = true
+		if isNeeded == nil {
 			break
 		}
 		needed := false
@@ -158,7 +160,8 @@ func (v *viewCore) removeOld(ctx context.Context, key string, always bool) error
 func (v *viewCore) newest(ctx context.Context, name string) (Snapshot, error) {
 	var failed error
 	for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
-		if failed = err; err == nil && s.Event != uuid.Nil {
+		failed = err
+		if err == nil && s.Event != uuid.Nil {
 			return s, nil
 		}
 	}

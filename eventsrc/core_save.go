@@ -123,7 +123,8 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 	if err == nil && a.earlier == nil {
 		var done engine.Result
 		done, err = s.engine.Do(ctx, a.request)
-		if a.result.Retries = done.Retries; err == nil {
+		a.result.Retries = done.Retries
+		if err == nil {
 			a.result.Sequence = done.Last
 			erasure.From(ctx).AddValue(a.read.Expiry())
 		}
@@ -145,7 +146,8 @@ func (a *attempt) check() (err error) {
 		if o.decide == nil {
 			return fmt.Errorf("%w: zero Operation: create it with Insert, IfSequence, If or Decide", eventstore.ErrArgument)
 		}
-		if a.request.ID, err = onlyID(a.request.ID, o.ids); err != nil {
+		a.request.ID, err = onlyID(a.request.ID, o.ids)
+		if err != nil {
 			return err
 		}
 		if len(o.ids) > 0 && !o.isOnce { // a repeat with Once needs no earlier state

@@ -46,7 +46,8 @@ func (v *viewCore) join(tx *Tx, key string) (*attempt, State[any]) {
 func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 	name := v.stream.name(key)
 	if known, ok := tx.streams[name]; ok {
-		if a = known.(*attempt); a.stream != v.stream {
+		a = known.(*attempt)
+		if a.stream != v.stream {
 			return nil, fmt.Errorf("%w: the transaction already uses this stream through another Stream value: call NewStream only once per category", eventstore.ErrArgument)
 		}
 		return a, nil

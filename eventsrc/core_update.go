@@ -93,7 +93,8 @@ func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), be
 		*before = now
 		now.Value = v.guard.ForDecision(now.Value)
 		var reason error
-		if a.turn.Call(func() { events, reason = decide(now) }); reason != nil {
+		a.turn.Call(func() { events, reason = decide(now) })
+		if reason != nil {
 			a.reasons = append(a.reasons, reason)
 		}
 		return events, nil
@@ -151,7 +152,8 @@ func (u *viewUse) with(events []typed.Event[any], expiry *erasure.Expiry) *viewU
 		return u
 	}
 	next := u.now.copy()
-	if next.Expiry = next.Expiry.And(expiry); next.read == nil {
+	next.Expiry = next.Expiry.And(expiry)
+	if next.read == nil {
 		next.read = u.stored
 	}
 	for _, e := range events {

@@ -166,7 +166,8 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 	// Only an epoch can help. Another process may store one and delete events between these reads, so there are several tries.
 	var err error
 	for range 5 {
-		if next, err = v.loadStored(ctx, key, s, toReplaceEvents); !errors.Is(err, errNoSnapshot) {
+		next, err = v.loadStored(ctx, key, s, toReplaceEvents)
+		if !errors.Is(err, errNoSnapshot) {
 			return next, err
 		}
 	}
