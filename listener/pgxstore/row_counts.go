@@ -13,9 +13,9 @@ var ErrRowCount = errors.New("expected one affected row")
 
 // rowCounts finds the results of Tx.QueueOne among those of a transaction, which arrive in the order of their statements.
 type rowCounts struct {
-	sent, answered int // all statements of the queue
-	unchecked      []expectedRow
-	texts          []string // of the statements that are not answered yet
+	answered  int // counts all statements of the queue
+	unchecked []expectedRow
+	texts     []string // of the statements that are not answered yet
 }
 
 type expectedRow struct {
@@ -40,13 +40,13 @@ func (q *queue) addOne(text string, args []any) {
 
 // add is called for each statement that is sent.
 func (c *rowCounts) add(text string) {
-	c.sent++
 	c.texts = append(c.texts, text)
 }
 
 // expectOne applies to the statement that was sent last.
 func (c *rowCounts) expectOne(text string) {
-	c.unchecked = append(c.unchecked, expectedRow{c.sent, text})
+	sent := c.answered + len(c.texts)
+	c.unchecked = append(c.unchecked, expectedRow{sent, text})
 }
 
 // check is called with the result of each statement.
