@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -106,4 +107,28 @@ func TestTwoReplicasContinueAtTheNumberOfAnExtremeListener(t *testing.T) {
 	for _, at := range []eventstore.Checkpoint{held, eventstore.AfterPosition(eventstore.Position{Commit: 5, Prepare: 5})} {
 		require.ErrorIs(t, lastEvents{db}.Save(t.Context(), "people", at), eventstore.ErrArgument)
 	}
+}
+
+func TestTheListenerFromExtremeIgnoresADeletedStream(t *testing.T) {
+	f := newFixture(t)
+	f.exec(t, manual.Code(t, "how-to/migrate.md", "CREATE TABLE listeners")+"CREATE TABLE people (id text)")
+	_, err := f.client.AppendOne(t.Context(), "person-ann", eventstore.NoStream, eventstore.JSONEvent("created", "ann"))
+	require.NoError(t, err)
+	_, err = f.client.Delete(t.Context(), "person-ann", eventstore.Any)
+	require.NoError(t, err)
+	_, err = f.client.AppendOne(t.Context(), "person-zoë", eventstore.NoStream, eventstore.JSONEvent("created", "zoë"))
+	require.NoError(t, err)
+
+	l, err := listener.NewTx(f.client, listener.Config{Name: "people", Stream: "$ce-person"}, lastEvents{f.db}, processPush)
+	require.NoError(t, err)
+	ctx, stop := context.WithTimeout(t.Context(), 30*time.Second)
+	var replica sync.WaitGroup
+	defer replica.Wait()
+	defer stop()
+	replica.Go(func() { assert.NoError(t, l.Run(ctx)) })
+	require.NoError(t, l.WaitFor(ctx, "person-zoë", 0))
+
+	var got string
+	require.NoError(t, f.db.QueryRowContext(ctx, "SELECT string_agg(id, ',') FROM people").Scan(&got))
+	require.Equal(t, "zoë", got)
 }
