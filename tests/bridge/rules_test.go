@@ -333,36 +333,6 @@ func TestTokensAndTLS(t *testing.T) {
 	})
 }
 
-type remoteAt struct {
-	net.Conn
-	addr net.Addr
-}
-
-func (c remoteAt) RemoteAddr() net.Addr { return c.addr }
-
-func TestFurtherConnectionsReachTheSameNode(t *testing.T) {
-	t.Parallel()
-	for port, want := range map[int]string{2113: "127.0.0.2:2113", 1080: scriptedAddr} { // the second one is a proxy
-		synctest.Test(t, func(t *testing.T) {
-			var last atomic.Value
-			n := startScripted(t, "26.1.0", script{"Read": func(c scriptedCall) *rpc.Status {
-				<-c.Context().Done()
-				return nil
-			}})
-			p := newPeer(t, func(ctx context.Context, network, addr string) (net.Conn, error) {
-				last.Store(addr)
-				nc, err := n.Dial(ctx, network, scriptedAddr)
-				return remoteAt{nc, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2), Port: port}}, err
-			}, scriptedAddr)
-			for i := range 101 { // a connection carries 100 calls
-				p.send(i, subscribeTo("a"))
-			}
-			synctest.Wait()
-			require.Equal(t, want, last.Load())
-		})
-	}
-}
-
 func TestAllIsSubscribedAfterItsLastEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

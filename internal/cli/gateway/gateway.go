@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/pinned"
 	"github.com/goeventstore/eventstore/internal/base/secure"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
@@ -53,7 +54,7 @@ func New(cfg Config) (*Gateway, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = new(net.Dialer).DialContext
+		cfg.Dial = pinned.Dial
 	}
 	n, err := newNodes(&cfg)
 	if err != nil {

@@ -53,6 +53,9 @@ func (l *link) Read(b []byte) (int, error) {
 		isNoError := end > 0 && end <= n && b[end-1] == 0 // the last byte of a reset is its code
 		switch {
 		case frameType == frameGoAway && !l.isGone():
+			if l.b.cfg.OwnClient { // a proxy sends its clients away so that they look up its name again
+				l.b.node.addr.Release()
+			}
 			close(l.gone)
 			l.b.goAways.Add(1)
 			l.b.doubt()
