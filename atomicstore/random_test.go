@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -200,9 +201,9 @@ func oneServer(t *testing.T) (*run, *eventstoretest.Server) {
 }
 
 // cluster returns a run with a cluster that loses its leader again and again.
-func cluster(t *testing.T) *run {
+func cluster(t *testing.T, opts ...eventstoretest.Option) *run {
 	t.Helper()
-	s := eventstoretest.Cluster(t, 3, eventstoretest.InMemory())
+	s := eventstoretest.Cluster(t, 3, append(opts, eventstoretest.InMemory())...)
 	return &run{connect: s.Client, direct: s.Client(t), fault: func(rnd *rand.Rand) {
 		s.Ready()
 		leader := s.Leader()
@@ -250,7 +251,14 @@ func TestRandomRequests(t *testing.T) {
 }
 
 // TestRandomRequestsToACluster is TestRandomRequests with a cluster that loses its leader.
-func TestRandomRequestsToACluster(t *testing.T) { playAll(t, 3, cluster) }
+func TestRandomRequestsToACluster(t *testing.T) {
+	playAll(t, 3, func(t *testing.T) *run { return cluster(t) })
+}
+
+func TestRandomRequestsToASecureCluster(t *testing.T) {
+	secure := eventstoretest.WithServer(server.Config{Dialect: server.Dialect2310()})
+	playAll(t, 3, func(t *testing.T) *run { return cluster(t, secure) })
+}
 
 func playAll(t *testing.T, seeds int, begin func(*testing.T) *run) {
 	t.Helper()

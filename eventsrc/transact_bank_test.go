@@ -67,7 +67,9 @@ func TestTheBankOnAClusterWithFaults(t *testing.T) {
 	all := make(map[string]int)
 	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 10)) {
 		synctest.Test(t, func(t *testing.T) {
-			cluster := eventstoretest.Cluster(t, 3, inDialect(server.Dialect261())...)
+			dialect := server.Dialect261()
+			dialect.TLS = seed%2 == 0
+			cluster := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: dialect, NoAuth: true}))
 			cfg := bank.Config{Seed: seed, Calls: 12, Slow: 300 * time.Millisecond, IsFault: eventstore.Retryable}
 			var networks []*cutter
 			for range 2 {

@@ -102,6 +102,13 @@ func newerClusterPlan(seed uint64) *clusterPlan {
 	return p
 }
 
+// secureClusterPlan is newerClusterPlan with TLS, over which clients ask gossip less often.
+func secureClusterPlan(seed uint64) *clusterPlan {
+	p, dialect := newerClusterPlan(seed), server.Dialect2310()
+	p.dialect = &dialect
+	return p
+}
+
 func (p *clusterPlan) String() string {
 	var b strings.Builder
 	for i, c := range p.config {
@@ -117,7 +124,7 @@ func (p *clusterPlan) String() string {
 // subscribe, and listeners and groups run. The result of each append must agree with the events that the cluster has
 // after the run.
 //
-// Every fourth seed also runs in a dialect that loses nothing.
+// Every fourth seed also runs in a dialect that loses nothing, and every second one in that dialect with TLS.
 func TestAClusterUnderFire(t *testing.T) {
 	var all clusterCount
 	run := func(name string, seed uint64, p *clusterPlan) {
@@ -134,6 +141,9 @@ func TestAClusterUnderFire(t *testing.T) {
 		run(strconv.FormatUint(seed, 10), seed, newClusterPlan(seed))
 		if seeds%4 == 0 {
 			run(strconv.FormatUint(seed, 10)+",newer", seed, newerClusterPlan(seed))
+		}
+		if seeds%2 == 0 {
+			run(strconv.FormatUint(seed, 10)+",TLS", seed, secureClusterPlan(seed))
 		}
 		seeds++
 	}

@@ -69,7 +69,7 @@ func TestOnlyAServerSideFilterLosesEventsInElections(t *testing.T) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dialect := server.Dialect261()
-				dialect.TLS = false
+				dialect.TLS = seed%2 == 0
 				nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: dialect}), eventstoretest.Projections())
 				c, err := eventstore.Connect(t.Context(), nodes.GRPCURL(), eventstore.WithDialer(nodes.Dial), eventstore.WithLogger(slog.New(slog.DiscardHandler)))
 				require.NoError(t, err)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -123,12 +124,19 @@ func TestClientsThatCallNothingFollowTheLead(t *testing.T) {
 // is cut off still claims to lead.
 const idleFailoverTimeWithFaults = 1500*time.Millisecond + time.Second + 500*time.Millisecond + 4*time.Second
 
+// longestGossipPause is how much later a client with TLS may leave a node that does not name the leader.
+const longestGossipPause = 4500 * time.Millisecond
+
 // watchIdleClient starts a client that only subscribes. It records a problem whenever the client is not connected to
 // a leader that has been reachable for long enough. The function that it returns stops the client.
 func (h *clusterHistory) watchIdleClient(t *testing.T, s embeddedTarget) (stop func()) {
 	t.Helper()
 	c := s.Client(t, eventstore.WithHeartbeat(time.Second, 500*time.Millisecond),
 		eventstore.WithBackoff(func() backoff.BackOff { return backoff.NewConstantBackOff(500 * time.Millisecond) }))
+	limit := idleFailoverTimeWithFaults
+	if strings.HasPrefix(s.HTTPURL(0), "https:") {
+		limit += longestGossipPause
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -150,7 +158,7 @@ func (h *clusterHistory) watchIdleClient(t *testing.T, s embeddedTarget) (stop f
 			if now != leader {
 				leader, since, counted, reported = now, time.Now(), false, false
 			}
-			if leader >= 0 && !reported && time.Since(since) > idleFailoverTimeWithFaults {
+			if leader >= 0 && !reported && time.Since(since) > limit {
 				h.mu.Lock()
 				if !counted {
 					counted = true

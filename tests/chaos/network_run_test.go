@@ -50,21 +50,27 @@ type networkClient struct {
 	labels     []string
 }
 
-// overBothProtocols runs a test in virtual time, over TCP and gRPC. The dialects roll back no confirmed event.
+// overBothProtocols runs a test in virtual time, over TCP and gRPC, each with and without TLS. The dialects roll back
+// no confirmed event. Clients accept any certificate, as if another cluster had the same authority.
 func overBothProtocols(t *testing.T, seed uint64, test func(r *networkRun)) {
 	t.Helper()
+	const tcp, grpc = "discover://admin:changeit@db.example", "kurrentdb+discover://admin:changeit@db.example"
+	const secure = "?tls=true&tlsInsecureSkipVerify=true"
 	for _, protocol := range []struct {
 		name, target, grpc string
 		dialects           [2]string
+		hasTLS             bool
 	}{
-		{"TCP", "discover://admin:changeit@db.example", "", [2]string{"21.10", "23.10"}},
-		{"gRPC", "kurrentdb+discover://admin:changeit@db.example?tls=false", "26.1", [2]string{"23.10", "26.1"}},
+		{"TCP", tcp, "", [2]string{"21.10", "23.10"}, false},
+		{"gRPC", grpc + "?tls=false", "26.1", [2]string{"23.10", "26.1"}, false},
+		{"TCP,TLS", tcp + secure, "", [2]string{"21.10", "23.10"}, true},
+		{"gRPC,TLS", grpc + secure, "26.1", [2]string{"23.10", "26.1"}, true},
 	} {
 		t.Run(protocol.name, func(t *testing.T) {
 			t.Setenv(string(testenv.GRPC), protocol.grpc)
 			dialect, err := server.ParseDialect(protocol.dialects[seed%2])
 			require.NoError(t, err)
-			dialect.TLS = false
+			dialect.TLS = protocol.hasTLS
 			synctest.Test(t, func(t *testing.T) {
 				r := &networkRun{t: t, random: rand.New(rand.NewPCG(seed, 3)), dialect: dialect, target: protocol.target, limit: time.Minute}
 				r.start()
@@ -88,8 +94,11 @@ func (r *networkRun) start() {
 	}
 }
 
-func (r *networkRun) httpAddr(id int) string {
-	return strings.TrimPrefix(r.nodes.HTTPURL(id), "http://")
+func (r *networkRun) httpAddr(id int) string { return withoutScheme(r.nodes.HTTPURL(id)) }
+
+func withoutScheme(url string) string {
+	_, addr, _ := strings.Cut(url, "://")
+	return addr
 }
 
 // connect returns a client with the default backoff, unlike those of eventstoretest, so that times are as for users.
@@ -142,14 +151,15 @@ func (r *networkRun) passAddresses(ids ...int) {
 	for i, id := range ids {
 		r.nodes.Kill(id)
 		r.link.records.Delete(r.httpAddr(id))
-		network.instead[fmt.Sprintf("127.0.0.1:11%d0", i)] = strings.TrimPrefix(r.nodes.Cluster.NodeURL(id), "tcp://")
+		network.instead[fmt.Sprintf("127.0.0.1:11%d0", i)] = withoutScheme(r.nodes.Cluster.NodeURL(id))
 		network.instead[fmt.Sprintf("127.0.0.1:21%d0", i)] = r.httpAddr(id)
 	}
 	// Until our nodes notice the loss, their own gossip recommends these addresses, and clients trust it.
 	time.Sleep(time.Second)
 	cfg := server.Config{Dialect: r.dialect, TCP: "127.0.0.1:1100", HTTP: "127.0.0.1:2100"}
 	r.other = eventstoretest.Cluster(r.t, 3, eventstoretest.OnNetwork(network), eventstoretest.WithServer(cfg))
-	require.Equal(r.t, r.nodes.NodeURL(ids[0]), r.other.NodeURL(0))
+	require.Equal(r.t, r.nodes.Cluster.NodeURL(ids[0]), r.other.Cluster.NodeURL(0))
+	require.Equal(r.t, r.nodes.HTTPURL(ids[0]), r.other.HTTPURL(0))
 	for _, id := range []int{1, 0, 1, 0} {
 		r.other.Elect(id)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -40,14 +39,17 @@ func withElections(t *testing.T, test func(t *testing.T, e elections)) {
 		name                 string
 		dialect              server.Dialect
 		overGRPC, hasSeveral bool
+		hasTLS               bool
 	}{
-		{"23.10,tcp", server.Dialect2310(), false, false},
-		{"26.1,grpc", server.Dialect261(), true, true},
+		{"23.10,tcp", server.Dialect2310(), false, false, false},
+		{"26.1,grpc", server.Dialect261(), true, true, false},
+		{"23.10,tcp,tls", server.Dialect2310(), false, false, true},
+		{"26.1,grpc,tls", server.Dialect261(), true, true, true},
 	} {
 		t.Run(s.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				t.Cleanup(func() { time.Sleep(time.Second) }) // until no farConn sleeps any more
-				s.dialect.TLS = false
+				s.dialect.TLS = s.hasTLS
 				nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: s.dialect}))
 				test(t, elections{ClusterServer: nodes, overGRPC: s.overGRPC, hasSeveral: s.hasSeveral})
 			})
@@ -59,8 +61,8 @@ func withElections(t *testing.T, test func(t *testing.T, e elections)) {
 func (e elections) eagerClient(t *testing.T, opts ...eventstore.Option) *eventstore.Client {
 	t.Helper()
 	url := e.URL()
-	if _, seeds, _ := strings.Cut(e.Cluster.URL(), "://"); e.overGRPC {
-		url = "kurrentdb://admin:changeit@" + seeds + "?tls=false"
+	if e.overGRPC {
+		url = e.GRPCURL()
 	}
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := e.Dial(ctx, network, addr)

@@ -2,17 +2,22 @@ package client_test
 
 import (
 	"context"
+	"crypto/tls"
 	"io"
 	"net"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
@@ -27,6 +32,9 @@ type secureLink struct {
 	replyTime    time.Duration // beyond dialTime, this is how busy the nodes are
 	hangsUntil   time.Time     // connections that are opened earlier are accepted, but never served
 	opened, hung atomic.Int64  // all connections, and those that still hang
+
+	handshakes    atomic.Int64 // connections that a node has accepted
+	handshakeTime atomic.Int64 // the time.Duration for which each waits for its turn
 }
 
 func overSecureLinks(t *testing.T, test func(t *testing.T, l *secureLink)) {
@@ -53,7 +61,30 @@ func (l *secureLink) dial(ctx context.Context, network, addr string) (net.Conn, 
 		return client, nil
 	}
 	_ = pause.For(ctx, l.dialTime) // the dial returns the error
-	return faultnet.Distance{Inner: l.nodes, RoundTrip: l.replyTime}.Dial(ctx, network, addr)
+	c, err := faultnet.Distance{Inner: l.nodes, RoundTrip: l.replyTime}.Dial(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	l.handshakes.Add(1)
+	queued, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(l.handshakeTime.Load()))
+	return queuedConn{Conn: c, turn: queued.Done(), leave: cancel}, nil
+}
+
+// queuedConn is a connection that a busy node has accepted, but reads only when its turn has come.
+type queuedConn struct {
+	net.Conn
+	turn  <-chan struct{}
+	leave func()
+}
+
+func (c queuedConn) Write(b []byte) (int, error) {
+	<-c.turn
+	return c.Conn.Write(b)
+}
+
+func (c queuedConn) Close() error {
+	defer c.leave()
+	return c.Conn.Close()
 }
 
 // client has the settings for a quick failover.
@@ -129,4 +160,49 @@ func TestOnlyBusyNodesDelayAFailover(t *testing.T) {
 			})
 		})
 	}
+}
+
+// gossip returns a resolver that knows the members.
+func (l *secureLink) gossip(t *testing.T) *cluster.Gossip {
+	t.Helper()
+	g, err := cluster.NewGossip(cluster.Config{
+		Seeds: []string{strings.TrimPrefix(l.nodes.HTTPURL(0), "https://")}, GRPC: strings.HasPrefix(l.nodes.URL(), "kurrentdb"),
+		Secure: true, TLS: &tls.Config{InsecureSkipVerify: true}, MaxTimeout: 7 * time.Second, Dial: l.dial,
+	})
+	require.NoError(t, err)
+	_, err = g.Members(t.Context())
+	require.NoError(t, err)
+	return g
+}
+
+func TestCallersShareOneSurveyOfAMajorityOfBusyNodes(t *testing.T) {
+	overSecureLinks(t, func(t *testing.T, l *secureLink) {
+		g := l.gossip(t)
+		l.handshakes.Store(0)
+		l.handshakeTime.Store(int64(3 * time.Second))
+		var callers sync.WaitGroup
+		for range 4 {
+			callers.Go(func() {
+				_, err := g.Leader(t.Context())
+				assert.NoError(t, err)
+			})
+			time.Sleep(500 * time.Millisecond)
+		}
+		callers.Wait()
+		for _, want := range []int{2, 4} { // Members uses the kept reply once
+			members, err := g.Members(t.Context())
+			require.NoError(t, err)
+			require.Len(t, members, 3)
+			require.EqualValues(t, want, l.handshakes.Load())
+		}
+	})
+}
+
+func TestASlowNodeDoesNotSwitchBatchesOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), eventstoretest.Dev(), eventstoretest.TLS())
+		l := &secureLink{nodes: nodes, replyTime: 700 * time.Millisecond}
+		whole, _ := l.gossip(t).WriteGuarantees()
+		require.True(t, whole)
+	})
 }

@@ -69,13 +69,16 @@ func (s *serving) after(t *testing.T, lost, from time.Time) time.Duration {
 	return s.times[i].Sub(from)
 }
 
+// playFunc is playNodes or playSecureNodes.
+type playFunc func(t *testing.T, names ...string) *nodes
+
 // measureOutage lets the cluster lose its leader n1 and elect n2 after some time. Meanwhile two clients make calls,
 // subscribe and consume. The gossip of the other nodes is outdated: it names the old leader, which may be reported as
 // alive, and one node learns of the new leader a second later.
-func measureOutage(t *testing.T, rng *rand.Rand, way leaderLoss, opts ...eventstore.Option) (o outage) {
+func measureOutage(t *testing.T, play playFunc, rng *rand.Rand, way leaderLoss, opts ...eventstore.Option) (o outage) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := playNodes(t, "n1", "n2", "n3")
+		p := play(t, "n1", "n2", "n3")
 		p.elect("n1")
 		p.write()
 		c, other := p.connect(opts...), p.connect(opts...)
@@ -196,20 +199,25 @@ func (s *serving) join(ctx context.Context, t *testing.T, c *eventstore.Client) 
 // of the backoff. The time begins when the new leader reports itself and the client can have noticed the loss. This
 // also holds for a client that makes no calls. A subscription can need a second pause.
 func TestTimeToServeAgain(t *testing.T) {
+	const defaultWait = 7500 * time.Millisecond // 5 s, and a half of it as jitter
+	short := []eventstore.Option{
+		eventstore.WithBackoff(func() backoff.BackOff { return backoff.NewConstantBackOff(500 * time.Millisecond) }),
+	}
 	for name, tt := range map[string]struct {
+		play    playFunc
 		opts    []eventstore.Option
 		longest time.Duration
 	}{
-		"by default": {longest: 7500 * time.Millisecond}, // 5 s, and a half of it as jitter
-		"with short waits": {longest: 500 * time.Millisecond, opts: []eventstore.Option{
-			eventstore.WithBackoff(func() backoff.BackOff { return backoff.NewConstantBackOff(500 * time.Millisecond) }),
-		}},
+		"by default":               {playNodes, nil, defaultWait},
+		"with short waits":         {playNodes, short, 500 * time.Millisecond},
+		"with TLS":                 {playSecureNodes, nil, defaultWait},
+		"with TLS and short waits": {playSecureNodes, short, 500*time.Millisecond + longestGossipPause},
 	} {
 		for _, way := range leaderLosses {
 			t.Run(name+", "+way.name, func(t *testing.T) {
 				var worst outage
 				for seed := range faultnet.Seeds(t, testenv.ByLane(1, 5)) {
-					o := measureOutage(t, rand.New(rand.NewPCG(seed, 1)), way, tt.opts...)
+					o := measureOutage(t, tt.play, rand.New(rand.NewPCG(seed, 1)), way, tt.opts...)
 					bound := time.Second + tt.longest
 					require.LessOrEqual(t, o.slowest, bound, "a call, seed %d", seed)
 					// A read first asks whether the leader takes appends. If that question times out during one of its own pauses, the

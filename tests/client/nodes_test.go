@@ -3,11 +3,14 @@ package client_test
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/localcert"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -28,6 +32,7 @@ import (
 type nodes struct {
 	network *memnet.Network
 	t       *testing.T
+	secure  *localcert.Identity // nil without TLS
 
 	mu     sync.Mutex
 	nodes  map[string]*playedNode
@@ -61,7 +66,23 @@ type playedNode struct {
 // playNodes starts the nodes. They are followers, and have no gossip yet.
 func playNodes(t *testing.T, names ...string) *nodes {
 	t.Helper()
-	p := &nodes{network: memnet.New(), t: t, nodes: make(map[string]*playedNode), dialed: make(map[string]int), stop: make(chan struct{})}
+	return playNodesWith(t, nil, names)
+}
+
+// playSecureNodes is playNodes with TLS on all ports.
+func playSecureNodes(t *testing.T, names ...string) *nodes {
+	t.Helper()
+	identity, err := localcert.New(t.TempDir())
+	require.NoError(t, err)
+	return playNodesWith(t, identity, names)
+}
+
+func playNodesWith(t *testing.T, secure *localcert.Identity, names []string) *nodes {
+	t.Helper()
+	p := &nodes{
+		network: memnet.New(), t: t, secure: secure,
+		nodes: make(map[string]*playedNode), dialed: make(map[string]int), stop: make(chan struct{}),
+	}
 	t.Cleanup(p.served.Wait)
 	for _, name := range names {
 		n := &playedNode{name: name, state: "Follower", conns: make(map[net.Conn]*playedConn)}
@@ -70,6 +91,10 @@ func playNodes(t *testing.T, names ...string) *nodes {
 		l, err := p.network.Listen("tcp", name+":2113")
 		require.NoError(t, err)
 		web := &http.Server{ReadHeaderTimeout: time.Hour, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { p.serveGossip(n, w) })}
+		if secure != nil {
+			l = tls.NewListener(l, secure.Server)
+			web.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // clients cancel handshakes
+		}
 		p.served.Go(func() { _ = web.Serve(l) })
 		t.Cleanup(func() { _ = web.Close() })
 	}
@@ -87,7 +112,11 @@ func (p *nodes) target() string {
 	for name := range p.nodes {
 		seeds = append(seeds, name+":2113")
 	}
-	return "gossip://admin:changeit@" + strings.Join(seeds, ",")
+	target := "gossip://admin:changeit@" + strings.Join(seeds, ",")
+	if p.secure != nil {
+		target += "?tls=true&tlsServerName=localhost&tlsCA=" + url.QueryEscape(p.secure.CAFile)
+	}
+	return target
 }
 
 // set changes several nodes at the same moment.
@@ -126,6 +155,9 @@ func (p *nodes) start(n *playedNode) {
 				return
 			}
 			line := &playedConn{nc: nc, subs: make(map[messages.ID]int64), members: make(map[messages.ID]struct{})}
+			if p.secure != nil {
+				line.nc = tls.Server(nc, p.secure.Server)
+			}
 			p.mu.Lock()
 			n.conns[nc] = line
 			p.mu.Unlock()
@@ -212,7 +244,11 @@ func (p *nodes) serveGossip(n *playedNode, w http.ResponseWriter) {
 		w.WriteHeader(http.StatusInternalServerError)
 		return
 	}
-	_, _ = io.WriteString(w, document(gossip))
+	text := document(gossip)
+	if p.secure != nil {
+		text = strings.ReplaceAll(text, "externalTcpPort", "externalSecureTcpPort")
+	}
+	_, _ = io.WriteString(w, text)
 }
 
 // document returns the gossip document for a string such as "Leader n1, Follower n2 dead".
@@ -287,6 +323,9 @@ func (p *nodes) newReply(n *playedNode, l *playedConn, f messages.Frame) message
 		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()})
 	case n.state == "Follower":
 		info := &pb.LeaderInfo{ExternalTcpAddress: &n.hint, ExternalTcpPort: proto.Int32(1113), HttpAddress: &n.hint, HttpPort: proto.Int32(2113)}
+		if p.secure != nil {
+			info.ExternalSecureTcpAddress, info.ExternalSecureTcpPort = &n.hint, proto.Int32(1113)
+		}
 		b, err := proto.Marshal(info)
 		if err != nil {
 			p.t.Error(err)
