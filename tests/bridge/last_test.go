@@ -3,10 +3,13 @@ package bridge_test
 import (
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 )
 
@@ -39,5 +42,39 @@ func TestOnlyReadsThatReturnTheLastNumberAskForIt(t *testing.T) {
 			require.ErrorIs(t, err, es.ErrStreamNotFound)
 			require.Equal(t, last, page.Last)
 		}
+	})
+}
+
+// The user may not read metadata, so the client asks with an append. Its refusal counts an event that reads still lack.
+func TestAnEventThatIsBeingCommittedDoesNotLookDeleted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var appends atomic.Int32
+		c := connect(t, startScripted(t, "23.10.8", script{
+			"Read": func(c scriptedCall) *rpc.Status {
+				switch {
+				case string(c.readOptions().GetStream().GetName().GetName()) == "$$a":
+					return accessDenied
+				case appends.Load() < 2: // the second append waits for the commit
+					c.send(notFound)
+				default:
+					c.send(event(0, ""), lastNumber(0))
+				}
+				return nil
+			},
+			"Append": func(c scriptedCall) *rpc.Status {
+				reply := &rpcpb.WriteReply{Result: &rpcpb.WriteReply_Written{Written: new(rpcpb.Written)}}
+				isFirst := appends.Add(1) == 1
+				if isFirst {
+					conflict := &rpcpb.WriteReply_Conflict{Current: &rpcpb.WriteReply_Conflict_CurrentNumber{CurrentNumber: 0}}
+					reply.Result = &rpcpb.WriteReply_Conflict_{Conflict: conflict}
+				}
+				c.send(reply)
+				return nil
+			},
+		}), scriptedTarget)
+		page, err := c.ReadPage(t.Context(), "a", es.Start, 10)
+		require.NoError(t, err)
+		require.Len(t, page.Events, 1)
 	})
 }
