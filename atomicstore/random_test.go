@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/atomicstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/slowleader"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
@@ -183,6 +184,11 @@ func (r *run) disturb(t *testing.T, rnd *rand.Rand) {
 func oneServer(t *testing.T) (*run, *eventstoretest.Server) {
 	t.Helper()
 	srv := eventstoretest.Run(t, eventstoretest.InMemory())
+	return breakingConnections(t, srv), srv
+}
+
+func breakingConnections(t *testing.T, srv *eventstoretest.Server) *run {
+	t.Helper()
 	direct, err := eventstore.Connect(t.Context(), srv.DirectURL(), eventstore.WithDialer(srv.Dial))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, direct.Close()) })
@@ -197,7 +203,7 @@ func oneServer(t *testing.T) (*run, *eventstoretest.Server) {
 		case 3:
 			once(srv, messages.ReadStreamEventsForwardCompleted, eventstoretest.Delay(10*time.Millisecond))
 		}
-	}}, srv
+	}}
 }
 
 // cluster returns a run with a cluster that loses its leader again and again.
@@ -248,6 +254,10 @@ func play(t *testing.T, seed uint64, begin func(t *testing.T) *run) (counts map[
 // of runs, and SEED selects one.
 func TestRandomRequests(t *testing.T) {
 	playAll(t, 10, func(t *testing.T) *run { t.Helper(); r, _ := oneServer(t); return r })
+}
+
+func TestRandomRequestsToASlowLeader(t *testing.T) {
+	playAll(t, 5, func(t *testing.T) *run { return breakingConnections(t, slowleader.Run(t)) })
 }
 
 // TestRandomRequestsToACluster is TestRandomRequests with a cluster that loses its leader.

@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/slowleader"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -106,11 +107,19 @@ func (w *writer) check(t *testing.T, stored []int64, counts map[string]int) {
 
 // Several writers change one stream while their connections break at random frames. No event is lost or stored twice, and
 // each writer sees the right state. The environment variable SEEDS is the number of runs, and SEED selects one.
-func TestWritersWithLostConnections(t *testing.T) {
+func TestWritersWithLostConnections(t *testing.T) { playWriters(t, eventstoretest.Run) }
+
+func TestWritersOnASlowLeader(t *testing.T) { playWriters(t, slowleader.Run) }
+
+// runFunc starts a server.
+type runFunc func(testing.TB, ...eventstoretest.Option) *eventstoretest.Server
+
+func playWriters(t *testing.T, run runFunc) {
+	t.Helper()
 	counts := make(map[string]int)
 	for seed := range faultnet.Seeds(t, testenv.ByLane(3, 10)) {
 		synctest.Test(t, func(t *testing.T) {
-			srv := eventstoretest.Run(t, eventstoretest.InMemory())
+			srv := run(t, eventstoretest.InMemory())
 			var mu sync.Mutex
 			faults := rand.New(rand.NewPCG(seed, 0))
 			srv.Intercept(func(*eventstoretest.Frame) eventstoretest.Fault {

@@ -19,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/bank"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/slowleader"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -32,6 +33,18 @@ func TestTheBankInMemory(t *testing.T) {
 			counts, err := bank.Run(t.Context(), bank.Config{Seed: seed, Processes: []eventsrc.Storage{storage, storage}, Calls: 30, Slow: 1200 * time.Millisecond})
 			require.NoError(t, err, "SEED=%d", seed)
 			require.Greater(t, counts["stored"], 60, counts)
+		})
+	}
+}
+
+func TestTheBankOnASlowLeader(t *testing.T) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 10)) {
+		synctest.Test(t, func(t *testing.T) {
+			srv := slowleader.Run(t, eventstoretest.Dev())
+			processes := []eventsrc.Storage{eventsrc.On(srv.Client(t)), eventsrc.On(srv.Client(t))}
+			counts, err := bank.Run(t.Context(), bank.Config{Seed: seed, Processes: processes, Calls: 12, Slow: 300 * time.Millisecond})
+			require.NoError(t, err, "SEED=%d", seed)
+			require.Greater(t, counts["stored"], 20, counts)
 		})
 	}
 }
