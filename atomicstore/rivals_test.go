@@ -75,7 +75,7 @@ func TestARivalsCommitCostsAboutItsOwnTime(t *testing.T) {
 func TestRequestsWithAnIDGetPastAnImport(t *testing.T) {
 	onSlowLeader(t, func(t *testing.T, srv *eventstoretest.Server) {
 		importer, s := open(t, srv), open(t, srv)
-		ctx, stop := context.WithTimeout(t.Context(), 30*time.Second)
+		ctx, stop := context.WithTimeout(t.Context(), 10*time.Second) // they need about 2 s, and over 30 s with two reads each
 		var importing sync.WaitGroup
 		defer importing.Wait()
 		defer stop()
@@ -84,7 +84,7 @@ func TestRequestsWithAnIDGetPastAnImport(t *testing.T) {
 				_, _ = importer.StoreIfValid(ctx, "1", BidPlaced{1}, accept)
 			}
 		})
-		for i := range 10 {
+		for i := range 30 {
 			time.Sleep(20 * time.Millisecond)
 			_, err := s.StoreIfValid(ctx, "1", BidPlaced{2}, accept, atomicstore.RequestID(strconv.Itoa(i)))
 			require.NoError(t, err)
