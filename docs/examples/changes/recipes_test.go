@@ -1,0 +1,260 @@
+package changes_test
+
+import (
+	"context"
+	"encoding/json"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// firstPaid is Paid in the first release.
+type firstPaid struct{ Cents int64 }
+
+type Paid struct {
+	Cents int64
+	Tip   int64 // new, and 0 in old events
+}
+
+type Refunded struct{ Cents int64 }
+
+type paidInDollars struct{ Dollars float64 }
+
+// Corrected has both amounts, so that no reader has to look up the wrong event.
+type Corrected struct {
+	Event   int64 // the number of the wrong event
+	Was, Is int64
+}
+
+func (p firstPaid) change() (was, is int64)     { return 0, p.Cents }
+func (p Paid) change() (was, is int64)          { return 0, p.Cents + p.Tip }
+func (r Refunded) change() (was, is int64)      { return r.Cents, 0 }
+func (p paidInDollars) change() (was, is int64) { return 0, int64(math.Round(p.Dollars * 100)) }
+func (c Corrected) change() (was, is int64)     { return c.Was, c.Is }
+
+var (
+	registry = typed.NewRegistry[payment]
+	first    = release{events: registry(typed.JSON[firstPaid]("paid")), pays: firstPaid{100}}
+)
+
+// readersFirst deploys both releases of a change, rolls the second back, and deploys it again.
+func (s *shop) readersFirst(reads, writes release) {
+	s.t.Helper()
+	before := s.release
+	for _, r := range []release{reads, before, reads, writes, reads, writes} {
+		s.deploy(r)
+		s.requireAgreement()
+	}
+	s.requireAgreementForGood()
+}
+
+func TestAddAField(t *testing.T) {
+	events := registry(typed.JSON[Paid]("paid"))
+	inShop(t, first, func(_ *testing.T, s *shop) {
+		s.readersFirst(release{events: events, pays: Paid{Cents: 200}}, release{events: events, pays: Paid{Cents: 200, Tip: 30}})
+	})
+}
+
+func TestAnOldReleaseIgnoresANewFieldWithoutAnError(t *testing.T) {
+	inShop(t, first, func(t *testing.T, s *shop) {
+		s.deploy(release{events: registry(typed.JSON[Paid]("paid")), pays: Paid{Cents: 200, Tip: 30}})
+		require.Equal(t, []int64{10, 20, 10, 20, 10, 23}, s.results().fees)
+	})
+}
+
+func TestAddAType(t *testing.T) {
+	events := registry(typed.JSON[firstPaid]("paid"), typed.JSON[Refunded]("refunded"))
+	inShop(t, first, func(_ *testing.T, s *shop) {
+		s.readersFirst(release{events: events, pays: firstPaid{200}}, release{events: events, pays: Refunded{30}})
+		s.requireUnreadableFor(first)
+	})
+}
+
+func TestRenameAnEvent(t *testing.T) {
+	reads := registry(
+		typed.JSON("paid", typed.FormerName[Paid]("payment-received")),
+	)
+	writes := registry(
+		typed.JSON("payment-received", typed.FormerName[Paid]("paid")),
+	)
+	inShop(t, first, func(_ *testing.T, s *shop) {
+		s.readersFirst(release{events: reads, pays: Paid{Cents: 200}}, release{events: writes, pays: Paid{Cents: 300}})
+		s.requireUnreadableFor(first)
+	})
+}
+
+var (
+	inDollars = release{events: registry(typed.JSON[paidInDollars]("paid")), pays: paidInDollars{2.5}}
+	inCents   = release{pays: Paid{Cents: 300}, events: registry(
+		typed.JSON("paid.v2", typed.Formerly("paid", func(old paidInDollars) (Paid, error) {
+			return Paid{Cents: int64(math.Round(old.Dollars * 100))}, nil
+		})),
+	)}
+)
+
+func TestChangeTheFormatOfAnEvent(t *testing.T) {
+	reads := registry(
+		typed.JSON("paid", typed.Formerly("paid.v2", func(next Paid) (paidInDollars, error) {
+			return paidInDollars{Dollars: float64(next.Cents) / 100}, nil
+		})),
+	)
+	inShop(t, inDollars, func(_ *testing.T, s *shop) {
+		s.readersFirst(release{events: reads, pays: paidInDollars{1.1}}, inCents)
+		s.requireUnreadableFor(inDollars)
+	})
+}
+
+func TestChangeAState(t *testing.T) {
+	counting := first
+	counting.counts = true
+	inShop(t, first, func(t *testing.T, s *shop) {
+		s.deploy(counting)
+		require.Less(t, s.results().order.Payments, s.want.Payments, "without a new Version")
+	})
+	counting.version++
+	inShop(t, first, func(_ *testing.T, s *shop) {
+		for _, r := range []release{counting, first, counting} {
+			s.deploy(r)
+			s.requireAgreement()
+		}
+		s.requireAgreementForGood()
+	})
+}
+
+func TestChangeAnUpcaster(t *testing.T) {
+	dropsCents := inCents
+	dropsCents.events = registry(typed.JSON("paid.v2", typed.Formerly("paid", func(old paidInDollars) (Paid, error) {
+		return Paid{Cents: int64(old.Dollars) * 100}, nil
+	})))
+	fixed := inCents
+	fixed.version, fixed.model = 1, "paid-v2"
+	inShop(t, dropsCents, func(t *testing.T, s *shop) {
+		s.store("paid", `{"Dollars":2.5}`)
+		s.expect(250)
+		s.wantFees[1] = 20 // a stored reaction never changes
+		s.pay(s.replica)
+		s.catchUp(s.replica)
+		s.deploy(inCents)
+		require.Equal(t, s.want.Cents-50, s.results().order.Cents, "without a new Version")
+
+		s.deploy(fixed, dropsCents)
+		require.Equal(t, s.want.Cents-50, s.results().order.Cents, "after a rollback")
+		s.deploy(fixed)
+		s.requireAgreementForGood()
+		for range 2 {
+			require.NoError(t, correctFee(t.Context(), s.fees))
+		}
+		s.wantFees = append(s.wantFees, 250/10-20)
+		s.requireAgreementForGood()
+	})
+}
+
+func correctFee(ctx context.Context, fees *eventsrc.Stream[Credited]) error {
+	_, err := fees.Save(ctx, "house", fees.Insert(Credited{Cents: 25 - 20}).With(eventsrc.Once("correct/order-7/1")))
+	return err
+}
+
+func newInvoicing(client *eventstore.Client, events *typed.Registry[payment]) (*listener.Listener, error) {
+	issueInvoice := creditTo(eventsrc.NewStream(eventsrc.On(client), "invoice", reactions))
+	invoicing, err := listener.New(client, listener.Config{
+		Name:   "invoicing",
+		Stream: eventstore.AllStreams,
+		Where:  eventstore.Category("order"),
+		From:   eventstore.End, // leave the past alone
+		Store:  listener.StreamStore(client, "checkpoint-"),
+	}, typed.Handler(events, issueInvoice))
+	return invoicing, err
+}
+
+func TestAddAStepToASaga(t *testing.T) {
+	invoicing := release{events: first.events, pays: firstPaid{200}, hasInvoices: true}
+	inShop(t, first, func(t *testing.T, s *shop) {
+		last, err := s.client.LastEvent(t.Context(), eventstore.AllStreams, eventstore.Category("order"))
+		require.NoError(t, err)
+		s.deploy(invoicing, first)
+		require.Less(t, len(s.credits("invoice-house")), len(s.wantFees[1:]), "during the rollback")
+		s.deploy(invoicing)
+		s.requireAgreementForGood()
+		require.Equal(t, s.wantFees[1:], s.credits("invoice-house"))
+
+		s.replay("invoicing", last.Checkpoint())
+		require.Positive(t, s.listeners[2].Status().Handled)
+		require.Equal(t, s.wantFees[1:], s.credits("invoice-house"))
+	})
+}
+
+func (p *Paid) UnmarshalJSON(data []byte) error {
+	if string(data) == `{"Cents":"2.50"}` { // event 1 of order-7
+		data = []byte(`{"Cents":250}`)
+	}
+	type plain Paid // without this method
+	return json.Unmarshal(data, (*plain)(p))
+}
+
+func TestFixAnEventThatCannotBeDecoded(t *testing.T) {
+	for name, tt := range map[string]struct {
+		eventType, data string
+		fixed           release
+	}{
+		"a wrong shape": {"paid", `{"Cents":"2.50"}`, release{events: registry(typed.JSON[Paid]("paid")), pays: Paid{Cents: 200}}},
+		"a wrong name": {
+			"payed", `{"Cents":250}`, release{events: registry(typed.JSON("paid", typed.FormerName[firstPaid]("payed"))), pays: first.pays},
+		},
+		"no JSON": {"paid", "\xff\x00", release{events: first.events, pays: first.pays, mends: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inShop(t, first, func(t *testing.T, s *shop) {
+				s.store(tt.eventType, tt.data)
+				s.expect(250)
+				s.store("paid", `{"Cents":400}`)
+				s.expect(400)
+				time.Sleep(time.Minute)
+				for _, l := range s.listeners {
+					require.Equal(t, "1@order-7", l.Status().Stuck)
+				}
+
+				s.replaceWith(s.start(tt.fixed)) // which gets ready beside the old one
+				s.requireAgreementForGood()
+				for order, err := range s.orders.Follow(t.Context(), "7", eventstore.At(1)) {
+					require.NoError(t, err)
+					require.EqualValues(t, 350, order.Value.Cents)
+					break
+				}
+				s.requireUnreadableFor(first)
+
+				s.store("paid", `{"Cents":"9.99"}`)
+				_, err := s.orders.Get(t.Context(), "7")
+				require.ErrorAs(t, err, new(*typed.DecodeError), "another bad event is not lost")
+			})
+		})
+	}
+}
+
+func correctPayment(ctx context.Context, orders *eventsrc.View[payment, Order]) error {
+	_, err := orders.Update(ctx, "7", func(Order) ([]payment, error) {
+		return []payment{Corrected{Event: 1, Was: 2505, Is: 250}}, nil
+	}, eventsrc.Once("correct/order-7/1"))
+	return err
+}
+
+func TestCorrectAWrongEvent(t *testing.T) {
+	correcting := release{events: registry(typed.JSON[firstPaid]("paid"), typed.JSON[Corrected]("payment-corrected")), pays: first.pays}
+	inShop(t, first, func(t *testing.T, s *shop) {
+		s.store("paid", `{"Cents":2505}`)
+		s.expect(2505)
+		s.deploy(correcting, first, correcting)
+		for range 2 {
+			require.NoError(t, correctPayment(t.Context(), s.orders))
+		}
+		s.expect(250 - 2505)
+		s.requireAgreementForGood()
+		s.requireUnreadableFor(first)
+	})
+}
