@@ -131,6 +131,25 @@ func TestTheStoreProblemOfAPatchEndsWithIt(t *testing.T) {
 	}
 }
 
+func TestTheLeaseProblemOfAPatchEndsWithIt(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 1)
+		l := newRunning(t, c, listener.Config{Stream: "s", Partitions: 2, Store: listener.StreamStore(c, "checkpoint-")}, succeed)
+		time.Sleep(time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		_, err := l.RunPatch(ctx, listener.PatchConfig{}, func(ctx context.Context, _ eventstore.ResolvedEvent) error {
+			srv.Refuse()
+			srv.Cut()
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		srv.Accept()
+		require.Error(t, err)
+		requireHealthyAfter(t, 3*time.Minute, l)
+	})
+}
+
 func TestAStandbySurvivesAFailedSubscriptionAtItsTakeover(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
 		cfg := listener.Config{Stream: "s", Store: listener.StreamStore(c, "checkpoint-")}

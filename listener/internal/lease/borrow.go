@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
 )
 
 // ErrTaken is the error of Borrow if another instance keeps the lease.
@@ -116,6 +117,7 @@ func (h *Holder) acquireOwn(ctx, waiting context.Context) (leased context.Contex
 	leased, stopRenewing := h.startRenewing(context.WithoutCancel(ctx), lease, requested)
 	return leased, func() {
 		stopRenewing()
+		h.problems.Forget(problems.RenewFails) // there may be no later renewal that would end it
 		release(ctx, lease)
 	}, nil
 }
