@@ -51,7 +51,8 @@ var actions = []action{
 	{name: "stopFanout", allowed: withAny("Fanout"), do: suffering(noFanout, (*process).stopFanout)},
 	{name: "blockFanout", allowed: withAny("Fanout"), do: func(ctx context.Context, p *process, _ int) error {
 		if p.cfg.Fanout != nil {
-			defer p.cfg.Fanout.Attach(listener.AttachOptions{Buffer: 1}).Close()
+			consumer := p.cfg.Fanout.Attach(listener.AttachOptions{Buffer: 1})
+			defer func() { _ = consumer.Close() }()
 		}
 		<-ctx.Done()
 		return nil
@@ -171,7 +172,7 @@ func suffering(t trouble, then ...func(*process)) actionFunc {
 func anywhere(do actionFunc) actionFunc {
 	return func(ctx context.Context, p *process, n int) error {
 		if n%5 == 0 {
-			p = p.newProcess("job", n)
+			p = p.newProcess("job", n) //nolint:contextcheck // a process has its own context
 			defer p.kill()
 		}
 		return do(ctx, p, n)

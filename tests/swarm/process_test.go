@@ -153,7 +153,7 @@ func (w *world) supervise(ctx context.Context, pod int, all *sync.WaitGroup) {
 		if ended != nil {
 			return
 		}
-		w.pods[pod].Store(w.newProcess(p.pod, life))
+		w.pods[pod].Store(w.newProcess(p.pod, life)) //nolint:contextcheck // a process has its own context
 	}
 }
 
@@ -217,7 +217,7 @@ func (p *process) thaw() {
 func (p *process) pass(ctx context.Context, at place) error {
 	for _, o := range p.faults[at] {
 		if p.storm.Err() != nil {
-			break
+			return nil //nolint:nilerr // the faults have ended
 		}
 		err := o.fault(ctx, p)
 		if err != nil {

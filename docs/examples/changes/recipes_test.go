@@ -205,7 +205,7 @@ func TestFixAnEventThatCannotBeDecoded(t *testing.T) {
 	}{
 		"a wrong shape": {"paid", `{"Cents":"2.50"}`, release{events: registry(typed.JSON[Paid]("paid")), pays: Paid{Cents: 200}}},
 		"a wrong name": {
-			"payed", `{"Cents":250}`, release{events: registry(typed.JSON("paid", typed.FormerName[firstPaid]("payed"))), pays: first.pays},
+			"paiid", `{"Cents":250}`, release{events: registry(typed.JSON("paid", typed.FormerName[firstPaid]("paiid"))), pays: first.pays},
 		},
 		"no JSON": {"paid", "\xff\x00", release{events: first.events, pays: first.pays, mends: true}},
 	} {

@@ -79,12 +79,18 @@ func (l *leader) intercept(f *eventstoretest.Frame) eventstoretest.Fault {
 	return eventstoretest.Pass
 }
 
+// check reports an error without ending the goroutine, which belongs to the proxy.
+func (l *leader) check(err error) {
+	l.tb.Helper()
+	assert.NoError(l.tb, err)
+}
+
 // travel varies the latency, or the same rival would win each race.
 func travel() { time.Sleep(time.Duration(float64(latency) * (0.5 + rand.ExpFloat64()/2))) }
 
 func (l *leader) append(f *eventstoretest.Frame) eventstoretest.Fault {
 	var m messages.Append
-	assert.NoError(l.tb, m.Decode(f.Body, nil))
+	l.check(m.Decode(f.Body, nil))
 	for {
 		w, isEarlier := l.begin(&m)
 		switch {
@@ -94,7 +100,7 @@ func (l *leader) append(f *eventstoretest.Frame) eventstoretest.Fault {
 		case w.conflictsWith(&m):
 			refusal := messages.AppendCompleted{Result: messages.WrongExpectedVersion, First: -1, Last: -1, HasCurrent: true, CurrentVersion: w.last}
 			body, err := refusal.AppendTo(nil)
-			assert.NoError(l.tb, err)
+			l.check(err)
 			return eventstoretest.Answer(messages.WriteEventsCompleted, body)
 		case m.Expected >= 0 && m.Expected < w.before: // the server knows whether it is outdated or a repeat
 			return eventstoretest.Pass
@@ -128,7 +134,7 @@ func (l *leader) begin(m *messages.Append) (w write, isEarlier bool) {
 	w.readableAt = w.storedAt.Add(time.Nanosecond) // the server itself needs no virtual time
 	if isMissing && page.Last >= 0 {
 		reply, err := l.direct.Call(ctx, &messages.EventRead{Stream: "$$" + m.Stream, Number: -1})
-		assert.NoError(l.tb, err)
+		l.check(err)
 		w.oldMetadata, w.readableAt = reply.Body, w.storedAt.Add(Recreation)
 	}
 	l.writes[m.Stream] = w
