@@ -7,8 +7,10 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The files core_*.go do the work of Store and FoldedStore, without type parameters. The generic types reach them only through
-// anyScopes. See docs/maintainers/aggregates.md, "Fronts and cores".
+// The files core_*.go do the work of Store and FoldedStore, without type parameters. anyScopes has one implementation,
+// and exists to save compile time: Go compiles a generic type again in each package that can reach it through fields,
+// and the fields of the core have many. An interface hides them from the program.
+// See docs/maintainers/aggregates.md, "Fronts and cores".
 
 // anyScopes is a *scopes.
 type anyScopes interface {
