@@ -45,5 +45,6 @@
 // # Exit status
 //
 // The exit status is 2 for an invalid command line, and 1 if chief cannot start or fails. The reason is printed to
-// standard error. The log goes there too, and never contains commands, events, states or passwords.
+// standard error. The log goes there too. It contains no commands, events, states or passwords, but the error of a
+// handler or a decoder can quote one of their values.
 package main
