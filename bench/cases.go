@@ -74,7 +74,7 @@ var cases = []benchCase{
 
 func caseNames() string {
 	var names []string
-	for _, c := range slices.Concat(cases, grpcCases, catchUpCases) {
+	for _, c := range slices.Concat(cases, grpcCases, busyCases, catchUpCases) {
 		names = append(names, c.name)
 	}
 	return strings.Join(names, ", ")

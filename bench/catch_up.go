@@ -60,6 +60,7 @@ func (l *libraryLoad) catchUp() error {
 	cfg := subscription.Config{Stream: l.Stream}
 	if l.All {
 		cfg.Stream = eventstore.AllStreams
+		cfg.From = eventstore.AfterPosition(eventstore.Position{Commit: l.After, Prepare: l.After})
 	}
 	if l.Filtered {
 		cfg.Where = eventstore.StreamPrefix(l.Stream)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,7 +36,7 @@ type entry struct {
 type results struct {
 	cases  []benchCase
 	bench  map[string]map[string]*entry // by case and contender
-	server string
+	server *target
 	loads  [2]string // load averages before and after
 }
 
@@ -114,7 +115,7 @@ func verify(c *benchCase, name, peerProgram string) error {
 	case !t.Read:
 		t.Count = int64(3*t.InFlight + 1)
 	}
-	_, err := runOnce(embeddedServer, t, peerProgram, func(ctx context.Context, b *backend, r *contend.Result) error {
+	_, err := runOnce(&target{kind: embeddedServer}, t, peerProgram, func(ctx context.Context, b *backend, r *contend.Result) error {
 		if t.Read {
 			if want := t.Count * int64(t.Events); r.Ops != want {
 				return fmt.Errorf("the contender reports %d events, want %d", r.Ops, want)
@@ -127,25 +128,31 @@ func verify(c *benchCase, name, peerProgram string) error {
 		if t.Group != "" {
 			return nil // backend.check does this after every run
 		}
+		t.Stream = b.stream
 		return checkStored(ctx, b, &t)
 	})
 	return err
 }
 
-// checkStored returns an error unless the stream has one event for each append, each with its own ID.
+// checkStored returns an error unless the streams have one event for each append, each with its own ID.
 func checkStored(ctx context.Context, b *backend, t *contend.Task) error {
 	ids := make(map[uuid.UUID]struct{})
 	n := int64(0)
 	_, want := contend.Payload(t.Size)
-	for e, err := range b.client.ReadStream(ctx, b.stream, eventstore.Start) {
-		if err != nil {
-			return err
+	for _, stream := range slices.Compact(t.Streams()) {
+		for e, err := range b.client.ReadStream(ctx, stream, eventstore.Start) {
+			if errors.Is(err, eventstore.ErrStreamNotFound) { // the other callers have made all appends
+				break
+			}
+			if err != nil {
+				return err
+			}
+			if !bytes.Equal(e.Event.Data, want) || e.Event.Type != contend.EventType || !e.Event.JSON {
+				return fmt.Errorf("event %d of the stream is %+v", e.Event.Number, e.Event)
+			}
+			ids[e.Event.ID] = struct{}{}
+			n++
 		}
-		if e.Event.Number != n || !bytes.Equal(e.Event.Data, want) || e.Event.Type != contend.EventType || !e.Event.JSON {
-			return fmt.Errorf("event %d of the stream is %+v", n, e.Event)
-		}
-		ids[e.Event.ID] = struct{}{}
-		n++
 	}
 	if n != t.Count || int64(len(ids)) != n {
 		return fmt.Errorf("%d events with %d ids are stored after %d appends", n, len(ids), t.Count)
@@ -155,20 +162,17 @@ func checkStored(ctx context.Context, b *backend, t *contend.Task) error {
 
 // runOnce runs a contender once against a new server. If inspect is not nil, it is called after the run, before the
 // server ends.
-func runOnce(server string, t contend.Task, peerProgram string, inspect func(context.Context, *backend, *contend.Result) error) (r contend.Result, err error) {
+func runOnce(on *target, t contend.Task, peerProgram string, inspect func(context.Context, *backend, *contend.Result) error) (r contend.Result, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout)
 	defer cancel()
-	if t.Group != "" && t.Count == 0 && server != cannedServer {
+	if t.Group != "" && t.Count == 0 && on.kindFor(&t) != cannedServer {
 		t.Events, t.Most = storedEvents, storedEvents
 	}
-	if t.GRPC {
-		server = embeddedServer
-	}
-	b, err := start(ctx, server, &t)
+	b, err := start(ctx, on, &t)
 	if err != nil {
 		return r, fmt.Errorf("start the server: %w", err)
 	}
-	t.Addr, t.User, t.Password, t.Stream = b.addr, b.user, b.password, b.stream
+	t.Addr, t.User, t.Password, t.Stream, t.After = b.addrFor(&t), b.user, b.password, b.stream, b.after
 	if r, err = runContender(ctx, &t, peerProgram); err == nil && inspect != nil {
 		err = inspect(ctx, b, &r)
 	}

@@ -85,7 +85,7 @@ func givingUpCost(ctx context.Context, callers int) (cost float64, err error) {
 
 // appendCost returns the CPU time of the client for an append. All callers append to one stream and wait for each reply.
 func appendCost(ctx context.Context, callers, appends int) (cost float64, err error) {
-	b, err := start(ctx, embeddedServer, new(contend.Task))
+	b, err := start(ctx, &target{kind: embeddedServer}, new(contend.Task))
 	if err != nil {
 		return 0, err
 	}
@@ -218,7 +218,7 @@ func deliveryCost(ctx context.Context, subscriptions, deliveries int) (cost floa
 
 // idleMemory returns the heap of the client for each subscription after a burst of events, in kilobytes.
 func idleMemory(ctx context.Context, subscriptions, events int) (kilobytes float64, err error) {
-	b, err := start(ctx, embeddedServer, new(contend.Task))
+	b, err := start(ctx, &target{kind: embeddedServer}, new(contend.Task))
 	if err != nil {
 		return 0, err
 	}
@@ -256,7 +256,7 @@ func catchUpTime(ctx context.Context, store string, events int) (took float64, e
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	b, err := start(ctx, embeddedServer, &contend.Task{Read: true, Events: events, Size: growthEventSize})
+	b, err := start(ctx, &target{kind: embeddedServer}, &contend.Task{Read: true, Events: events, Size: growthEventSize})
 	if err != nil {
 		return 0, err
 	}

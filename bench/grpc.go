@@ -15,13 +15,23 @@ import (
 // grpcCase is the name for all of grpcCases.
 const grpcCase = "grpc"
 
-// grpcCases compare the library with the official client. Both speak gRPC to the embedded server.
+// grpcCases compare the library with the official client.
 var grpcCases = []benchCase{
 	{"grpc/long", contend.Task{GRPC: true, Read: true, Owned: true, Size: 256, Events: streamEvents}},
 	{"grpc/short", contend.Task{GRPC: true, Read: true, Owned: true, Size: 256, Events: 10}},
 	{"grpc/append1", contend.Task{GRPC: true, InFlight: 1, Size: 256}},
 	{"grpc/append64", contend.Task{GRPC: true, InFlight: 64, Size: 256}},
 }
+
+// busyCases are the further appends of headlineCases.
+var busyCases = []benchCase{
+	{"grpc/append128apart", contend.Task{GRPC: true, InFlight: 128, Apart: true, Size: 256}},
+	{"grpc/append1024", contend.Task{GRPC: true, InFlight: 1024, Size: 256}},
+}
+
+// headlineCases give the figures that the manual states for a real server. They are the default for one over gRPC.
+const headlineCases = "grpc/append1,grpc/append128apart,grpc/append1024," +
+	"catchup/stream/0ms,catchup/all/0ms,catchup/filter/0ms"
 
 // openLine returns an address that leads to addr with a delay. It serves until ctx ends.
 func openLine(ctx context.Context, addr string, roundTrip time.Duration) (string, error) {

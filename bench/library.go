@@ -45,10 +45,10 @@ func newLibrary(t *contend.Task) (contend.Load, error) {
 	return l, nil
 }
 
-// connectLibrary sends no login over gRPC, because the official client sends none without TLS.
+// connectLibrary takes the login over gRPC from addr, which both clients get as their connection string.
 func connectLibrary(ctx context.Context, grpc bool, addr, user, password string, opts ...eventstore.Option) (*eventstore.Client, error) {
 	if grpc {
-		return eventstore.Connect(ctx, contend.GRPCTarget(addr), opts...)
+		return eventstore.Connect(ctx, addr, opts...)
 	}
 	return eventstore.Connect(ctx, "tcp://"+addr, append(opts, eventstore.WithCredentials(user, password))...)
 }
@@ -75,8 +75,8 @@ func (l *libraryLoad) Run(turn *contend.Turn) (ops int64, err error) {
 	case l.Async:
 		return l.appendAsync(turn)
 	}
-	return turn.Callers(l.InFlight, func() error {
-		_, err := l.client.AppendOne(l.ctx, l.Stream, eventstore.Any, l.event())
+	return turn.Callers(l.Streams(), func(stream string) error {
+		_, err := l.client.AppendOne(l.ctx, stream, eventstore.Any, l.event())
 		return err
 	})
 }

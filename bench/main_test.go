@@ -75,7 +75,7 @@ func TestWhatTheServerHasNotSeen(t *testing.T) {
 				continue // the contender checks every event there
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			b, err := start(ctx, server, &c.task)
+			b, err := start(ctx, &target{kind: server}, &c.task)
 			require.NoError(t, err)
 			task := c.task
 			task.Contender, task.Count = library, 2
@@ -95,7 +95,7 @@ func TestAContenderThatFails(t *testing.T) {
 		return []contend.Result{{Ops: ops, Elapsed: time.Second, Cost: contend.Cost{CPU: time.Second, Allocs: 5}, P50: time.Microsecond}}
 	}
 	r := &results{
-		cases: cases[:1], server: cannedServer, loads: [2]string{"1 2 3", "4 5 6"},
+		cases: cases[:1], server: new(target), loads: [2]string{"1 2 3", "4 5 6"},
 		bench: map[string]map[string]*entry{"append1": {
 			library: {rounds: took(100)}, peer: {err: errors.New("dropped")},
 		}},
@@ -159,7 +159,15 @@ func TestArguments(t *testing.T) {
 		"-case nothing": `unknown case "nothing"`,
 		"-rounds 0":     "must be more than 0, got 0",
 		"append1":       `unexpected argument "append1"`,
-		"-server ftp://x -case append1 -rounds 1": "-server must be canned, embedded or tcp://",
+		"-time 1m":      "-time can be at most 30s",
+
+		"-server ftp://x":                               "-server must be canned, embedded or a connection string",
+		"-server tcp://127.0.0.1:1?timeout=1s":          "without TLS or settings",
+		"-server canned -case grpc":                     "grpc/long uses gRPC",
+		"-server tcp://127.0.0.1:1 -case grpc":          "grpc/long uses gRPC",
+		"-server kurrentdb://127.0.0.1:1 -case append1": "append1 uses TCP",
+		"-server kurrentdb://127.0.0.1:1 -case catchup": "catchup/stream/2ms adds latency",
+		"-case growth":                                  "-strict does not apply to growth",
 	} {
 		var out, progress strings.Builder
 		err := run(append(strings.Fields(args), "-strict"), &out, &progress)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -93,10 +94,7 @@ func (r *results) json(out io.Writer) error {
 }
 
 func (r *results) serverOf(c *benchCase) string {
-	if c.task.GRPC {
-		return embeddedServer
-	}
-	return r.server
+	return cmp.Or(r.server.name, r.server.kindFor(&c.task))
 }
 
 func (r *results) table(out io.Writer) error {

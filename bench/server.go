@@ -2,15 +2,14 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"net/url"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,11 +21,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The servers that this program can start.
-const (
-	cannedServer   = "canned"
-	embeddedServer = "embedded"
-)
+const defaultUser, defaultPassword = "admin", "changeit"
 
 // serverTask describes the server that a process runs.
 type serverTask struct {
@@ -85,6 +80,7 @@ func serve() (err error) {
 type backend struct {
 	addr, user, password string
 	stream               string // that the contender writes or reads
+	after                int64  // see contend.Task
 	group                string // the group of stream, if there is one
 
 	child   *exec.Cmd
@@ -94,51 +90,55 @@ type backend struct {
 }
 
 // start starts a server, or connects to a real one, for a run of a task.
-func start(ctx context.Context, kind string, t *contend.Task) (b *backend, err error) {
-	b = &backend{user: "admin", password: "changeit", stream: "bench-" + rand.Text()}
-	if kind != cannedServer && kind != embeddedServer {
-		if err := b.parse(kind); err != nil {
+func start(ctx context.Context, on *target, t *contend.Task) (*backend, error) {
+	b := &backend{addr: on.addr, user: on.user, password: on.password, stream: newStream()}
+	kind := on.kindFor(t)
+	if kind != realServer {
+		err := b.launch(ctx, serverTask{Kind: kind, Events: t.Events, Size: t.Size, GRPC: t.GRPC})
+		if err != nil {
 			return nil, err
 		}
-	} else if err := b.launch(ctx, serverTask{Kind: kind, Events: t.Events, Size: t.Size, GRPC: t.GRPC}); err != nil {
-		return nil, err
+		b.user, b.password = defaultUser, defaultPassword
 	}
 	if kind == cannedServer {
 		return b, nil
 	}
-	b.client, err = connectLibrary(ctx, t.GRPC, b.addr, b.user, b.password)
-	if err == nil && (t.Read || t.Group != "") {
-		err = b.seed(ctx, t)
-	}
-	if err == nil && t.Group != "" {
-		err = b.createGroup(ctx, t)
-	}
-	if err == nil && t.RoundTrip > 0 {
-		b.addr, err = openLine(ctx, b.addr, t.RoundTrip)
-	}
+	err := b.prepare(ctx, on, t)
 	if err != nil {
 		return nil, errors.Join(err, b.close(ctx))
 	}
 	return b, nil
 }
 
-func (b *backend) parse(address string) error {
-	if !strings.Contains(address, "://") {
-		address = "tcp://" + address
-	}
-	u, err := url.Parse(address)
+// prepare connects, and creates the events, the group and the latency that a task needs.
+func (b *backend) prepare(ctx context.Context, on *target, t *contend.Task) (err error) {
+	b.client, err = connectLibrary(ctx, t.GRPC, b.addrFor(t), b.user, b.password)
 	if err != nil {
 		return err
 	}
-	if u.Scheme != "tcp" || u.Port() == "" {
-		return fmt.Errorf("-server must be %s, %s or tcp://user:password@host:port, got %q", cannedServer, embeddedServer, address)
+	if t.Read || t.Group != "" {
+		s, err := on.seedOnce(ctx, b.client, t)
+		if err != nil {
+			return err
+		}
+		b.stream, b.after = s.stream, s.after
 	}
-	b.addr = u.Host
-	if u.User != nil {
-		b.user = u.User.Username()
-		b.password, _ = u.User.Password()
+	if t.Group != "" {
+		return b.createGroup(ctx, t)
 	}
-	return nil
+	if t.RoundTrip > 0 {
+		b.addr, err = openLine(ctx, b.addr, t.RoundTrip)
+	}
+	return err
+}
+
+// addrFor returns contend.Task.Addr. Over gRPC our own server needs no login, because the official client sends none
+// without TLS.
+func (b *backend) addrFor(t *contend.Task) string {
+	if t.GRPC && b.child != nil {
+		return contend.GRPCTarget(b.addr)
+	}
+	return b.addr
 }
 
 // launch starts the process of a server.
@@ -162,35 +162,6 @@ func (b *backend) launch(ctx context.Context, t serverTask) error {
 	}
 	b.stdin, b.replies = stdin, json.NewDecoder(stdout)
 	return errors.Join(json.NewEncoder(stdin).Encode(t), b.replies.Decode(&b.addr))
-}
-
-// seed writes the stream that the contender reads. For a group the stream has one event more than the contender may
-// receive.
-func (b *backend) seed(ctx context.Context, t *contend.Task) error {
-	events := int64(t.Events)
-	if t.Group != "" {
-		events++
-	}
-	others, atOnce := make([]eventstore.EventData, t.Others), int64(pageEvents)
-	for i := range others {
-		others[i], atOnce = eventstore.EventData{Type: contend.EventType, JSON: true, Data: contend.Data(0, t.Size)}, 1
-	}
-	for n := int64(0); n < events; {
-		if len(others) > 0 {
-			if _, err := b.client.Append(ctx, "other", eventstore.Any, others); err != nil {
-				return err
-			}
-		}
-		batch := make([]eventstore.EventData, min(events-n, atOnce))
-		for i := range batch {
-			batch[i] = eventstore.EventData{Type: contend.EventType, JSON: true, Data: contend.Data(n, t.Size)}
-			n++
-		}
-		if _, err := b.client.Append(ctx, b.stream, eventstore.Any, batch); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func (b *backend) createGroup(ctx context.Context, t *contend.Task) error {
@@ -223,7 +194,26 @@ func (b *backend) checkAcked(ctx context.Context, t *contend.Task, taken int64) 
 	return nil
 }
 
-// check ends the server, or deletes the stream and the group on a real one. It returns an error unless the server has
+// checkAppended returns an error unless the streams of the callers have one event for each append.
+func (b *backend) checkAppended(ctx context.Context, t *contend.Task, appends int64) error {
+	var stored int64
+	for _, stream := range slices.Compact(t.Streams()) {
+		last, err := b.client.LastEvent(ctx, stream)
+		if errors.Is(err, eventstore.ErrStreamNotFound) { // in a short run, not every caller gets a turn
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		stored += last.Event.Number + 1
+	}
+	if stored != appends {
+		return fmt.Errorf("the contender reports %d appends, but the server has %d events", appends, stored)
+	}
+	return nil
+}
+
+// check ends the server, or deletes the group on a real one. It returns an error unless the server has
 // received as many operations as the contender reports.
 func (b *backend) check(ctx context.Context, t *contend.Task, r *contend.Result) error {
 	did := r.Warm + r.Ops
@@ -234,11 +224,7 @@ func (b *backend) check(ctx context.Context, t *contend.Task, r *contend.Result)
 		case t.Read: // the contender has checked every event
 			return b.close(ctx)
 		}
-		last, err := b.client.LastEvent(ctx, b.stream)
-		if err == nil && last.Event.Number != did-1 {
-			err = fmt.Errorf("the contender reports %d appends, but the last event has the number %d", did, last.Event.Number)
-		}
-		return errors.Join(err, b.close(ctx))
+		return errors.Join(b.checkAppended(ctx, t, did), b.close(ctx))
 	}
 	if err := b.stdin.Close(); err != nil {
 		return err
@@ -260,13 +246,8 @@ func (b *backend) check(ctx context.Context, t *contend.Task, r *contend.Result)
 
 func (b *backend) close(ctx context.Context) (err error) {
 	if b.client != nil {
-		if b.child == nil { // a real server keeps the stream and the group
-			if b.group != "" {
-				err = persistent.Delete(ctx, b.client, b.stream, b.group)
-			}
-			if _, gone := b.client.Delete(ctx, b.stream, eventstore.Any); !errors.Is(gone, eventstore.ErrStreamNotFound) {
-				err = errors.Join(err, gone)
-			}
+		if b.child == nil && b.group != "" { // a real server would keep running it
+			err = persistent.Delete(ctx, b.client, b.stream, b.group)
 		}
 		err = errors.Join(err, b.client.Close())
 		b.client = nil

@@ -6,6 +6,7 @@ package contend
 import (
 	"encoding/binary"
 	"errors"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,7 +16,7 @@ import (
 // Task describes a run. A contender reads it from its standard input as JSON.
 type Task struct {
 	Contender      string
-	Addr           string // host:port
+	Addr           string // host:port, or with GRPC a whole connection string
 	User, Password string
 	Stream         string
 
@@ -25,15 +26,17 @@ type Task struct {
 	Read     bool
 	Owned    bool // for reads: the events stay valid
 	Async    bool // for appends: one caller with InFlight pending appends, instead of InFlight callers
+	Apart    bool // for appends over gRPC: each caller has a stream of its own; see Streams
 	Encode   bool // for appends: the contender encodes the value of Payload each time
 	InFlight int  // for a group: the window
 	Size     int  // bytes of data in each event
 	Events   int  // number of events in the stream, which are read or delivered again and again
 	Page     int  // events in a page, or 0 for the default
 
-	GRPC      bool          // Addr is the HTTP port of a server that needs no login
+	GRPC      bool
 	CatchUp   bool          // for reads: with a subscription from the start
 	All       bool          // for CatchUp: the subscription is to $all
+	After     int64         // for All: the position of an event just before those of Stream
 	Filtered  bool          // for All: its filter is the prefix Stream
 	Others    int           // for All: how many events of another stream are before each of Stream
 	RoundTrip time.Duration // the latency of the network
@@ -42,6 +45,18 @@ type Task struct {
 	Count     int64         // if not 0: the number of appends, messages or reads of the stream, instead of a time
 	Most      int64         // if not 0: the highest number of operations within the time, a fifth of them to warm up
 	Profile   string        // file for a CPU profile of the measured part, or empty
+}
+
+// Streams returns the stream of each caller that appends.
+func (t *Task) Streams() []string {
+	streams := make([]string, t.InFlight)
+	for i := range streams {
+		streams[i] = t.Stream
+		if t.Apart {
+			streams[i] += "-" + strconv.Itoa(i)
+		}
+	}
+	return streams
 }
 
 // EventType is the type of all events.
@@ -100,12 +115,13 @@ func (t *Turn) Took(d time.Duration) {
 	}
 }
 
-// Callers runs n callers that make one append after the other. It returns the number of appends.
-func (t *Turn) Callers(n int, appendOne func() error) (ops int64, err error) {
+// Callers runs a caller for each of streams, which makes one append after the other. It returns the number of appends.
+func (t *Turn) Callers(streams []string, appendOne func(stream string) error) (ops int64, err error) {
+	n := len(streams)
 	done, failed := make([]int64, n), make([]error, n)
 	var group sync.WaitGroup
 	for i := range n {
-		group.Go(func() { done[i], failed[i] = t.caller(n == 1, appendOne) })
+		group.Go(func() { done[i], failed[i] = t.caller(streams[i], n == 1, appendOne) })
 	}
 	group.Wait()
 	for _, count := range done {
@@ -114,13 +130,14 @@ func (t *Turn) Callers(n int, appendOne func() error) (ops int64, err error) {
 	return ops, errors.Join(failed...)
 }
 
-func (t *Turn) caller(timed bool, appendOne func() error) (ops int64, err error) {
+func (t *Turn) caller(stream string, timed bool, appendOne func(stream string) error) (ops int64, err error) {
 	for ; t.Next(); ops++ {
 		var start time.Time
 		if timed {
 			start = time.Now()
 		}
-		if err := appendOne(); err != nil {
+		err := appendOne(stream)
+		if err != nil {
 			return ops, err
 		}
 		if timed {
@@ -130,7 +147,7 @@ func (t *Turn) caller(timed bool, appendOne func() error) (ops int64, err error)
 	return ops, nil
 }
 
-// GRPCTarget returns the connection string for the address of a task with GRPC.
+// GRPCTarget returns the connection string for the HTTP port of a server without TLS and users.
 func GRPCTarget(addr string) string { return "kurrentdb://" + addr + "?tls=false" }
 
 // Payload returns what a contender appends, as a value and as JSON of this size.
