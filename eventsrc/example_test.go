@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"maps"
+
+	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
@@ -254,4 +257,56 @@ func ExampleValues() {
 	// unchanged Ann
 	// updated Anna
 	// originally Ann
+}
+
+// A listener pays a bonus for a referral. After a crash it gets the same event again, and stores nothing.
+func ExampleOnce() {
+	ctx := context.Background()
+	stream := eventsrc.NewStream(eventsrc.Memory(), "account", accountEvents)
+	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve})
+	payBonus := func(Account) ([]AccountEvent, error) { return []AccountEvent{Deposited{Cents: 500}}, nil }
+
+	eventID, eventStream := uuid.New(), "referral-7" // e.Event.ID and e.Event.Stream in a handler
+	for range 2 {
+		id := "bonus/" + uuid.NewSHA1(eventID, []byte(eventStream)).String()
+		after, err := accounts.Update(ctx, "7", payBonus, eventsrc.Once(id))
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(after.Value.Cents, "cents, repeated:", after.Repeated)
+	}
+	// Output:
+	// 500 cents, repeated: false
+	// 500 cents, repeated: true
+}
+
+// With Clone, Evolve may change a map in place, and the values that callers already have stay as they were.
+func ExampleViewConfig_clone() {
+	type (
+		Added struct{ Item string }
+		Cart  map[string]int
+	)
+	stream := eventsrc.NewStream(eventsrc.Memory(), "cart", typed.NewRegistry[Added](typed.JSON[Added]("added")))
+	carts := eventsrc.NewView(stream, eventsrc.ViewConfig[Added, Cart]{
+		Clone: maps.Clone[Cart],
+		Evolve: func(c Cart, e typed.Event[Added]) Cart {
+			if c == nil {
+				c = Cart{}
+			}
+			c[e.Value.Item]++
+			return c
+		},
+	})
+	add := func(item string) Cart {
+		after, err := carts.Update(context.Background(), "7", func(Cart) ([]Added, error) { return []Added{{item}}, nil })
+		if err != nil {
+			log.Fatal(err)
+		}
+		return after.Value
+	}
+
+	first := add("tea")
+	second := add("milk")
+	fmt.Println(first, second)
+	// Output: map[tea:1] map[milk:1 tea:1]
 }

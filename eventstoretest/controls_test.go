@@ -335,6 +335,9 @@ func TestExamples(tt *testing.T) {
 		"Pause":     ExampleServer_Pause,
 		"SlowReads": ExampleServer_SlowReads,
 		"Clock":     ExampleClock,
+		"Run":       ExampleRun,
+		"Cluster":   ExampleCluster,
+		"TLS":       ExampleTLS,
 	} {
 		tt.Run(name, func(tt *testing.T) {
 			t = tt

@@ -1,6 +1,7 @@
 package eventstoretest_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// t stands for the test that contains an example's code. Because the examples need a test, they are only compiled.
+// t stands for the test that contains an example's code. TestExamples sets it and runs them.
 var t *testing.T
 
 func ExampleRun() {
@@ -37,19 +38,22 @@ func ExampleCluster() {
 
 func ExampleServer_Intercept() {
 	srv := eventstoretest.Run(t)
-	first := true
+	var attempts atomic.Int32
 	srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-		switch {
-		case f.Command == messages.ReadStreamEventsForward && f.Login != "admin":
-			return eventstoretest.NotAuthenticated()
-		case f.Command == messages.WriteEvents && first:
-			first = false // there is one connection, so the function is not called concurrently
-			return eventstoretest.TooBusy()
-		case f.Command == messages.WriteEventsCompleted:
-			return eventstoretest.Delay(time.Second)
+		if f.Command != messages.WriteEvents {
+			return eventstoretest.Pass
+		}
+		attempt := attempts.Add(1)
+		if attempt == 1 {
+			return eventstoretest.TooBusy() // the client retries
 		}
 		return eventstoretest.Pass
 	})
+
+	_, err := srv.Client(t).AppendOne(t.Context(), "account-7", eventstore.NoStream, eventstore.EventData{Type: "Opened"})
+	if err != nil || attempts.Load() != 2 {
+		t.Errorf("got %v after %d attempts, want success after 2", err, attempts.Load())
+	}
 }
 
 func ExampleServer_Refuse() {
@@ -97,6 +101,18 @@ func ExampleTLS() {
 
 func ExampleClock() {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	srv := eventstoretest.Run(t, eventstoretest.Clock(func() time.Time { return now }), eventstoretest.IDs(1))
-	_ = srv // all events have this time
+	srv := eventstoretest.Run(t, eventstoretest.Clock(func() time.Time { return now }))
+	client := srv.Client(t)
+
+	_, err := client.AppendOne(t.Context(), "account-7", eventstore.NoStream, eventstore.EventData{Type: "Opened"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	e, err := client.LastEvent(t.Context(), "account-7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !e.Event.Created.Equal(now) {
+		t.Errorf("the event was created at %v, want %v", e.Event.Created, now)
+	}
 }

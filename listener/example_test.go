@@ -389,3 +389,117 @@ func ExampleNewTx() {
 	// orders: 1
 	// attempts: 2
 }
+
+// The handler fails for one event. Its stream waits for a fix, and the others continue.
+func ExampleRetryThenHold() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	client, end := connected(ctx)
+	defer end()
+	appendTypes(ctx, client, "order-1", "garbled", "paid")
+	appendTypes(ctx, client, "order-2", "placed")
+
+	l, err := listener.New(client, listener.Config{
+		Name:       "orders",
+		Stream:     eventstore.AllStreams,
+		Where:      eventstore.Category("order"),
+		OnFailure:  listener.RetryThenHold(1),
+		OnCaughtUp: func(context.Context) { stop() },
+	}, func(_ context.Context, e eventstore.ResolvedEvent) error {
+		if e.Event.Type == "garbled" {
+			return errors.New("unknown type")
+		}
+		fmt.Println(e.Event.Stream, e.Event.Type)
+		return nil
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	err = l.Run(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, held := range l.Status().Held.Keys {
+		fmt.Println(held.Key, "has", held.Events, "held events")
+	}
+	// Output:
+	// order-2 placed
+	// order-1 has 2 held events
+}
+
+// Partitions handle different streams at the same time, and each stream in order. Other processes with the same Config
+// would take their share.
+func ExampleConfig_partitions() {
+	ctx := context.Background()
+	client, end := connected(ctx)
+	defer end()
+	appendTypes(ctx, client, "order-1", "placed", "paid")
+	appendTypes(ctx, client, "order-2", "placed", "canceled")
+
+	var status sync.Map // stands for a table that all processes share
+	l, err := listener.New(client, listener.Config{
+		Name:       "orders",
+		Stream:     eventstore.AllStreams,
+		Where:      eventstore.Category("order"),
+		Store:      listener.StreamStore(client, "checkpoint-"),
+		Partitions: 4,
+	}, func(_ context.Context, e eventstore.ResolvedEvent) error {
+		status.Store(e.Event.Stream, e.Event.Type) // only the row of its own key
+		return nil
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	done := make(chan error)
+	go func() { done <- l.Run(ctx) }()
+	err = l.CatchUp(ctx) // waits for all partitions, wherever they run
+	l.Stop()
+	err = errors.Join(err, <-done)
+	if err != nil {
+		log.Fatal(err)
+	}
+	for order, last := range status.Range {
+		fmt.Println(order, last)
+	}
+	// Unordered output:
+	// order-1 paid
+	// order-2 canceled
+}
+
+// A service runs all its read models with one call, which returns when they have ended.
+func ExampleRunAll() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	client, end := connected(ctx)
+	defer end()
+	appendTypes(ctx, client, "orders", "placed")
+
+	var listeners []*listener.Listener
+	for _, name := range []string{"revenue", "stock"} {
+		cfg := listener.Config{Name: name, Stream: "orders"}
+		l, err := listener.New(client, cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
+			fmt.Println(name, "has handled", e.Event.Type)
+			return nil
+		})
+		if err != nil {
+			log.Fatal(err)
+		}
+		listeners = append(listeners, l)
+	}
+	go func() {
+		defer stop() // a service does this on a signal
+		for _, l := range listeners {
+			err := l.CatchUp(ctx)
+			if err != nil {
+				log.Fatal(err)
+			}
+		}
+	}()
+	err := listener.RunAll(ctx, listeners...)
+	if err != nil {
+		log.Fatal(err)
+	}
+	// Unordered output:
+	// revenue has handled placed
+	// stock has handled placed
+}
