@@ -10,13 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The commands of the README start a server, append an event, and print it. The test only gives them another port.
-func TestTheCommandsOfTheREADMERun(t *testing.T) {
+// The commands of install.md start a server, append an event, and print it. The test only gives them another port.
+func TestTheCommandsAfterTheInstallationRun(t *testing.T) {
 	t.Parallel()
-	readme, err := os.ReadFile("../../README.md")
+	manual, err := os.ReadFile("../../docs/how-to/install.md")
 	require.NoError(t, err)
-	require.Contains(t, string(readme), "`eventstore dev`")
-	commands := regexp.MustCompile(`(?m)^(?:echo '(.*)' \| )?eventstore ([^\r\n]+)`).FindAllStringSubmatch(string(readme), -1)
+	require.Contains(t, string(manual), "`eventstore dev`")
+	commands := regexp.MustCompile(`(?m)^(?:echo '(.*)' \| )?eventstore ([^\r\n]+)`).FindAllStringSubmatch(string(manual), -1)
 	require.Len(t, commands, 2)
 
 	lines, _ := startDev(t)
