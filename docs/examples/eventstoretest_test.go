@@ -1,6 +1,7 @@
 package examples_test
 
 import (
+	"log/slog"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -61,7 +62,7 @@ func TestALostReplyDoesNotRepeatTheOrder(t *testing.T) {
 func TestAPingWaitsForAPausedServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
-		client := srv.Client(t)
+		client := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(t.Output(), nil)))) // shown if the test fails
 		srv.Pause()
 		time.AfterFunc(time.Hour, srv.Resume) // an hour that takes milliseconds
 		if err := client.Ping(t.Context()); err != nil {
