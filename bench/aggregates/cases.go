@@ -25,6 +25,15 @@ func loadsOf(kind string) []string {
 	return loads
 }
 
+func caseNames() (names []string) {
+	for _, k := range kinds {
+		for _, load := range loadsOf(k.name) {
+			names = append(names, k.name+"/"+load)
+		}
+	}
+	return names
+}
+
 // hotScope is the load hot with package atomicstore, which needs a server.
 const hotScope = "hot-scope"
 

@@ -58,3 +58,10 @@ func TestAMissingProgram(t *testing.T) {
 	require.ErrorContains(t, err, "dynamo: cannot install dynalite; install node and npm first")
 	require.Equal(t, 5, strings.Count(out.String(), "\n"), out.String())
 }
+
+func TestAMisspelledCaseIsRefused(t *testing.T) {
+	var out strings.Builder
+	err := run(t.Context(), strings.Fields("-case memory/hot,memory/hoot"), &out)
+	require.ErrorContains(t, err, `-case "memory/hoot" selects nothing; the cases are server/hot, `)
+	require.Empty(t, out.String())
+}

@@ -48,6 +48,7 @@ func TestInvalidFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"-events 2": "-events must be at least 3", "-rounds 0": "-rounds at least 1",
 		"-case nothing": "loopback/hand-batch", "pgxstore": "unexpected argument",
+		"-case live,verfy": `"verfy" selects nothing`, "-case live -profile cpu": "-profile does not apply",
 	} {
 		require.ErrorContains(t, run(t.Context(), strings.Fields(args), io.Discard, io.Discard), want)
 	}
