@@ -8,8 +8,8 @@ import (
 )
 
 // The files core_*.go do the work of Store and FoldedStore, without type parameters. anyScopes has one implementation,
-// and exists to save compile time: Go compiles a generic type again in each package that can reach it through fields,
-// and the fields of the core have many. An interface hides them from the program.
+// and exists to save compile time. Go compiles a generic type again in each package that can reach it through fields.
+// The core has many fields of such types, and an interface hides them.
 // See docs/maintainers/aggregates.md, "Fronts and cores".
 
 // anyScopes is a *scopes.

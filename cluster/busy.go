@@ -135,8 +135,9 @@ func (s *survey) ask(ctx context.Context, node, key seed) reply {
 	return a
 }
 
-// fallbackTimer returns the context for a request over gRPC, and a timer that fires when HTTP/1.1 should be tried as well. Without TLS
-// that is after half of Config.Timeout. With TLS the time begins after the handshake, and is half of what the request may take.
+// fallbackTimer returns the context for a request over gRPC, and a timer that fires when HTTP/1.1 should be tried as
+// well. Without TLS that is after half of Config.Timeout. With TLS the time begins after the handshake, and is half of
+// what the request may take.
 func (g *Gossip) fallbackTimer(ctx context.Context) (context.Context, *time.Timer) {
 	timer := time.NewTimer(g.cfg.Timeout / 2)
 	deadline, _ := ctx.Deadline() // each request of a survey has one

@@ -54,7 +54,8 @@ type oracle struct {
 	applications, confirmations int
 }
 
-// picks and keyOf are Config.Pick and Config.Key. They use the event's number, which even a link to a removed event has.
+// picks and keyOf are Config.Pick and Config.Key. They use the event's number, which even a link to a removed
+// event has.
 func picks(number int64) bool   { return number%5 != 3 }
 func keyOf(number int64) string { return strconv.FormatInt(number%7, 10) }
 

@@ -92,7 +92,8 @@ func (p *process) waitFor(ctx context.Context, back int) error {
 	return nil
 }
 
-// patch must get each event that the stored checkpoint has passed. Only a transaction under a lease shows which these are.
+// patch must get each event that the stored checkpoint has passed. Only a transaction under a lease shows which
+// these are.
 func (p *process) patch(ctx context.Context, cfg listener.PatchConfig) error {
 	known := p.knownLosses.Load()
 	var missing sync.Map
