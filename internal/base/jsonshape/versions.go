@@ -60,6 +60,14 @@ func hasMethods(t reflect.Type) bool {
 	return hasAny && t != numberType
 }
 
+// HasOwnFormat reports whether methods of a type or its pointer decide what is stored. Unlike [EncodesItself], it has the same
+// result on every version of Go. So AppendText counts before Go 1.27 too, but only with the method that reads its text back.
+func HasOwnFormat(t reflect.Type) bool {
+	pointer := reflect.PointerTo(t)
+	isAppendedText := pointer.Implements(reflect.TypeFor[encoding.TextAppender]()) && unmarshalsText(pointer)
+	return marshalsJSON(pointer) || marshalsBeforeV2(pointer) || isAppendedText
+}
+
 func marshalsBeforeV2(t reflect.Type) bool {
 	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }

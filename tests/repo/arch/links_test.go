@@ -70,3 +70,13 @@ func TestEventsrcLinksNothingForGroups(t *testing.T) {
 	require.NotContains(t, linked, "admin")
 	require.NotContains(t, linked, "persistent")
 }
+
+// CheckFormats takes an interface of its own, so that programs do not link package testing.
+func TestTypedDoesNotLinkTesting(t *testing.T) {
+	var linked []string
+	for _, p := range list(t, root, "-deps", module+"/typed") {
+		linked = append(linked, p.ImportPath)
+	}
+	require.Contains(t, linked, module+"/typed/internal/formats")
+	require.NotContains(t, linked, "testing")
+}

@@ -1,0 +1,107 @@
+// Package formats compares the types of events with a file that lists what stored events can contain. It does the work of
+// typed.Registry.CheckFormats. docs/reference/typed.md describes the file, which is a stored format.
+package formats
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Events has the Go type into which the JSON of each event name is decoded. It is nil for a name whose data is not JSON.
+type Events map[string]reflect.Type
+
+// Check returns an error if the events and the file differ. If the events only have further lines, it adds them to the file, so
+// that the next call passes. It changes the file in no other case.
+func Check(events Events, name string) error {
+	current, err := linesOf(events)
+	if err != nil {
+		return err
+	}
+	f, err := read(name)
+	if err != nil {
+		return err
+	}
+	d := compare(f, current)
+	switch {
+	case len(d.lost) > 0:
+		return d.lostError()
+	case len(d.reused) > 0:
+		return fmt.Errorf("these names were dropped, but stored events can still have them:\n%s"+
+			`Choose other names. If you want the stored values back, remove the word "dropped" in the file`, list("+", d.reused))
+	case len(d.added) == 0:
+		return nil
+	}
+	if err := write(name, f.with(d.added)); err != nil {
+		return fmt.Errorf("cannot write the file: %w\n%sRun the test where it can add these lines, and commit the file", err, list("+", d.added))
+	}
+	return fmt.Errorf("added these lines:\n%sRun the test again, and commit the file. Deploy all readers before you write a new type or field",
+		list("+", d.added))
+}
+
+// difference is what tells the current lines from those of a file.
+type difference struct {
+	lost   []line // are only in the file, and not dropped
+	added  []line // are not in the file, or only as dropped ones
+	reused []line // are added, and have the path of a dropped line
+}
+
+func compare(f file, current []line) (d difference) {
+	isCurrent := make(map[line]bool, len(current))
+	for _, l := range current {
+		isCurrent[l] = true
+	}
+	isInFile := make(map[line]bool)
+	isDropped := make(map[string]bool) // by path
+	for _, r := range f.rows {
+		switch {
+		case r.isDropped:
+			isDropped[r.path] = true
+		case r.path != "" && !isInFile[r.line]:
+			isInFile[r.line] = true
+			if !isCurrent[r.line] {
+				d.lost = append(d.lost, r.line)
+			}
+		}
+	}
+	for _, l := range current {
+		if isInFile[l] {
+			continue
+		}
+		d.added = append(d.added, l)
+		if isDropped[l.path] {
+			d.reused = append(d.reused, l)
+		}
+	}
+	return d
+}
+
+const (
+	adviceForValues = `Stored events would lose these values or fail to decode. Undo the change, or give each of these
+events a new name, and pass its old name to typed.Formerly or typed.FormerName.
+If no reader needs the stored values, write "dropped" before each of these lines in the file.
+Delete a line only if it was never deployed, or if the new type reads all stored values`
+	adviceForTags = `Without its personal tag, a field is stored in plaintext for good.
+Restore the tag, or write "dropped" before its line in the file`
+)
+
+func (d difference) lostError() error {
+	var advice []string
+	if slices.ContainsFunc(d.lost, func(l line) bool { return l.kind != personal }) {
+		advice = append(advice, adviceForValues)
+	}
+	if slices.ContainsFunc(d.lost, func(l line) bool { return l.kind == personal }) {
+		advice = append(advice, adviceForTags)
+	}
+	return errors.New("the registry has lost the lines marked -:\n" + list("-", d.lost) + list("+", d.added) + strings.Join(advice, ".\n"))
+}
+
+func list(mark string, lines []line) string {
+	var text strings.Builder
+	for _, l := range lines {
+		text.WriteString(mark + " " + l.String() + "\n")
+	}
+	return text.String()
+}

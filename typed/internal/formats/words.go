@@ -1,0 +1,59 @@
+package formats
+
+import (
+	"reflect"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
+)
+
+var plainWord = regexp.MustCompile(`^[\w$@-]+$`)
+
+// word quotes s, unless it cannot be mistaken for the syntax of a line.
+func word(s string) string {
+	if plainWord.MatchString(s) {
+		return s
+	}
+	return quote(s)
+}
+
+// quote is like strconv.Quote, but does not escape a character merely because this version of Go does not know it yet.
+func quote(s string) string {
+	var quoted strings.Builder
+	for s != "" {
+		r, size := utf8.DecodeRuneInString(s)
+		char := s[:size]
+		s = s[size:]
+		isInvisible := unicode.In(r, unicode.Cc, unicode.Cf, unicode.Co, unicode.Z)
+		if size == 1 || isInvisible {
+			char = strconv.Quote(char)
+			char = char[1 : len(char)-1]
+		}
+		quoted.WriteString(char)
+	}
+	return `"` + quoted.String() + `"`
+}
+
+// lowerCase leaves a letter as it is if decoding tells it from its lower case, as it does İ from i.
+func lowerCase(key string) string {
+	return strings.Map(func(r rune) rune {
+		lower := unicode.ToLower(r)
+		if strings.EqualFold(string(lower), string(r)) {
+			return lower
+		}
+		return r
+	}, key)
+}
+
+// qualifier matches the package of a type argument, and the number that the compiler gives to a type inside a function.
+var qualifier = regexp.MustCompile(`[^][*, ]*\.|·\d+`)
+
+// bareName returns a name that stays the same when a type or one of its arguments moves to another package.
+func bareName(t reflect.Type) string {
+	_, name := jsonshape.DeclaredAs(t)
+	return qualifier.ReplaceAllString(name, "")
+}
