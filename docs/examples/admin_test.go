@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
 )
@@ -74,6 +75,25 @@ func TestDeployingAProjectionThatExists(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, deployTotals(t.Context(), a, "fromAll()"))
 	require.True(t, updated.Load())
+}
+
+func TestChangingThePasswordOfAService(t *testing.T) {
+	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	ctx, a, client := t.Context(), srv.Admin(t), srv.Client(t)
+	_, err := client.SetMetadata(ctx, "invoices", eventstore.Any, eventstore.StreamMetadata{ACL: &eventstore.ACL{Write: []string{"billers"}}})
+	require.NoError(t, err)
+	appendAs := func(login string) error {
+		_, err := client.AppendOne(ctx, "invoices", eventstore.Any, eventstore.JSONEvent("issued", 1), eventstore.As(login, login+"-password"))
+		return err
+	}
+	for _, login := range []string{"billing", "billing-2"} {
+		require.NoError(t, a.CreateUser(ctx, admin.NewUser{Login: login, FullName: "Billing", Groups: []string{"billers"}, Password: login + "-password"}))
+		require.NoError(t, appendAs(login))
+		require.NoError(t, appendAs("billing"), "an old replica")
+	}
+	require.NoError(t, a.DisableUser(ctx, "billing"))
+	require.NoError(t, appendAs("billing-2"))
+	require.ErrorIs(t, appendAs("billing"), eventstore.ErrNotAuthenticated)
 }
 
 func TestThePageAboutAdministration(t *testing.T) {
