@@ -3,7 +3,11 @@ package changes_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"math"
+	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/testkit/formattest"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -57,6 +62,7 @@ func (s *shop) readersFirst(reads, writes release) {
 
 func TestAddAField(t *testing.T) {
 	events := registry(typed.JSON[Paid]("paid"))
+	require.Equal(t, shown(t, `+ "paid".tip`), addedBy(t, first.events, events))
 	inShop(t, first, func(_ *testing.T, s *shop) {
 		s.readersFirst(release{events: events, pays: Paid{Cents: 200}}, release{events: events, pays: Paid{Cents: 200, Tip: 30}})
 	})
@@ -84,6 +90,7 @@ func TestRenameAnEvent(t *testing.T) {
 	writes := registry(
 		typed.JSON("payment-received", typed.FormerName[Paid]("paid")),
 	)
+	require.Equal(t, shown(t, `+ "payment-received"`), addedBy(t, registry(typed.JSON[Paid]("paid")), reads, writes))
 	inShop(t, first, func(_ *testing.T, s *shop) {
 		s.readersFirst(release{events: reads, pays: Paid{Cents: 200}}, release{events: writes, pays: Paid{Cents: 300}})
 		s.requireUnreadableFor(first)
@@ -92,11 +99,13 @@ func TestRenameAnEvent(t *testing.T) {
 
 var (
 	inDollars = release{events: registry(typed.JSON[paidInDollars]("paid")), pays: paidInDollars{2.5}}
-	inCents   = release{pays: Paid{Cents: 300}, events: registry(
+	inCents   = release{events: registry(upcastsDollars...), pays: Paid{Cents: 300}}
+
+	upcastsDollars = []typed.Type{
 		typed.JSON("paid.v2", typed.Formerly("paid", func(old paidInDollars) (Paid, error) {
 			return Paid{Cents: int64(math.Round(old.Dollars * 100))}, nil
 		})),
-	)}
+	}
 )
 
 func TestChangeTheFormatOfAnEvent(t *testing.T) {
@@ -105,9 +114,68 @@ func TestChangeTheFormatOfAnEvent(t *testing.T) {
 			return paidInDollars{Dollars: float64(next.Cents) / 100}, nil
 		})),
 	)
+	require.Equal(t, shown(t, `+ "paid.v2"`), addedBy(t, inDollars.events, reads, inCents.events))
 	inShop(t, inDollars, func(_ *testing.T, s *shop) {
 		s.readersFirst(release{events: reads, pays: paidInDollars{1.1}}, inCents)
 		s.requireUnreadableFor(inDollars)
+	})
+}
+
+// These events of a saga contain a payment.
+type (
+	confirmedInDollars struct{ Paid paidInDollars }
+	Confirmed          struct{ Paid Paid }
+)
+
+func (c confirmedInDollars) change() (was, is int64) { return c.Paid.change() }
+func (c Confirmed) change() (was, is int64)          { return c.Paid.change() }
+
+var confirmsDollars = release{events: registry(typed.JSON[confirmedInDollars]("confirmed")), pays: confirmedInDollars{paidInDollars{2.5}}}
+
+func TestChangeATypeThatAnotherEventContains(t *testing.T) {
+	reads := confirmsDollars
+	reads.events = registry(typed.JSON("confirmed", typed.Formerly("confirmed.v2", func(next Confirmed) (confirmedInDollars, error) {
+		return confirmedInDollars{paidInDollars{Dollars: float64(next.Paid.Cents) / 100}}, nil
+	})))
+	writes := release{pays: Confirmed{Paid{Cents: 300}}, events: registry(
+		typed.JSON("confirmed.v2", typed.Formerly("confirmed", func(old confirmedInDollars) (Confirmed, error) {
+			return Confirmed{Paid: Paid{Cents: int64(math.Round(old.Paid.Dollars * 100))}}, nil
+		})),
+	)}
+	require.Contains(t, addedBy(t, confirmsDollars.events, reads.events, writes.events), `+ "confirmed.v2".paid.cents integer`)
+	inShop(t, confirmsDollars, func(_ *testing.T, s *shop) {
+		s.readersFirst(reads, writes)
+		s.requireUnreadableFor(confirmsDollars)
+	})
+}
+
+func TestAnUpcasterDoesNotReachACopyInAnotherEvent(t *testing.T) {
+	careless := release{events: registry(append(slices.Clone(upcastsDollars), typed.JSON[Confirmed]("confirmed"))...)}
+	inShop(t, confirmsDollars, func(t *testing.T, s *shop) {
+		order, err := s.start(careless).orders.Get(t.Context(), "7")
+		require.NoError(t, err)
+		require.Equal(t, Order{Cents: 0}, order.Value)
+	})
+	file := formattest.Release(t, registry(typed.JSON[paidInDollars]("paid"), typed.JSON[confirmedInDollars]("confirmed")))
+	require.Contains(t, formattest.Failure(careless.events, file), shown(t, `- "confirmed"`))
+}
+
+func TestRemoveAField(t *testing.T) {
+	ignoresTips := release{events: registry(typed.JSON[Paid]("paid")), pays: Paid{Cents: 200}}
+	file := formattest.Release(t, ignoresTips.events)
+	lost := shown(t, `- "paid".tip`)
+	require.Contains(t, formattest.Failure(first.events, file), lost)
+
+	content, err := os.ReadFile(file)
+	require.NoError(t, err)
+	dropped := strings.Replace(string(content), strings.TrimPrefix(lost, "- "), shown(t, "dropped "), 1)
+	require.NoError(t, os.WriteFile(file, []byte(dropped), 0o600))
+	first.events.CheckFormats(t, file)
+	require.Contains(t, formattest.Failure(ignoresTips.events, file), "were dropped")
+
+	inShop(t, ignoresTips, func(_ *testing.T, s *shop) {
+		s.deploy(first, ignoresTips, first)
+		s.requireAgreementForGood()
 	})
 }
 
@@ -135,6 +203,7 @@ func TestChangeAnUpcaster(t *testing.T) {
 	})))
 	fixed := inCents
 	fixed.version, fixed.model = 1, "paid-v2"
+	require.Empty(t, addedBy(t, dropsCents.events, fixed.events))
 	inShop(t, dropsCents, func(t *testing.T, s *shop) {
 		s.store("paid", `{"Dollars":2.5}`)
 		s.expect(250)
@@ -161,16 +230,27 @@ func correctFee(ctx context.Context, fees *eventsrc.Stream[Credited]) error {
 	return err
 }
 
-func newInvoicing(client *eventstore.Client, events *typed.Registry[payment]) (*listener.Listener, error) {
+func newInvoicing(client *eventstore.Client, checkpoints listener.Store, r release) (*listener.Listener, error) {
+	events := r.events
 	issueInvoice := creditTo(eventsrc.NewStream(eventsrc.On(client), "invoice", reactions))
+	if r.isFaulty {
+		issueInvoice = func(context.Context, typed.Event[payment]) error { return errors.New("a bug") }
+	}
 	invoicing, err := listener.New(client, listener.Config{
 		Name:   "invoicing",
 		Stream: eventstore.AllStreams,
 		Where:  eventstore.Category("order"),
 		From:   eventstore.End, // leave the past alone
-		Store:  listener.StreamStore(client, "checkpoint-"),
+		Store:  checkpoints,
 	}, typed.Handler(events, issueInvoice))
 	return invoicing, err
+}
+
+func awaitFirstStart(ctx context.Context, invoicing *listener.Listener, checkpoints listener.Store) error {
+	if _, err := checkpoints.Load(ctx, "invoicing"); err == nil {
+		return nil
+	}
+	return invoicing.CatchUp(ctx)
 }
 
 func TestAddAStepToASaga(t *testing.T) {
@@ -186,6 +266,33 @@ func TestAddAStepToASaga(t *testing.T) {
 
 		s.replay("invoicing", last.Checkpoint())
 		require.Positive(t, s.listeners[2].Status().Handled)
+		require.Equal(t, s.wantFees[1:], s.credits("invoice-house"))
+	})
+}
+
+func TestARestartBesideAStuckNewStep(t *testing.T) {
+	fixed := release{events: first.events, pays: firstPaid{200}, hasInvoices: true}
+	faulty := fixed
+	faulty.isFaulty = true
+	inShop(t, first, func(t *testing.T, s *shop) {
+		old := s.replica
+		s.replica = s.start(faulty)
+		s.pay(s.replica)
+		old.stop()
+		time.Sleep(time.Minute)
+		require.Equal(t, "1@order-7", s.listeners[2].Status().Stuck)
+
+		s.stop()
+		stopped := time.Now()
+		s.replica = s.start(faulty)
+		s.pay(s.replica)
+		second := s.start(faulty)
+		s.pay(second)
+		require.Less(t, time.Since(stopped), 5*time.Second, "until both replicas take requests")
+		second.stop()
+
+		s.deploy(fixed)
+		s.requireAgreementForGood()
 		require.Equal(t, s.wantFees[1:], s.credits("invoice-house"))
 	})
 }
@@ -246,6 +353,7 @@ func correctPayment(ctx context.Context, orders *eventsrc.View[payment, Order]) 
 
 func TestCorrectAWrongEvent(t *testing.T) {
 	correcting := release{events: registry(typed.JSON[firstPaid]("paid"), typed.JSON[Corrected]("payment-corrected")), pays: first.pays}
+	require.Equal(t, shown(t, `+ "payment-corrected"`), addedBy(t, first.events, correcting.events))
 	inShop(t, first, func(t *testing.T, s *shop) {
 		s.store("paid", `{"Cents":2505}`)
 		s.expect(2505)
