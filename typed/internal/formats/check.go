@@ -30,7 +30,7 @@ func Check(events Events, name string) error {
 		return d.lostError()
 	case len(d.reused) > 0:
 		return fmt.Errorf("these names were dropped, but stored events can still have them:\n%s"+
-			`Choose other names. If you want the stored values back, remove the word "dropped" in the file`, list("+", d.reused))
+			`Choose other names. If you mean the same field or tag as before, remove the word "dropped" in the file`, list("+", d.reused))
 	case len(d.added) == 0:
 		return nil
 	}
@@ -46,6 +46,8 @@ type difference struct {
 	lost   []line // are only in the file, and not dropped
 	added  []line // are not in the file, or only as dropped ones
 	reused []line // are added, and have the path of a dropped line
+
+	isDropped map[string]bool // by path
 }
 
 func compare(f file, current []line) (d difference) {
@@ -54,11 +56,11 @@ func compare(f file, current []line) (d difference) {
 		isCurrent[l] = true
 	}
 	isInFile := make(map[line]bool)
-	isDropped := make(map[string]bool) // by path
+	d.isDropped = make(map[string]bool)
 	for _, r := range f.rows {
 		switch {
 		case r.isDropped:
-			isDropped[r.path] = true
+			d.isDropped[r.path] = true
 		case r.path != "" && !isInFile[r.line]:
 			isInFile[r.line] = true
 			if !isCurrent[r.line] {
@@ -71,7 +73,7 @@ func compare(f file, current []line) (d difference) {
 			continue
 		}
 		d.added = append(d.added, l)
-		if isDropped[l.path] {
+		if d.isDropped[l.path] {
 			d.reused = append(d.reused, l)
 		}
 	}
@@ -80,20 +82,30 @@ func compare(f file, current []line) (d difference) {
 
 const (
 	adviceForValues = `Stored events would lose these values or fail to decode. Undo the change, or give each of these
-events a new name, and pass its old name to typed.Formerly or typed.FormerName.
+events a new name. Pass the old name to typed.Formerly, or to typed.FormerName if the fields are the same.
 If no reader needs the stored values, write "dropped" before each of these lines in the file.
 Delete a line only if it was never deployed, or if the new type reads all stored values`
 	adviceForTags = `Without its personal tag, a field is stored in plaintext for good.
 Restore the tag, or write "dropped" before its line in the file`
+	adviceForMerges = `If a merge has left a line both with and without "dropped", keep only the dropped one`
 )
 
 func (d difference) lostError() error {
+	isValueLost := make(map[string]bool) // by path
+	for _, l := range d.lost {
+		if l.kind != personal {
+			isValueLost[l.path] = true
+		}
+	}
 	var advice []string
-	if slices.ContainsFunc(d.lost, func(l line) bool { return l.kind != personal }) {
+	if len(isValueLost) > 0 {
 		advice = append(advice, adviceForValues)
 	}
-	if slices.ContainsFunc(d.lost, func(l line) bool { return l.kind == personal }) {
+	if slices.ContainsFunc(d.lost, func(l line) bool { return !isValueLost[l.path] }) {
 		advice = append(advice, adviceForTags)
+	}
+	if slices.ContainsFunc(d.lost, func(l line) bool { return d.isDropped[l.path] }) {
+		advice = append(advice, adviceForMerges)
 	}
 	return errors.New("the registry has lost the lines marked -:\n" + list("-", d.lost) + list("+", d.added) + strings.Join(advice, ".\n"))
 }
