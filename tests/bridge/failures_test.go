@@ -38,7 +38,7 @@ func TestPendingAppendsOfAFormerLeaderMayBeStored(t *testing.T) {
 		},
 		"not ready, and the earlier append is completed": {
 			func(c scriptedCall, first, second *rpcpb.BatchRequest) *rpc.Status {
-				c.send(refuse(second, &rpcpb.Status{Message: "Server Is Not Ready"}), written(first))
+				c.send(refused(second, "Server Is Not Ready"), written(first))
 				<-c.Context().Done()
 				return nil
 			},

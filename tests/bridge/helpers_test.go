@@ -230,9 +230,16 @@ type peer struct {
 
 func newPeer(t *testing.T, dial func(context.Context, string, string) (net.Conn, error), addr string) *peer {
 	t.Helper()
-	b, err := bridge.Dial(t.Context(), bridge.Config{
-		Addr: addr, Dial: dial, Timeout: 10 * time.Second, PingInterval: time.Minute, PingTimeout: time.Minute, CallBuffer: 64 << 10,
-	})
+	return newPeerWith(t, bridge.Config{Addr: addr, Dial: dial})
+}
+
+// newPeerWith adds the limits to cfg.
+func newPeerWith(t *testing.T, cfg bridge.Config) *peer {
+	t.Helper()
+	cfg.Timeout = 10 * time.Second
+	cfg.PingInterval, cfg.PingTimeout = time.Minute, time.Minute
+	cfg.CallBuffer = 64 << 10
+	b, err := bridge.Dial(t.Context(), cfg)
 	require.NoError(t, err)
 	client, served := b.Pipe()
 	go func() { _ = b.Serve(served) }()
