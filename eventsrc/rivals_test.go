@@ -102,3 +102,39 @@ func TestAValueWithARequestIDIsReadOnce(t *testing.T) {
 		require.EqualValues(t, 1, storage.reads.Load())
 	}
 }
+
+// The question whether a stream is still deleted is an append, and has the same limits.
+func TestTheReadOfADeletedStreamOutlastsWriteTimeouts(t *testing.T) {
+	for name, tt := range map[string]struct {
+		timeouts int32
+		opts     []eventstore.Option
+		want     error
+	}{
+		"two timeouts":     {2, nil, nil},
+		"too many of them": {3, []eventstore.Option{eventstore.WithMaxAttempts(3)}, eventstore.ErrRetriesExhausted},
+		"endless ones":     {1000, nil, context.DeadlineExceeded},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				srv := eventstoretest.Run(t, eventstoretest.InMemory())
+				client := srv.Client(t, tt.opts...)
+				slowleader.Deleted(t, client, "account-7")
+				timeout, err := (&messages.AppendCompleted{Result: messages.CommitTimeout, First: -1, Last: -1}).AppendTo(nil)
+				require.NoError(t, err)
+				var appends atomic.Int32
+				srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+					if f.Command == messages.WriteEvents && appends.Add(1) <= tt.timeouts {
+						return eventstoretest.Answer(messages.WriteEventsCompleted, timeout)
+					}
+					return eventstoretest.Pass
+				})
+				_, accounts := newAccounts(eventsrc.On(client), accountConfig{AllowTruncated: true})
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				_, err = accounts.Get(ctx, "7")
+				require.ErrorIs(t, err, tt.want)
+				require.False(t, eventstore.MaybeApplied(err))
+			})
+		})
+	}
+}
