@@ -39,7 +39,8 @@ type (
 	OnDial interface{ OnDial(info DialInfo) }
 	// OnConnect is called when the client starts using a new connection.
 	OnConnect interface{ OnConnect(info ConnectInfo) }
-	// OnDisconnect is called when a connection ends for any reason other than the client being closed.
+	// OnDisconnect is called when a connection ends for any reason other than the client being closed. The client
+	// reconnects only after it has returned, so it must not wait for a call of that client.
 	OnDisconnect interface{ OnDisconnect(info DisconnectInfo) }
 	// OnCallStart is called when a call is in flight. One operation may make several calls.
 	OnCallStart interface{ OnCallStart(info CallStartInfo) }
