@@ -222,3 +222,41 @@ func TestObserveListenerWantsAListener(t *testing.T) {
 	_, err := record().ObserveListener(nil)
 	require.ErrorIs(t, err, eventstore.ErrArgument)
 }
+
+// refusing answers reads, but each wait for the lease fails after some seconds. In between, its listener looks like a standby.
+type refusing struct{ listener.Store }
+
+func (refusing) Acquire(context.Context, string, string, time.Duration) (listener.Lease, error) {
+	time.Sleep(5 * time.Second)
+	return nil, errors.New("the database is read-only")
+}
+
+func TestOnlyAHealthyStandbyHasNoProblem(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		r, c := record(), srv.Client(t)
+		store := listener.StreamStore(c, "checkpoint-")
+		for _, instance := range []struct {
+			name  string
+			store listener.Store
+		}{{"active", store}, {"standby", store}, {"refused", refusing{store}}} {
+			cfg := listener.Config{Name: "l", Stream: "orders", Store: instance.store}
+			l, err := listener.New(c, cfg, func(context.Context, eventstore.ResolvedEvent) error { return nil })
+			require.NoError(t, err)
+			_, err = r.ObserveListener(l, attribute.String("instance", instance.name))
+			require.NoError(t, err)
+			done := make(chan error, 1)
+			go func() { done <- l.Run(t.Context()) }()
+			t.Cleanup(func() { require.NoError(t, <-done) })
+			synctest.Wait()
+		}
+		time.Sleep(2 * time.Minute)
+		const series = "eventstoredb.listener.problem.duration{eventstoredb.listener.name=l,instance=%s}"
+		for range 30 {
+			time.Sleep(time.Second)
+			values := r.metrics(t)
+			require.Contains(t, values, fmt.Sprintf(series, "standby"))
+			require.Zero(t, values[fmt.Sprintf(series, "standby")])
+			require.Greater(t, values[fmt.Sprintf(series, "refused")], int64(100))
+		}
+	})
+}
