@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
@@ -51,9 +52,22 @@ func (r *Readiness) run(ctx context.Context) {
 	cfg := r.view.cfg
 	limited, cancel := context.WithTimeout(ctx, readinessCheck)
 	defer cancel()
-	err := timing.WhileOpen(limited, cfg.Client, func(ctx context.Context) error { return r.view.catchUp(ctx, r.view.lacksUnheld) })
+	var first, last float64 // the part of the stream that the read model has
+	isMeasured := false
+	lacks := func(ctx context.Context, m *measurement, goal *finding) error {
+		last = progress.Fraction(m.model.At.Checkpoint, m.end)
+		if !isMeasured {
+			first, isMeasured = last, true
+		}
+		return r.view.lacksUnheld(ctx, m, goal)
+	}
+	err := timing.WhileOpen(limited, cfg.Client, func(ctx context.Context) error { return r.view.catchUp(ctx, lacks) })
 	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
-		cfg.Logger.WarnContext(ctx, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.failed("catch up", err)))
+		level := slog.LevelWarn
+		if last > first { // it is catching up, as in each rebuild
+			level = slog.LevelInfo
+		}
+		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.failed("catch up", err)))
 	}
 	r.isReady.Store(err == nil)
 }
