@@ -1,8 +1,10 @@
 package atomicstore_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
+	"log/slog"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/atomicstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -193,5 +196,31 @@ func TestADeletedStreamOfSnapshotsGetsItsLimitBack(t *testing.T) {
 		m, err := c.Metadata(t.Context(), "lotsum-1")
 		require.NoError(t, err)
 		require.EqualValues(t, 1, m.MaxCount)
+	})
+}
+
+func TestACanceledRequestDoesNotBlameTheSnapshots(t *testing.T) {
+	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		var log locked.Text
+		client := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
+		s, err := atomicstore.NewFolded(client, atomicstore.FoldedConfig[LotEvent, int64]{
+			Config: atomicstore.Config[LotEvent]{Category: "lot", Events: lotEvents},
+			Fold:   func(count int64, _ typed.Event[LotEvent]) int64 { return count + 1 }, Snapshots: "sums", SnapshotEvery: 1,
+		})
+		require.NoError(t, err)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.WriteEvents && bytes.Contains(f.Body, []byte("sums-1")) {
+				cancel()
+				return eventstoretest.Drop
+			}
+			return eventstoretest.Pass
+		})
+		for ctx.Err() == nil {
+			_, _ = s.StoreIfValid(ctx, "1", BidPlaced{1}, func(context.Context, int64) error { return nil })
+		}
+		require.NoError(t, s.Close())
+		require.Empty(t, log.String())
 	})
 }

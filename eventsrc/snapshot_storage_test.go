@@ -206,3 +206,26 @@ func TestAViewUsesTheLoggerOfItsClient(t *testing.T) {
 		require.Contains(t, log.String(), "cannot use a snapshot")
 	})
 }
+
+func TestACanceledCallDoesNotBlameTheSnapshots(t *testing.T) {
+	for _, isCanceled := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			var log bytes.Buffer
+			hangs := func(ctx context.Context) error {
+				<-ctx.Done()
+				return ctx.Err()
+			}
+			_, accounts := newAccounts(eventsrc.Memory(), accountConfig{
+				Snapshots: &snapshotSpy{SnapshotStorage: eventsrc.MemorySnapshots(), before: hangs}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			defer cancel()
+			if isCanceled {
+				time.AfterFunc(time.Millisecond, cancel)
+			}
+			_, err := accounts.Get(ctx, "7")
+			require.Error(t, err)
+			require.Equal(t, isCanceled, log.Len() == 0, log.String())
+		})
+	}
+}
