@@ -24,6 +24,20 @@ type projectionCommands struct {
 	Restart restartProjections `cmd:"" help:"Restart the server's projection subsystem."`
 }
 
+// withProjections is withLeader for a command about projections. A server without them answers each request with "not found".
+func (r *remote) withProjections(ctx context.Context, std streams, f func(*admin.Admin) error) error {
+	return r.withLeader(ctx, std, func(a *admin.Admin) error {
+		err := f(a)
+		if !errors.Is(err, admin.ErrNotFound) {
+			return err
+		}
+		if _, listErr := a.Projections(ctx); errors.Is(listErr, admin.ErrNotFound) {
+			return fmt.Errorf("projections are not enabled on the server: %w", err)
+		}
+		return err
+	})
+}
+
 type listProjections struct {
 	httpConnection `embed:""`
 	output         `embed:""`
@@ -39,11 +53,8 @@ func (l *listProjections) Run(ctx context.Context, std streams) error {
 		Position string  `json:"position"`
 		Reason   string  `json:"reason,omitempty"`
 	}
-	return l.withLeader(ctx, std, func(a *admin.Admin) error {
+	return l.withProjections(ctx, std, func(a *admin.Admin) error {
 		projections, err := a.Projections(ctx)
-		if errors.Is(err, admin.ErrNotFound) {
-			return fmt.Errorf("projections are not enabled on the server: %w", err)
-		}
 		var rows []row
 		for _, p := range projections {
 			rows = append(rows, row{p.Name, p.Status, p.Mode, p.Progress, p.Position, p.StateReason})
@@ -68,7 +79,7 @@ type projectionState struct {
 
 // Run prints the state and the result. System projections have neither.
 func (p *projectionState) Run(ctx context.Context, std streams) error {
-	return p.withLeader(ctx, std, func(a *admin.Admin) error {
+	return p.withProjections(ctx, std, func(a *admin.Admin) error {
 		state, err := a.ProjectionState(ctx, p.Name, p.Partition)
 		if err != nil {
 			return err
@@ -91,7 +102,7 @@ type enableProjection struct {
 
 // Run starts the projection.
 func (e *enableProjection) Run(ctx context.Context, std streams) error {
-	return e.withLeader(ctx, std, func(a *admin.Admin) error {
+	return e.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.EnableProjection(ctx, e.Name), "Enabled the projection %q", e.Name)
 	})
 }
@@ -102,7 +113,7 @@ type disableProjection struct {
 
 // Run stops the projection.
 func (d *disableProjection) Run(ctx context.Context, std streams) error {
-	return d.withLeader(ctx, std, func(a *admin.Admin) error {
+	return d.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.DisableProjection(ctx, d.Name), "Disabled the projection %q", d.Name)
 	})
 }
@@ -113,7 +124,7 @@ type abortProjection struct {
 
 // Run stops the projection.
 func (p *abortProjection) Run(ctx context.Context, std streams) error {
-	return p.withLeader(ctx, std, func(a *admin.Admin) error {
+	return p.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.AbortProjection(ctx, p.Name), "Aborted the projection %q", p.Name)
 	})
 }
@@ -125,7 +136,7 @@ type resetProjection struct {
 
 // Run resets the projection.
 func (r *resetProjection) Run(ctx context.Context, std streams) error {
-	return r.withLeader(ctx, std, func(a *admin.Admin) error {
+	return r.withProjections(ctx, std, func(a *admin.Admin) error {
 		p, err := a.Projection(ctx, r.Name)
 		if err == nil {
 			err = r.confirm(ctx, std, "discard the state of the projection %q (%s), and rewrite the streams that it emits", r.Name, p.Status)
@@ -158,7 +169,7 @@ func (d *deleteProjection) Run(ctx context.Context, std streams) error {
 	if d.CheckpointStream {
 		what = append(what, "its checkpoints")
 	}
-	return d.withLeader(ctx, std, func(a *admin.Admin) error {
+	return d.withProjections(ctx, std, func(a *admin.Admin) error {
 		p, err := a.Projection(ctx, d.Name)
 		if err == nil {
 			err = d.confirm(ctx, std, "delete the projection %q (%s)%s", d.Name, p.Status, strings.Join(what, " and "))
@@ -178,7 +189,7 @@ type restartProjections struct {
 
 // Run restarts the projections.
 func (r *restartProjections) Run(ctx context.Context, std streams) error {
-	return r.withLeader(ctx, std, func(a *admin.Admin) error {
+	return r.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.RestartProjections(ctx), "The server is restarting its projections")
 	})
 }

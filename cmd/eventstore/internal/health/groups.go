@@ -63,7 +63,8 @@ func judgeGroup(item *Item, g *admin.Group, p pace) {
 	item.setPace(p, "Consumers are connected but are not completing any messages; look for a handler that hangs or keeps failing.")
 	switch parked := item.Parked != nil && *item.Parked > 0; {
 	case !hasConsumers(g) && item.mayWait():
-		item.set(NoConsumers, true, "No worker is connected; start one, restart any whose handler hangs, or delete the group.")
+		item.set(NoConsumers, true, "No worker is connected; start one, check that it can log in, or restart any whose handler hangs. "+
+			"If you delete the group instead, a new one can deliver each event again.")
 	case item.Problem:
 	case parked:
 		item.set(Parked, true, "Messages are parked; find out why with \"eventstore groups parked\", then replay or discard them.")

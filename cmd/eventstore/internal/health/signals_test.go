@@ -42,8 +42,10 @@ func TestTheSignalsOfAListener(t *testing.T) {
 		mayBeDone = "(" + done + ")?"
 		locked    = `It was last seen \d+s ago, but it reports that the store hangs; check its log\.`
 		hangs     = `It (is running as "pod-1"|was last seen \d+s ago), but it reports that the handler hangs; check its log\.`
-		silent    = `It was last seen \d+s ago, but is making no progress; make sure that it is running and connected, [^.]*\.`
-		expired   = `Its instance "pod-1" was last seen \d+s ago; make sure that it is running and connected, [^.]*\.`
+		alive     = `make sure that it is running and connected, because it also falls silent if it cannot reach the server or log in`
+		silent    = `It was last seen \d+s ago, but is making no progress; ` + alive + `; otherwise look for a handler or a store that hangs\.`
+		retire    = ` If it is no longer needed, delete the stream "checkpoint-[^"]*"\. That is its checkpoint, [^.]*gets each event again\.`
+		expired   = `Its instance "pod-1" was last seen \d+s ago; ` + alive + `\.` + retire
 		cutOff    = "following, the event store cannot be reached, behind"
 		noLease   = "waiting, the event store cannot be reached, behind"
 		noServer  = "the event store cannot be reached"
