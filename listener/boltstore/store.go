@@ -133,7 +133,7 @@ func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err e
 		return at, fmt.Errorf("%w %q in bucket %q", listener.ErrNoCheckpoint, name, s.bucket)
 	}
 	if err := at.UnmarshalText(value); err != nil {
-		return at, fmt.Errorf("key %q in bucket %q is not a valid checkpoint; remove the key to start over: %w", name, s.bucket, err)
+		return at, fmt.Errorf("key %q in bucket %q is not a valid checkpoint; remove the key to start over, which gives the handler each event again: %w", name, s.bucket, err)
 	}
 	return at, nil
 }

@@ -10,7 +10,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/messages"
 )
+
+func TestNoNameBreaksTheLineOfAnError(t *testing.T) {
+	refusal := &eventstore.ServerError{Command: messages.BadRequest, Message: "invalid name a\nb"}
+	err := &eventstore.OpError{Op: "get user a\nb", Stream: "a\nb", Err: refusal}
+	require.NotContains(t, err.Error(), "\n")
+	require.Equal(t, 3, strings.Count(err.Error(), `a\nb`))
+}
 
 func TestARefusedSystemStreamIsExplained(t *testing.T) {
 	refused := fmt.Errorf("%w: by somebody", eventstore.ErrAccessDenied)
