@@ -16,6 +16,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -73,6 +75,28 @@ func TestASickServiceSaysWhy(t *testing.T) {
 			"not authenticated",
 			[]string{"ListenerHasAProblem", "ListenerIsBehind", "PasswordIsRejected"},
 		},
+		"a handler that cannot keep up": {
+			func(s *shop) (err error) {
+				for i := 0; i < 300 && err == nil; i++ {
+					err = s.pay("7", slow)
+					time.Sleep(3 * time.Second)
+				}
+				return err
+			},
+			"",
+			[]string{"ListenerIsBehind", "ListenerIsTooSlow"},
+		},
+		"an event that a new replica skips at once": {
+			func(s *shop) error {
+				s.stop()
+				err := s.pay("7", poison)
+				s.onFailure = listener.RetryThenSkip(1)
+				s.start("totals-v1")
+				return err
+			},
+			"the amount is negative",
+			[]string{"ListenerGaveUpOnEvents"},
+		},
 		"no replica": {
 			func(s *shop) error {
 				s.stop()
@@ -84,6 +108,9 @@ func TestASickServiceSaysWhy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if tt.warning == "" {
+				testenv.FullLaneOnly(t) // only the alerts show it
+			}
 			metrics := inShop(t, setup{dialect: server.Dialect261()}, func(t *testing.T, s *shop) {
 				require.NoError(t, tt.fault(s))
 				time.Sleep(5 * time.Minute)
@@ -101,7 +128,8 @@ const user, password = "shop", "secret"
 
 type setup struct {
 	dialect    server.Dialect
-	partitions int // of the read model
+	partitions int             // of the read model
+	onFailure  listener.Policy // of the read model
 }
 
 // shop is a cluster, a database and the replicas that run now.

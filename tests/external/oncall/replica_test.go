@@ -29,8 +29,11 @@ type (
 
 var events = typed.NewRegistry[any](typed.JSON[paid]("paid"), typed.JSON[credited]("credited"))
 
-// poison is an amount on which the read model fails.
-const poison = -1
+// These amounts cause trouble in the read model.
+const (
+	poison = -1 // it fails
+	slow   = -2 // it takes five seconds
+)
 
 // replica is a process of the shop, with a read model, a saga, a worker, and aggregates with snapshots.
 type replica struct {
@@ -84,7 +87,7 @@ func (s *shop) start(model string) *replica {
 
 func (r *replica) newListeners(model string) []*listener.Listener {
 	cfg := listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Report: true, Partitions: r.shop.partitions}
-	cfg.Name = model
+	cfg.Name, cfg.OnFailure = model, r.shop.onFailure
 	var err error
 	r.model, err = listener.NewTx(r.client, cfg, r.shop.db, typed.TxHandler(events, project))
 	require.NoError(r.shop.t, err)
@@ -102,8 +105,11 @@ func (r *replica) newListeners(model string) []*listener.Listener {
 
 // project is so slow that a rebuild takes minutes.
 func project(ctx context.Context, _ tx, e typed.Event[any]) error {
-	if e.Value.(paid).Cents == poison {
+	switch e.Value.(paid).Cents {
+	case poison:
 		return errors.New("the amount is negative")
+	case slow:
+		return pause.For(ctx, 5*time.Second)
 	}
 	return pause.For(ctx, 400*time.Millisecond)
 }
