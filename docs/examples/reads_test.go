@@ -3,8 +3,13 @@ package examples_test
 import (
 	"context"
 	"fmt"
+	"log"
+	"sync/atomic"
+	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/server"
+	"github.com/goeventstore/eventstore/subscription"
 )
 
 // The code of reference/reads.md.
@@ -17,6 +22,51 @@ func _(ctx context.Context, client *eventstore.Client) error {
 		fmt.Println(e.Event.Number, e.Event.Type)
 	}
 	return nil
+}
+
+func printPeriod(ctx context.Context, client *eventstore.Client, begin, end time.Time) error {
+	from, err := subscription.Since(ctx, client, "account-7", begin)
+	if err != nil {
+		return err
+	}
+	for e, err := range client.ReadStream(ctx, "account-7", from) {
+		if err != nil {
+			return err
+		}
+		if !e.Original().Created.Before(end) {
+			break
+		}
+		fmt.Println(e.Event.Number, e.Event.Type)
+	}
+	return nil
+}
+
+func Example_period() {
+	var hour atomic.Int64
+	at := func(hour int64) time.Time { return time.Date(2026, 1, 31, int(hour), 0, 0, 0, time.UTC) }
+	srv, err := server.Start(server.Config{HTTP: server.Off, Now: func() time.Time { return at(hour.Load()) }})
+	exitOn(err)
+	defer srv.Close()
+	ctx := context.Background()
+	client, err := eventstore.Connect(ctx, srv.AdminURL())
+	exitOn(err)
+	defer client.Close()
+	for _, eventType := range []string{"opened", "deposited", "withdrawn", "closed"} {
+		hour.Add(1)
+		_, err = client.AppendOne(ctx, "account-7", eventstore.Any, eventstore.JSONEvent(eventType, nil))
+		exitOn(err)
+	}
+
+	exitOn(printPeriod(ctx, client, at(2), at(4)))
+	// Output:
+	// 1 deposited
+	// 2 withdrawn
+}
+
+func exitOn(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
 }
 
 func _(ctx context.Context, client *eventstore.Client) error {
