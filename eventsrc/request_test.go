@@ -104,3 +104,20 @@ func TestRequestIDsThatAreRefused(t *testing.T) {
 	}
 	require.Empty(t, storedEvents(t, storage, "account-7"))
 }
+
+// After the conflict with another process, the IDs need fewer events than the state, so their page begins too late for the view.
+func TestAViewDoesNotUseAPageThatBeginsAfterItsState(t *testing.T) {
+	storage := eventsrc.Memory()
+	stream, accounts := newAccounts(storage, accountConfig{})
+	other, _ := newAccounts(storage, accountConfig{})
+	_, err := stream.Save(t.Context(), "7", stream.Insert(Deposited{500}).With(eventsrc.RequestID("a")))
+	require.NoError(t, err)
+	_, err = accounts.Update(t.Context(), "7", withdraw(100), eventsrc.RequestID("b"))
+	require.NoError(t, err)
+	_, err = other.Save(t.Context(), "7", other.Insert(Deposited{20}))
+	require.NoError(t, err)
+
+	after, err := accounts.Update(t.Context(), "7", withdraw(1), eventsrc.RequestID("c"))
+	require.NoError(t, err)
+	require.EqualValues(t, 419, after.Value.Cents)
+}
