@@ -14,6 +14,14 @@ import (
 // Names are case-sensitive, can be long, and can contain any character. A store may refuse only those with NUL bytes or
 // invalid UTF-8, and on Windows the names of devices, with [eventstore.ErrArgument].
 //
+// A checkpoint is a position in the stream. If the listener holds events or has partitions, the text of its checkpoint
+// also has a suffix that says so. A release that does not know the suffix refuses the checkpoint, because it would lose
+// or repeat events. So a store must keep the whole text.
+//
+// With partitions, the store also gets the names NAME/partition-N and NAME/instance-N. To move the checkpoint, save one
+// under NAME as usual. That moves all partitions, backward if they are further. With transactions, stop the instances
+// first, or use [Reset].
+//
 // A method that fails because its context is done must return an error that matches the context's error. An error that a retry
 // can solve must not match ErrArgument, ErrClosed, ErrAccessDenied, ErrReadOnly or ErrStreamDeleted of package eventstore,
 // because those can end Run.
