@@ -15,7 +15,7 @@ type findFunc = func(context.Context) (string, error)
 // it names. So a node that hangs does not delay the client. The earlier dials go on, because on a slow network none
 // would finish otherwise. It returns the first connection, or the error of the newest dial, with its address.
 func (t *Transport) dialMember(
-	ctx context.Context, addr string, askedAt time.Time, find findFunc, s *search,
+	ctx context.Context, addr string, askedAt time.Time, find findFunc, s *leaderSearch,
 ) (*conn.Conn, string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	d := memberDials{t: t, find: find, search: s, askedAt: askedAt, dialing: map[string]bool{}, results: make(chan dialResult)}
@@ -49,7 +49,7 @@ func (t *Transport) dialMember(
 type memberDials struct {
 	t      *Transport
 	find   findFunc
-	search *search
+	search *leaderSearch
 
 	newest  string          // the address that find has named last
 	dialing map[string]bool // each sends one result

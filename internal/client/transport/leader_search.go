@@ -18,15 +18,15 @@ const (
 	// maxGossipPause was tuned on a real cluster, where half of it lost most of the gain. With its jitter and the
 	// interval of the leader check, it must stay below the 8.5 s that the manual promises.
 	maxGossipPause = 4 * time.Second
-	// maxNamedLeaders limits search.electedAfter, because the addresses come from the network.
+	// maxNamedLeaders limits leaderSearch.electedAfter, because the addresses come from the network.
 	maxNamedLeaders = 32
 )
 
-// search has what the node of one connection has said about the leader, and decides from that when the client may ask
+// leaderSearch has what the node of one connection has said about the leader, and decides from that when the client may ask
 // gossip. It does no I/O. Only the goroutine of the supervisor uses it, so it has no lock.
 //
 // The zero value has no hint, and allows gossip at any time.
-type search struct {
+type leaderSearch struct {
 	hint        hint      // the last one
 	hintAt      time.Time // when it came; zero while the client looks for no other node
 	firstHintAt time.Time
@@ -43,8 +43,8 @@ type search struct {
 	unreachable string
 }
 
-func newSearch(gossipPause time.Duration) *search {
-	return &search{gossipPause: gossipPause, electedAfter: make(map[string]time.Time)}
+func newLeaderSearch(gossipPause time.Duration) *leaderSearch {
+	return &leaderSearch{gossipPause: gossipPause, electedAfter: make(map[string]time.Time)}
 }
 
 // gossipPause returns how long the client relies on its node, or 0. A client that prefers a follower gets redirects
@@ -77,7 +77,7 @@ func (c *Config) retriesOutlast(d time.Duration) bool {
 }
 
 // noteHint notes that the node does not lead or is not ready, which makes the search active.
-func (s *search) noteHint(h hint) {
+func (s *leaderSearch) noteHint(h hint) {
 	now := time.Now()
 	if !s.isActive() {
 		s.beginFirstPause(h)
@@ -99,7 +99,7 @@ func (s *search) noteHint(h hint) {
 // beginFirstPause postpones gossip. For a client without calls, most of the time since its last leader check counts as
 // a part of the pause. A leader that is cut off steps down only some seconds after the election, so that delay, the
 // interval of the check and a whole pause would add up to more than the manual promises.
-func (s *search) beginFirstPause(h hint) {
+func (s *leaderSearch) beginFirstPause(h hint) {
 	s.postponeGossip()
 	if h.isFromCheck && !s.namedAt.IsZero() {
 		s.gossipDue = s.gossipDue.Add(-time.Since(s.namedAt) * 3 / 4)
@@ -107,7 +107,7 @@ func (s *search) beginFirstPause(h hint) {
 }
 
 // noteLeading notes that the node leads, which ends the search.
-func (s *search) noteLeading() {
+func (s *leaderSearch) noteLeading() {
 	s.end()
 	s.namedAt, s.unreachable = time.Now(), ""
 	clear(s.electedAfter)
@@ -115,17 +115,17 @@ func (s *search) noteLeading() {
 
 // noteUnreachable notes that the leader in the hint, which was just elected, could not be dialed. It has hardly died
 // already, so gossip may have a better address for it.
-func (s *search) noteUnreachable() { s.unreachable = s.hint.addr }
+func (s *leaderSearch) noteUnreachable() { s.unreachable = s.hint.addr }
 
-func (s *search) isActive() bool { return !s.hintAt.IsZero() }
+func (s *leaderSearch) isActive() bool { return !s.hintAt.IsZero() }
 
-func (s *search) hasExpired() bool { return time.Since(s.hintAt) >= hintLifetime }
+func (s *leaderSearch) hasExpired() bool { return time.Since(s.hintAt) >= hintLifetime }
 
-func (s *search) end() { s.hintAt = time.Time{} }
+func (s *leaderSearch) end() { s.hintAt = time.Time{} }
 
 // isNewLeader reports whether a redirect to addr is the one that the client waits for. That is true only once for an
 // address, so a node that wavers can neither postpone gossip forever nor defeat the backoff.
-func (s *search) isNewLeader(addr string) bool {
+func (s *leaderSearch) isNewLeader(addr string) bool {
 	_, wasNamed := s.electedAfter[addr]
 	return s.gossipPause > 0 && addr != "" && !wasNamed && len(s.electedAfter) < maxNamedLeaders
 }
@@ -133,19 +133,19 @@ func (s *search) isNewLeader(addr string) bool {
 // isJustElected reports whether the leader in the hint was elected so recently that gossip need not confirm it. Only
 // another leader before it shows that. "Not ready" does not, because a follower that is cut off may say so between two
 // redirects to a leader that has gone long ago, and whose address belongs to another cluster by now.
-func (s *search) isJustElected() bool {
+func (s *leaderSearch) isJustElected() bool {
 	return s.reliesOnNode() && time.Since(s.electedAfter[s.hint.addr]) < hintLifetime
 }
 
 // reliesOnNode reports whether the client can expect its node to name a leader that it can reach.
-func (s *search) reliesOnNode() bool {
+func (s *leaderSearch) reliesOnNode() bool {
 	hasNoWay := s.hint.addr == "" || s.hint.addr == s.unreachable
 	isUselessRedirect := s.hint.notLeader && hasNoWay
 	return s.gossipPause > 0 && s.hint.needsLeader && !isUselessRedirect
 }
 
 // gossipWait returns how long the client must wait until it may ask gossip. 0 means that it may ask now.
-func (s *search) gossipWait() time.Duration {
+func (s *leaderSearch) gossipWait() time.Duration {
 	if !s.reliesOnNode() {
 		return 0
 	}
@@ -153,21 +153,21 @@ func (s *search) gossipWait() time.Duration {
 }
 
 // shouldAskNode reports whether to ask the node again while gossip has to wait. A client with calls has recent hints.
-func (s *search) shouldAskNode() bool {
+func (s *leaderSearch) shouldAskNode() bool {
 	return s.gossipWait() > 0 && time.Since(s.hintAt) >= s.gossipPause/8
 }
 
 // noteGossip notes that a request for gossip has ended, with any result.
-func (s *search) noteGossip() {
+func (s *leaderSearch) noteGossip() {
 	if s.hint.needsLeader {
 		s.postponeGossip()
 	}
 }
 
 // noteOutdatedGossip notes that gossip has named a node that does not lead. That must not cost a second pause.
-func (s *search) noteOutdatedGossip() { s.gossipDue = time.Time{} }
+func (s *leaderSearch) noteOutdatedGossip() { s.gossipDue = time.Time{} }
 
 // postponeGossip begins a pause. Its jitter of an eighth each way keeps the clients of a fleet apart.
-func (s *search) postponeGossip() {
+func (s *leaderSearch) postponeGossip() {
 	s.gossipDue = time.Now().Add(s.gossipPause*7/8 + rand.N(s.gossipPause/4+1))
 }

@@ -18,16 +18,16 @@ var notReady = hint{needsLeader: true}
 func redirect(addr string) hint { return hint{addr: addr, needsLeader: true, notLeader: true} }
 
 // withSearch runs a test in virtual time, with a node that has just said that it leads.
-func withSearch(t *testing.T, test func(t *testing.T, s *search)) {
+func withSearch(t *testing.T, test func(t *testing.T, s *leaderSearch)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := newSearch(maxGossipPause)
+		s := newLeaderSearch(maxGossipPause)
 		s.noteLeading()
 		test(t, s)
 	})
 }
 
-func requireGossipIn(t *testing.T, s *search, seconds float64) {
+func requireGossipIn(t *testing.T, s *leaderSearch, seconds float64) {
 	t.Helper()
 	const jitter = 0.5
 	require.InDelta(t, seconds, s.gossipWait().Seconds(), jitter)
@@ -60,7 +60,7 @@ func TestWhichClientsRelyOnTheirNode(t *testing.T) {
 }
 
 func TestGossipIsAskedOnceInEachPause(t *testing.T) {
-	withSearch(t, func(t *testing.T, s *search) {
+	withSearch(t, func(t *testing.T, s *leaderSearch) {
 		s.noteHint(notReady)
 		requireGossipIn(t, s, 4)
 		require.False(t, s.shouldAskNode())
@@ -79,7 +79,7 @@ func TestGossipIsAskedOnceInEachPause(t *testing.T) {
 }
 
 func TestTheTimeSinceTheLastCheckShortensTheFirstPause(t *testing.T) {
-	withSearch(t, func(t *testing.T, s *search) {
+	withSearch(t, func(t *testing.T, s *leaderSearch) {
 		time.Sleep(4 * time.Second)
 		s.noteHint(hint{needsLeader: true, isFromCheck: true})
 		requireGossipIn(t, s, 1)
@@ -87,7 +87,7 @@ func TestTheTimeSinceTheLastCheckShortensTheFirstPause(t *testing.T) {
 }
 
 func TestEachLeaderPostponesGossipOnce(t *testing.T) {
-	withSearch(t, func(t *testing.T, s *search) {
+	withSearch(t, func(t *testing.T, s *leaderSearch) {
 		for i := range maxNamedLeaders {
 			s.noteHint(redirect(strconv.Itoa(i)))
 			requireGossipIn(t, s, 4)
@@ -103,7 +103,7 @@ func TestEachLeaderPostponesGossipOnce(t *testing.T) {
 }
 
 func TestGossipDoesNotWaitForANodeThatCannotHelp(t *testing.T) {
-	withSearch(t, func(t *testing.T, s *search) {
+	withSearch(t, func(t *testing.T, s *leaderSearch) {
 		s.noteHint(redirect("inside:1"))
 		s.noteUnreachable()
 		cutOff := hint{}
@@ -118,7 +118,7 @@ func TestGossipDoesNotWaitForANodeThatCannotHelp(t *testing.T) {
 
 func TestOnlyAnotherLeaderShowsThatALeaderIsNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSearch(maxGossipPause)
+		s := newLeaderSearch(maxGossipPause)
 		s.noteHint(notReady)
 		s.noteHint(redirect("a:1"))
 		require.False(t, s.isJustElected())
@@ -133,7 +133,7 @@ func TestOnlyAnotherLeaderShowsThatALeaderIsNew(t *testing.T) {
 }
 
 func TestTheZeroSearchNeverWaitsAndTrustsNoRedirect(t *testing.T) {
-	var s search
+	var s leaderSearch
 	s.noteLeading()
 	s.noteHint(redirect("a:1"))
 	s.noteGossip()
