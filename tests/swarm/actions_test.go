@@ -58,8 +58,8 @@ var actions = []action{
 		return nil
 	}},
 
-	// Faults of the database and the servers. A lost commit takes the choice of End and a replay's rows with it.
-	{name: "loseCommits", allowed: withAny("tx").and(without("FromEnd", "skip", "park")), do: func(_ context.Context, p *process, n int) error {
+	// Faults of the database and the servers.
+	{name: "loseCommits", allowed: survivesLostCommits, do: func(_ context.Context, p *process, n int) error {
 		p.db.loseCommits(n / 3)
 		return nil
 	}},

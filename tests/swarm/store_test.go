@@ -78,6 +78,15 @@ func (db *database) commit(by *process, name string, r record, t *tx, failovers 
 	return nil
 }
 
+// survivesLostCommits leaves out what a lost commit takes with it. That is the choice of End, and with transactions the rows of a
+// replay. Without them the rows are elsewhere, but a lost lease lets two replicas write at once; see listener.Leaser.
+func survivesLostCommits(p plan) bool {
+	if p.has("tx") {
+		return !p.has("FromEnd", "skip", "park")
+	}
+	return !p.has("FromEnd", "replicas", "StreamStore")
+}
+
 func (db *database) loseCommits(count int) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
