@@ -15,6 +15,41 @@ import (
 // field. The system projections behave like those of 4.1 in every dialect.
 //
 // Dialect20 and later presets require a certificate in Config.TLS. To run without one, set their TLS field to false.
+//
+// # TCP from Dialect20 on
+//
+// For users outside $admins, a real server may process the writes, deletes and transaction requests of one connection out of order. A
+// transaction's writes and its commit can be reordered even for administrators. On a real server this happens by chance. This one
+// always swaps two writes that are in flight together, so that tests are deterministic, and holds a write for up to 1 ms to wait for
+// the next one. So only the first of many pipelined writes with exact expected versions succeeds. Config.NoAuth disables the swap.
+//
+// These changes can also affect a client that was written for an older server:
+//
+//   - A group's message timeout of 0 causes redelivery within a second, instead of disabling the timeout.
+//   - A group's read batch must be smaller than its buffer.
+//   - When a consumer disconnects or unsubscribes, each of its outstanding messages uses up one retry. Only a lost connection can
+//     park them.
+//   - Links bypass ACLs, and every write within a transaction requires write permission.
+//   - Permissions are checked first, so an unauthorized user gets AccessDenied even from a node that is not ready or not the leader.
+//   - A user name or password of more than 127 bytes closes the connection.
+//
+// # Secondary indexes
+//
+// As on a real server, an index of Dialect260 and Dialect261 does not behave quite like a filter:
+//
+//   - A stream name without a hyphen is a category of its own.
+//   - An index omits events whose stream or type starts with $, which includes links. It keeps the events of deleted and truncated
+//     streams until they are scavenged. Reading it requires permission to read $all.
+//   - A read uses only the prepare position of its start, which can be any number, and includes the start in both directions.
+//     Reading forward from the end is rejected. A follower answers even if the client requires the leader.
+//   - A subscription receives no checkpoints. Its caught-up notification carries the position of its last event, or its start
+//     position if there was none. A subscription from the end starts at the last event in any index, which can be before the
+//     end of the log.
+//   - Stored events are sorted by prepare position within pages of up to 2,000. This differs from log order only for TCP
+//     transactions: a subscription that is catching up misses the events that other clients wrote during a transaction.
+//   - A persistent subscription with an index as its filter can be created, but delivers nothing.
+//   - In Dialect260, forward reads and subscriptions skip events after a restart or after 50,000 events. For example, after 2,001
+//     events, a restart and one more event, the 2,001st is missing.
 type Dialect struct {
 	// Numbers32 limits event numbers in requests to 32 bits and rejects larger ones as bad requests. Every client sees
 	// 2147483647 as the version of a deleted stream.

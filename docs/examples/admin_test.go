@@ -19,7 +19,7 @@ import (
 // The code of how-to/admin.md.
 
 func printInfo(ctx context.Context, connectionString string) error {
-	a, err := admin.New(connectionString) // such as "kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem"
+	a, err := admin.New(connectionString) // such as "kurrentdb://admin:changeit@db.example:2113?tlsCAFile=ca.pem"
 	if err != nil {
 		return err
 	}

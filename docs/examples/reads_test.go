@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -61,6 +62,41 @@ func Example_period() {
 	// Output:
 	// 1 deposited
 	// 2 withdrawn
+}
+
+func printStreams(ctx context.Context, client *eventstore.Client) error {
+	for e, err := range client.ReadStream(ctx, "$streams", eventstore.Start, eventstore.RawLinks()) {
+		if err != nil {
+			return err
+		}
+		_, name, _ := strings.Cut(string(e.Original().Data), "@")
+		fmt.Println(name)
+	}
+	return nil
+}
+
+func Example_streams() {
+	srv, err := server.Start(server.Config{HTTP: server.Off, Projections: true})
+	exitOn(err)
+	defer srv.Close()
+	ctx := context.Background()
+	client, err := eventstore.Connect(ctx, srv.AdminURL())
+	exitOn(err)
+	defer client.Close()
+	for _, stream := range []string{"account-7", "account-7", "user-zoë@example.org"} {
+		_, err = client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent("noted", nil))
+		exitOn(err)
+	}
+	sub, err := subscription.Open(ctx, client, subscription.Config{Stream: "$streams", From: eventstore.At(1)})
+	exitOn(err)
+	defer sub.Close()
+	_, err = sub.Recv(ctx) // the projection has caught up
+	exitOn(err)
+
+	exitOn(printStreams(ctx, client))
+	// Output:
+	// account-7
+	// user-zoë@example.org
 }
 
 func exitOn(err error) {

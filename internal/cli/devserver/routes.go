@@ -48,7 +48,22 @@ func (s *Server) routes() []route {
 }
 
 // Routes returns the handler for the fault routes, which are described in docs/how-to/test-server.md. Serve it on a
-// separate listener, so that the faults do not affect it.
+// separate listener, so that the faults do not affect it. That page leaves out these details:
+//
+//   - /reset also deletes the users and groups, and triggers an election in a cluster.
+//   - /connections/pause also stops new connections. After /connections/resume, waiting requests are served unless their connection
+//     was cut.
+//   - /wait also waits until the followers have caught up. While nodes are paused or isolated, it waits only until another node leads.
+//   - A delay can be up to 20% or 10 ms longer than requested. A restarted node catches up immediately, so the delay then applies only
+//     to later events.
+//
+// Errors have the form {"error": "..."}, and one of these statuses:
+//
+//	400  an invalid or unknown parameter, or a request with a body
+//	403  a request from a web page, or for a host name other than localhost
+//	404  an unknown route or node
+//	409  the fault is not possible now; a route that needs a leader first waits up to 30 s for one, or until a reset
+//	500  a reset failed, for example because another program took one of the ports
 func (s *Server) Routes() http.Handler {
 	mux := http.NewServeMux()
 	var patterns []string

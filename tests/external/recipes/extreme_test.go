@@ -2,9 +2,6 @@ package recipes
 
 import (
 	"context"
-	"database/sql"
-	"errors"
-	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -13,69 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/testkit/manual"
 	"github.com/goeventstore/eventstore/listener"
 )
-
-// The code of how-to/migrate.md.
-
-type lastEvents struct{ db *sql.DB }
-
-func (s lastEvents) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
-	var last int64
-	err := s.db.QueryRowContext(ctx, "SELECT last_event FROM listeners WHERE name = $1", name).Scan(&last)
-	if errors.Is(err, sql.ErrNoRows) {
-		return eventstore.Start, listener.ErrNoCheckpoint
-	}
-	return eventstore.ExpectedVersion(last).Next(), err // After(last) would end Run if last is -1
-}
-
-func (s lastEvents) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
-	return s.InTx(ctx, name, func(*sql.Tx, eventstore.Checkpoint) (eventstore.Checkpoint, error) { return at, nil })
-}
-
-func (s lastEvents) InTx(ctx context.Context, name string, do func(*sql.Tx, eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
-	tx, err := s.db.BeginTx(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = tx.Rollback() }()
-	const lock = "INSERT INTO listeners (name, last_event) VALUES ($1, -1) ON CONFLICT (name) DO UPDATE SET name = $1 RETURNING last_event"
-	var last int64
-	err = tx.QueryRowContext(ctx, lock, name).Scan(&last)
-	if err != nil {
-		return err
-	}
-	at, err := do(tx, eventstore.ExpectedVersion(last).Next())
-	if err != nil {
-		return err
-	}
-	last, isNumber := at.Number()
-	if !isNumber {
-		last = -1
-	}
-	if at != eventstore.ExpectedVersion(last).Next() {
-		return fmt.Errorf("%w: an event number cannot hold the checkpoint %q", eventstore.ErrArgument, at)
-	}
-	_, err = tx.ExecContext(ctx, "UPDATE listeners SET last_event = $2 WHERE name = $1", name, last)
-	if err != nil {
-		return err
-	}
-	return tx.Commit()
-}
-
-func processPush(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error {
-	if e.Event == nil || e.Event.Type == "$metadata" {
-		return nil // a stream was deleted
-	}
-	_, err := tx.ExecContext(ctx, "INSERT INTO people VALUES ($1)", e.StreamKey())
-	return err
-}
 
 func TestTwoReplicasContinueAtTheNumberOfAnExtremeListener(t *testing.T) {
 	f := newFixture(t)
 	client, db := f.client, f.db
-	f.exec(t, manual.Code(t, "how-to/migrate.md", "CREATE TABLE listeners")+"CREATE TABLE people (id text)")
+	f.exec(t, lastEventsTable+"CREATE TABLE people (id text)")
 	for _, id := range []string{"a", "b", "c"} {
 		_, err := client.AppendOne(t.Context(), "person-"+id, eventstore.Any, eventstore.JSONEvent("created", id))
 		require.NoError(t, err)
@@ -111,7 +52,7 @@ func TestTwoReplicasContinueAtTheNumberOfAnExtremeListener(t *testing.T) {
 
 func TestTheListenerFromExtremeIgnoresADeletedStream(t *testing.T) {
 	f := newFixture(t)
-	f.exec(t, manual.Code(t, "how-to/migrate.md", "CREATE TABLE listeners")+"CREATE TABLE people (id text)")
+	f.exec(t, lastEventsTable+"CREATE TABLE people (id text)")
 	_, err := f.client.AppendOne(t.Context(), "person-ann", eventstore.NoStream, eventstore.JSONEvent("created", "ann"))
 	require.NoError(t, err)
 	_, err = f.client.Delete(t.Context(), "person-ann", eventstore.Any)

@@ -114,10 +114,10 @@ func isMattn() bool { return slices.Contains(sql.Drivers(), "sqlite3") }
 
 var databases atomic.Int32 // number of PostgreSQL databases
 
-// ofGuide are the settings of SQLite that the guide teaches. Most tests use them, without waiting for the disk.
+// ofManual are the settings of SQLite that the guide teaches. Most tests use them, without waiting for the disk.
 var (
-	ofGuide = []string{"journal_mode(wal)", "busy_timeout(10000)", "txlock(immediate)"}
-	usual   = slices.Concat(ofGuide, []string{"synchronous(off)"})
+	ofManual = []string{"journal_mode(wal)", "busy_timeout(10000)", "txlock(immediate)"}
+	usual    = slices.Concat(ofManual, []string{"synchronous(off)"})
 )
 
 // postgres creates a database. See pg.Need for when the test is skipped.

@@ -21,7 +21,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
-// It prints the figures of docs/reference/performance.md. They include what the embedded server needs to send the events.
+// It prints the figures of docs/reference/performance.md. They include the little that the embedded server needs to send the events.
 func TestTheMemoryOfThirtyRebuilds(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	const models, appends, each = 30, 40, 1000

@@ -36,9 +36,9 @@ func requireDocumented(t *testing.T, text string, files ...string) {
 
 // A driver ignores a setting in another driver's spelling.
 func TestSQLiteHasTheDocumentedSettings(t *testing.T) {
-	requireDocumented(t, "?"+spell(ofGuide)+"\n", "listener/sqlstore/store.go")
+	requireDocumented(t, "?"+spell(ofManual)+"\n", "listener/sqlstore/store.go")
 	if !isMattn() {
-		requireDocumented(t, "?"+spell(ofGuide)+"`", "docs/guide/4-read-models.md")
+		requireDocumented(t, "?"+spell(ofManual)+"`", "docs/reference/listener.md")
 	}
 	db := sqlite(t, usual...).open(t)
 	tx, err := db.BeginTx(t.Context(), nil)

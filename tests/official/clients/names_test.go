@@ -94,10 +94,11 @@ func TestTheNamesInTheTablesExist(t *testing.T) {
 	packages := loadPackages(t, officialModule+"/kurrentdb", ourModule, ourModule+"/admin", ourModule+"/persistent",
 		ourModule+"/subscription", "context")
 	for page, heading := range map[string]string{
-		"reference/client-mappings.md": "\n## Official Go client\n",
-		"how-to/migrate.md":            "Rename the fields\n",
+		"../../../docs/reference/client-mappings.md": "\n## Official Go client\n",
+		"../../../docs/how-to/migrate.md":            "Rename the fields\n",
+		"without-counterpart.md":                     "in this table.\n",
 	} {
-		_, section, _ := strings.Cut(read(t, "../../../docs/"+page), heading)
+		_, section, _ := strings.Cut(read(t, page), heading)
 		section, _, _ = strings.Cut(section, "\n## ")
 		section, _, _ = strings.Cut(section, "Check the defaults\n")
 		require.Contains(t, section, "\n| `", page)
