@@ -24,7 +24,7 @@
 // A [Dialect] selects the version of a real server to emulate, from 3.9.3 to 26.1. The default is 4.1. Over gRPC,
 // [Dialect260] and [Dialect261] behave like KurrentDB, and all other dialects behave like EventStoreDB 23.10.
 // docs/reference/embedded-server.md says which dialects were compared with recordings of real servers, and
-// testdata/captures/differences.md lists the deliberate differences.
+// testdata/server-differences.md lists the deliberate differences.
 //
 // # Clusters
 //
