@@ -81,6 +81,8 @@ func TestAProblemThatAnotherInstanceHasSolvedDoesNotReturnWithTheLease(t *testin
 					return newRunning(t, c, listener.Config{Name: "l", Stream: "$ce-order", Store: listener.StreamStore(toStore, "checkpoint-")}, succeed)
 				}
 				l, other := instance(db.Client(t, eventstore.WithFailFast())), instance(direct)
+				// The outage begins between two renewals. A renewal that failed at once would hide the problem of the empty stream.
+				time.Sleep(time.Second)
 				written := time.AfterFunc(eventAfter+time.Millisecond, func() { writeTypes(t, c, "order-1", "paid") })
 				defer written.Stop()
 				db.Refuse()
