@@ -53,9 +53,11 @@ func (h *Holder) Borrow(ctx context.Context, lost func()) (giveBack func(), err 
 		}
 	}
 	h.BeginUse()
+	h.patches.Add(1)
 	stop := context.AfterFunc(leased, lost)
 	return func() {
 		stop()
+		h.patches.Add(-1)
 		h.EndUse()
 		end()
 	}, nil
