@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
 // readSideCommands has the commands for the read sides of a program that runs chief serve.
@@ -41,20 +42,38 @@ type readSideCommands struct {
 	Forget  forgetReadSide `cmd:"" help:"Delete the progress of a read side that is no longer configured, so that compaction (CHIEF_KEEP_EVENTS) stops waiting for it."`
 }
 
+// readSideFlag and shardFlag take one value. Using the last of several would leave the others as they are, without a word.
+type (
+	readSideFlag []string
+	shardFlag    []uint64
+)
+
+// Validate is called by kong.
+func (f readSideFlag) Validate() error {
+	return program.RefuseRepetition(f, "run the command once for each read side")
+}
+
+func (f readSideFlag) value() string { return cmp.Or(f...) }
+
+// Validate is called by kong.
+func (f shardFlag) Validate() error {
+	return program.RefuseRepetition(f, "run the command once for each shard")
+}
+
 // chosenShards are the shards that a command is for.
 type chosenShards struct {
-	ID    string  `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
-	Shard *uint64 `placeholder:"NUMBER" help:"Apply to this shard only (default: all shards)."`
+	ID    readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
+	Shard shardFlag    `sep:"none" placeholder:"NUMBER" help:"Apply to this shard only (default: all shards)."`
 }
 
 type listReadSides struct {
-	ID string `name:"id" placeholder:"ID" help:"Show only this read side."`
+	ID readSideFlag `name:"id" sep:"none" placeholder:"ID" help:"Show only this read side."`
 }
 
 // Run prints the shards of all read sides, or of one.
 func (l *listReadSides) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.ListShardsResponse
-	if err := c.call(ctx, chiefpb.ReadSideService_ListShards_FullMethodName, &chiefpb.ListShardsRequest{ReadSideId: l.ID}, &response); err != nil {
+	if err := c.call(ctx, chiefpb.ReadSideService_ListShards_FullMethodName, &chiefpb.ListShardsRequest{ReadSideId: l.ID.value()}, &response); err != nil {
 		return err
 	}
 	slices.SortFunc(response.Shards, func(a, b *chiefpb.Shard) int {
@@ -82,14 +101,14 @@ type readSideOffset struct{ chosenShards }
 // Run prints the offsets of the shards.
 func (o *readSideOffset) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.GetLatestOffsetResponse
-	if o.Shard == nil {
-		if err := c.call(ctx, manager+"GetLatestOffset", &chiefpb.GetLatestOffsetRequest{ReadSideId: o.ID}, &response); err != nil {
+	if len(o.Shard) == 0 {
+		if err := c.call(ctx, manager+"GetLatestOffset", &chiefpb.GetLatestOffsetRequest{ReadSideId: o.ID.value()}, &response); err != nil {
 			return err
 		}
 	} else {
 		var one chiefpb.GetLatestOffsetByShardResponse
 		if err := c.call(ctx, manager+"GetLatestOffsetByShard", &chiefpb.GetLatestOffsetByShardRequest{
-			ReadSideId: o.ID, ClusterShardNumber: *o.Shard,
+			ReadSideId: o.ID.value(), ClusterShardNumber: o.Shard[0],
 		}, &one); err != nil {
 			return err
 		}
@@ -114,41 +133,41 @@ var changes = map[string]string{"pause": "PauseReadSide", "resume": "ResumeReadS
 // Run changes what the shards do.
 func (r *changeReadSide) Run(ctx context.Context, p process, c *readSideCommands, line *kong.Context) error {
 	command := line.Selected().Name
-	method, request := manager+changes[command], proto.Message(&chiefpb.ReadSideRequest{ReadSideId: r.ID})
-	if r.Shard != nil {
-		method, request = method+"ByShard", &chiefpb.ReadSideByShardRequest{ReadSideId: r.ID, ClusterShardNumber: *r.Shard}
+	method, request := manager+changes[command], proto.Message(&chiefpb.ReadSideRequest{ReadSideId: r.ID.value()})
+	if len(r.Shard) > 0 {
+		method, request = method+"ByShard", &chiefpb.ReadSideByShardRequest{ReadSideId: r.ID.value(), ClusterShardNumber: r.Shard[0]}
 	}
 	var response chiefpb.ReadSideResponse
 	if err := c.call(ctx, method, request, &response); err != nil {
 		return err
 	}
 	if !response.GetSuccessful() {
-		return fmt.Errorf("%s: the request for read side %q was not successful: see the log of chief serve", command, r.ID)
+		return fmt.Errorf("%s: the request for read side %q was not successful: see the log of chief serve", command, r.ID.value())
 	}
 	return c.print(p.out, &response, nil)
 }
 
 type moveToEnd struct {
-	ID string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
+	ID readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
 // Run lets a read side continue at the end.
 func (m *moveToEnd) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.MoveToEndResponse
-	if err := c.call(ctx, chiefpb.ReadSideService_MoveToEnd_FullMethodName, &chiefpb.MoveToEndRequest{ReadSideId: m.ID}, &response); err != nil {
+	if err := c.call(ctx, chiefpb.ReadSideService_MoveToEnd_FullMethodName, &chiefpb.MoveToEndRequest{ReadSideId: m.ID.value()}, &response); err != nil {
 		return err
 	}
 	return c.print(p.out, &response, nil)
 }
 
 type forgetReadSide struct {
-	ID string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
+	ID readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
 // Run removes a read side from the store.
 func (f *forgetReadSide) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.ForgetReadSideResponse
-	if err := c.call(ctx, chiefpb.CompactionService_ForgetReadSide_FullMethodName, &chiefpb.ForgetReadSideRequest{ReadSideId: f.ID}, &response); err != nil {
+	if err := c.call(ctx, chiefpb.CompactionService_ForgetReadSide_FullMethodName, &chiefpb.ForgetReadSideRequest{ReadSideId: f.ID.value()}, &response); err != nil {
 		return err
 	}
 	return c.print(p.out, &response, nil)
@@ -158,14 +177,14 @@ func (f *forgetReadSide) Run(ctx context.Context, p process, c *readSideCommands
 const maxSkipped = 1000
 
 type skippedEvents struct {
-	ID    string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
-	Limit uint32 `default:"100" help:"Maximum number of events to show, up to 1000 (default: ${default})."`
+	ID    readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
+	Limit uint32       `default:"100" help:"Maximum number of events to show, up to 1000 (default: ${default})."`
 }
 
 // Run prints the events that a read side has skipped.
 func (s *skippedEvents) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.ListSkippedResponse
-	if err := c.call(ctx, chiefpb.ReadSideService_ListSkipped_FullMethodName, &chiefpb.ListSkippedRequest{ReadSideId: s.ID, Limit: s.Limit}, &response); err != nil {
+	if err := c.call(ctx, chiefpb.ReadSideService_ListSkipped_FullMethodName, &chiefpb.ListSkippedRequest{ReadSideId: s.ID.value(), Limit: s.Limit}, &response); err != nil {
 		return err
 	}
 	rows := [][]string{{"ENTITY", "REVISION", "ATTEMPTS", "ERROR"}}
@@ -182,13 +201,13 @@ func (s *skippedEvents) Run(ctx context.Context, p process, c *readSideCommands)
 }
 
 type replaySkipped struct {
-	ID string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
+	ID readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
 // Run sends the skipped events again, and prints how many are handled now.
 func (r *replaySkipped) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.ReplaySkippedResponse
-	err := c.call(ctx, chiefpb.ReadSideService_ReplaySkipped_FullMethodName, &chiefpb.ReplaySkippedRequest{ReadSideId: r.ID}, &response)
+	err := c.call(ctx, chiefpb.ReadSideService_ReplaySkipped_FullMethodName, &chiefpb.ReplaySkippedRequest{ReadSideId: r.ID.value()}, &response)
 	if err != nil {
 		return err
 	}
