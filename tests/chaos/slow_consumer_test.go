@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"os"
-	"runtime"
 	"strconv"
 	"sync"
 	"testing"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/heap"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -103,8 +103,5 @@ func TestASlowConsumerGetsEverythingInBoundedMemory(t *testing.T) {
 	}
 	close(written)
 	group.Wait()
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	t.Logf("heap at the end, including the %d events of the server: %d MiB", total, m.HeapAlloc>>20)
+	t.Logf("heap at the end, including the %d events of the server: %d MiB", total, heap.Live()>>20)
 }

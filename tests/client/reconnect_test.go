@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/heap"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
@@ -62,7 +63,7 @@ func TestTenThousandReconnectsLeaveNothingBehind(t *testing.T) {
 		require.NoError(t, err)
 		c, err := eventstore.Connect(t.Context(), srv.URL(), eventstore.WithDialer(l.Dial))
 		require.NoError(t, err)
-		var heap uint64
+		var before int64
 		var goroutines int
 		const connections = 10_000
 		for i := 1; i <= connections; i++ {
@@ -77,15 +78,13 @@ func TestTenThousandReconnectsLeaveNothingBehind(t *testing.T) {
 			require.NoError(t, c.Ping(t.Context()))
 			l.dialed = nil
 			synctest.Wait()
-			runtime.GC()
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
+			live := heap.Live()
 			if i == 1000 {
-				heap, goroutines = m.HeapAlloc, runtime.NumGoroutine()
+				before, goroutines = live, runtime.NumGoroutine()
 				continue
 			}
-			t.Logf("heap %d and %d bytes, %d goroutines", heap, m.HeapAlloc, goroutines)
-			require.Less(t, float64(m.HeapAlloc), 1.1*float64(heap))
+			t.Logf("heap %d and %d bytes, %d goroutines", before, live, goroutines)
+			require.Less(t, float64(live), 1.1*float64(before))
 			require.LessOrEqual(t, runtime.NumGoroutine(), goroutines)
 		}
 		require.NoError(t, c.Close())
