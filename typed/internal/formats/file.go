@@ -160,10 +160,11 @@ func write(name, content string) error {
 // prepare returns the file that a rename must replace, and its permissions. By itself, a rename would replace a link instead of
 // its target, and also a file that is read-only.
 func prepare(name string) (target string, mode fs.FileMode, err error) {
-	info, err := os.Stat(name)
+	_, err = os.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return name, 0o644, os.MkdirAll(filepath.Dir(name), 0o755) //nolint:gosec // like other source files
 	}
+	info, err := os.Stat(name) // fails for a link whose target is gone
 	if err != nil {
 		return "", 0, err
 	}

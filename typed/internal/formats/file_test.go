@@ -133,6 +133,13 @@ func TestAddingALineKeepsALinkAndThePermissions(t *testing.T) {
 	info, err := os.Stat(file)
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o664), info.Mode())
+
+	// A new file in place of the link would forget all formats.
+	require.NoError(t, os.Remove(file))
+	require.ErrorIs(t, formats.Check(paid, link), os.ErrNotExist)
+	target, err := os.Readlink(link)
+	require.NoError(t, err)
+	require.Equal(t, file, target)
 }
 
 func TestTheLimitOfAnEvent(t *testing.T) {
