@@ -44,7 +44,7 @@ func (r *request) appendStreams(ctx context.Context) error {
 	return r.sendSeveral(ctx)
 }
 
-// sendSeveral makes the call for AppendStreams. A leader that resigns refuses appends that it may have stored. So such a
+// sendSeveral makes the call for AppendStreams. What provesAbsence knows of refusals was verified only for BatchAppend. So here a
 // refusal becomes a timeout, and only the question before the next append gets NotHandled.
 func (r *request) sendSeveral(ctx context.Context) error {
 	if r.needsLeader = true; !r.leads.checked.Load() {
