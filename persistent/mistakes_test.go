@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/errtest"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/persistent"
 )
@@ -36,8 +37,11 @@ func withOrders(t *testing.T, count int, test func(ctx context.Context, t *testi
 }
 
 func TestANilPointerAsAnErrorOnlyFailsItsMessage(t *testing.T) {
-	var nilPointer *persistent.NackError
-	for _, mistake := range []error{nilPointer, fmt.Errorf("refund: %w", nilPointer)} {
+	var mistakes []error
+	for _, nilPointer := range errtest.NilPointers() {
+		mistakes = append(mistakes, nilPointer, fmt.Errorf("cannot unmarshal the refund: %w", nilPointer))
+	}
+	for _, mistake := range mistakes {
 		withOrders(t, 3, func(ctx context.Context, t *testing.T, sub *persistent.Subscription, log *locked.Text) {
 			var handled []int64
 			require.NoError(t, sub.Run(ctx, 1, func(_ context.Context, m *persistent.Message) error {

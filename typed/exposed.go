@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
+	"github.com/goeventstore/eventstore/internal/base/nilerror"
 )
 
 // This file closes the ways by which personal data could pass the encryption: inside of other fields, under other keys of
@@ -226,14 +227,10 @@ const leftOut = "whose message is omitted because it may contain personal data"
 type discreetError struct{ cause error }
 
 func (e discreetError) Error() string {
-	var (
-		loss  *jsonshape.LossError
-		wrong *json.UnmarshalTypeError
-	)
-	switch {
-	case errors.As(e.cause, &loss):
+	if loss, ok := nilerror.As[*jsonshape.LossError](e.cause); ok {
 		return loss.Error()
-	case errors.As(e.cause, &wrong):
+	}
+	if wrong, ok := nilerror.As[*json.UnmarshalTypeError](e.cause); ok {
 		return fmt.Sprintf("a JSON value does not fit the Go type %v: use errors.As to get the %T, %s", wrong.Type, wrong, leftOut)
 	}
 	cause := e.cause

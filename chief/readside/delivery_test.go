@@ -32,6 +32,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
 	"github.com/goeventstore/eventstore/chief/readside"
+	"github.com/goeventstore/eventstore/listener"
 )
 
 // web starts an HTTP server in memory, which also speaks HTTP/2 without TLS.
@@ -167,6 +168,12 @@ const (
 	waits
 )
 
+// statusError has methods that panic for a nil pointer.
+type statusError struct{ text string }
+
+func (e *statusError) Error() string              { return e.text }
+func (e *statusError) GRPCStatus() *status.Status { return status.New(codes.InvalidArgument, e.text) }
+
 func TestAPolicyAppliesOnlyToARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sides []readside.Side
@@ -230,6 +237,13 @@ func TestAPolicyAppliesOnlyToARefusal(t *testing.T) {
 		}
 		add(waits, "slow", func(ctx context.Context, _ *chiefpb.HandleReadSideRequest) error { <-ctx.Done(); return errRefused })
 		add(skipped, "panic", func(context.Context, *chiefpb.HandleReadSideRequest) error { panic(context.Canceled) })
+		var noStatus *statusError
+		add(skipped, "nil-status", func(context.Context, *chiefpb.HandleReadSideRequest) error {
+			return fmt.Errorf("refused: %w", noStatus)
+		})
+		add(waits, "nil-status", func(context.Context, *chiefpb.HandleReadSideRequest) error {
+			return fmt.Errorf("%w: %w", listener.ErrStoreUnavailable, noStatus)
+		})
 
 		var log bytes.Buffer
 		client := run(t).Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))

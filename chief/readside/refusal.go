@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/nilerror"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -22,13 +23,25 @@ func isRefusal(err error) bool {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, listener.ErrStoreUnavailable):
 		return false
 	}
-	switch status.Code(err) {
+	switch statusOf(err).Code() {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.ResourceExhausted,
 		codes.Unimplemented, codes.Unauthenticated, codes.PermissionDenied:
 		return false // gRPC itself and proxies reply with these codes
 	default:
 		return true
 	}
+}
+
+// statusOf returns the gRPC status of a handler's error, or nil. Unlike status.FromError, it does not call a wrapped nil pointer.
+func statusOf(err error) *status.Status {
+	if _, ok := nilerror.As[interface{ GRPCStatus() *status.Status }](err); !ok {
+		return nil
+	}
+	s, isStatus := status.FromError(err)
+	if !isStatus {
+		return nil
+	}
+	return s
 }
 
 // noRefusalError is a failure that is not a reply of the handler.

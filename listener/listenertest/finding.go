@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/nilerror"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
@@ -22,8 +23,7 @@ type finding struct {
 // failure returns the finding for an error of the program.
 func failure(what string, cause error) *finding {
 	f := &finding{text: what + ": " + printable(cause.Error()), cause: cause}
-	var panicked *eventstore.PanicError
-	if errors.As(cause, &panicked) {
+	if panicked, ok := nilerror.As[*eventstore.PanicError](cause); ok {
 		f.text += "\n" + string(panicked.Stack)
 	}
 	return f

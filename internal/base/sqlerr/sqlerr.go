@@ -2,11 +2,12 @@
 package sqlerr
 
 import (
-	"errors"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/nilerror"
 )
 
 // Error is an error that PostgreSQL has sent, as pgx and lib/pq return it.
@@ -21,11 +22,10 @@ var stateInText = regexp.MustCompile(`\(SQLSTATE (\w{5})\)`)
 // State returns the SQLSTATE of an error of PostgreSQL, or "". If a handler has not wrapped the error, its text may
 // still tell.
 func State(err error) string {
-	var e Error
-	switch {
-	case err == nil:
+	if err == nil {
 		return ""
-	case errors.As(err, &e):
+	}
+	if e, ok := nilerror.As[Error](err); ok {
 		return e.SQLState()
 	}
 	found := stateInText.FindStringSubmatch(err.Error())
@@ -43,8 +43,8 @@ type Fields struct {
 
 // FieldsOf returns the fields of the error of PostgreSQL that err wraps. The drivers have no methods for them.
 func FieldsOf(err error) Fields {
-	var e Error
-	if !errors.As(err, &e) {
+	e, ok := nilerror.As[Error](err)
+	if !ok {
 		return Fields{}
 	}
 	return Fields{
@@ -72,7 +72,11 @@ func field(e Error, names ...string) string {
 
 // Mentions reports whether the text of an error contains one of the strings. SQLite's drivers have no common error codes.
 func Mentions(err error, texts ...string) bool {
-	return err != nil && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+	if err == nil {
+		return false
+	}
+	message := err.Error()
+	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(message, text) })
 }
 
 // IsMisplaced reports whether a driver has prepared a statement on another connection than the one that executes it, or

@@ -109,7 +109,11 @@ func (c *calls) anyEvent() string {
 func (c *calls) do(handler func() error) error {
 	c.begin()
 	defer c.end()
-	err := invoke.Handler(handler)
+	err := invoke.Handler(func() error {
+		err := handler()
+		_ = errors.Is(err, errkind.ErrStoreUnavailable) // the method Is of a wrapped nil pointer may panic only for this target
+		return err
+	})
 	if errors.Is(err, errkind.ErrStoreUnavailable) {
 		return errkind.StoreError(err)
 	}
