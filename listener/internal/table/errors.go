@@ -87,10 +87,15 @@ func (s *Store[T]) wrap(ctx context.Context, name string, err error) error {
 	isOutOfPatience := errors.Is(context.Cause(ctx), sqltx.ErrSilent)
 	switch {
 	case isOutOfPatience && errors.Is(err, errPoolFull): // the database was never asked
-	case isOutOfPatience:
-		err = context.Cause(ctx) // the driver's error would look like the end of the caller's context
+	case isOutOfPatience: // the driver's error would look like the end of the caller's context
+		err = withLockAdvice(context.Cause(ctx))
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		err = fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	return fmt.Errorf("checkpoint %q in table %s: %w", name, s.table, err)
+}
+
+// withLockAdvice is for a statement that has timed out. The store cannot tell a lock from a database that is down.
+func withLockAdvice(err error) error {
+	return fmt.Errorf("%w; if the database is running, look for a transaction that locks this table", err)
 }

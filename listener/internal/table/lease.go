@@ -112,9 +112,14 @@ func (l *lease[T]) Renew(ctx context.Context) error {
 	if l.openTxs.Load() > 0 {
 		return l.store.wrap(ctx, l.name, l.checkTransaction(ctx))
 	}
-	return l.change(ctx, func(ctx context.Context, tx T, _ *row) error {
+	err := l.change(ctx, func(ctx context.Context, tx T, _ *row) error {
 		return l.store.db.Exec(ctx, tx, l.store.sql.renew, l.ttl.Milliseconds(), l.name)
 	})
+	hasTimedOut := errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, errPoolFull)
+	if hasTimedOut {
+		return withLockAdvice(err)
+	}
+	return err
 }
 
 // checkTransaction is Renew while a transaction is open. Its lock keeps other instances out and its commit renews the

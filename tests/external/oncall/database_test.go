@@ -10,17 +10,33 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 // newDatabase stands in for PostgreSQL, which cannot run in virtual time. It is a second server that has only checkpoints and leases.
-func newDatabase(t *testing.T) (db database, stop func()) {
+func newDatabase(t *testing.T) (database, *eventstoretest.Server) {
 	t.Helper()
 	srv := eventstoretest.Run(t, eventstoretest.InMemory())
 	client := srv.Client(t, eventstore.WithFailFast(), eventstore.WithLogger(slog.New(slog.DiscardHandler)))
-	return database{listener.StreamStore(client, "checkpoint-")}, func() {
-		srv.Refuse()
-		srv.Cut()
-	}
+	return database{listener.StreamStore(client, "checkpoint-")}, srv
+}
+
+func (s *shop) stopDatabase() error {
+	s.dbServer.Refuse()
+	s.dbServer.Cut()
+	return nil
+}
+
+// lockCheckpoints lets each write time out, while reads still work.
+func (s *shop) lockCheckpoints() error {
+	timeout, err := (&messages.AppendCompleted{Result: messages.CommitTimeout, First: -1, Last: -1}).AppendTo(nil)
+	s.dbServer.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		if f.Command == messages.WriteEvents {
+			return eventstoretest.Answer(messages.WriteEventsCompleted, timeout)
+		}
+		return eventstoretest.Pass
+	})
+	return err
 }
 
 type (

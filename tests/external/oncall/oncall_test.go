@@ -63,11 +63,13 @@ func TestASickServiceSaysWhy(t *testing.T) {
 			[]string{"ListenerHasAProblem", "ListenerIsBehind"},
 		},
 		"a stopped database": {
-			func(s *shop) error {
-				s.stopDatabase()
-				return nil
-			},
+			(*shop).stopDatabase,
 			"this instance has no lease",
+			[]string{"ListenerHasAProblem", "ListenerIsBehind"},
+		},
+		"a lock on the checkpoints": {
+			(*shop).lockCheckpoints,
+			"look for a transaction that locks the checkpoint",
 			[]string{"ListenerHasAProblem", "ListenerIsBehind"},
 		},
 		"a rejected password": {
@@ -135,14 +137,14 @@ type setup struct {
 // shop is a cluster, a database and the replicas that run now.
 type shop struct {
 	setup
-	t            *testing.T
-	nodes        *eventstoretest.ClusterServer
-	admin        *admin.Admin
-	owner        *eventstore.Client
-	db           database
-	stopDatabase func()
-	prometheus   *prometheus
-	logger       *slog.Logger
+	t          *testing.T
+	nodes      *eventstoretest.ClusterServer
+	admin      *admin.Admin
+	owner      *eventstore.Client
+	db         database
+	dbServer   *eventstoretest.Server
+	prometheus *prometheus
+	logger     *slog.Logger
 
 	replicas []*replica
 	started  int
@@ -165,7 +167,7 @@ func inShop(t *testing.T, with setup, test func(*testing.T, *shop)) *prometheus 
 		s.admin, err = admin.New(s.nodes.URL(), eventstore.WithDialer(s.nodes.Dial))
 		require.NoError(t, err)
 		require.NoError(t, s.admin.CreateUser(t.Context(), admin.NewUser{Login: user, FullName: "Shop", Groups: []string{"$admins"}, Password: password}))
-		s.db, s.stopDatabase = newDatabase(t)
+		s.db, s.dbServer = newDatabase(t)
 		s.logger = slog.New(slog.NewTextHandler(&s.warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		s.prometheus = startPrometheus(t)
 		s.replicas = []*replica{s.start("totals-v1"), s.start("totals-v1")}

@@ -1,0 +1,128 @@
+package lease
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/progress"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+)
+
+// waitReporter collects the facts of one call of Acquire, and publishes the result of explainWait. It decides nothing and makes no
+// request.
+type waitReporter struct {
+	cfg     *settings.Settings
+	tracker *progress.Tracker
+	began   time.Time
+	checked chan error    // standBy sends the result of each checkStore; never closed
+	changed chan struct{} // holds a value if run has not seen the last call of noteOwner; never closed
+
+	mu         sync.Mutex // guards the fields below
+	state      leaseState
+	reportedAt time.Time
+	left       time.Duration
+}
+
+func newWaitReporter(cfg *settings.Settings, tracker *progress.Tracker) *waitReporter {
+	now := time.Now()
+	return &waitReporter{
+		cfg:        cfg,
+		tracker:    tracker,
+		began:      now,
+		checked:    make(chan error),
+		changed:    make(chan struct{}, 1),
+		reportedAt: now,
+	}
+}
+
+// noteOwner is called when the store says who has the lease.
+func (w *waitReporter) noteOwner(owner string, until time.Time) {
+	w.tracker.Problems().SetLeaseOwner(owner, until)
+	w.mu.Lock()
+	w.state = stateTaken
+	w.reportedAt = time.Now()
+	w.left = time.Until(until)
+	w.mu.Unlock()
+	select {
+	case w.changed <- struct{}{}:
+	default:
+	}
+}
+
+// noteFree is called each time the store tries to take the lease. The age of that state counts from the first time.
+func (w *waitReporter) noteFree() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.state != stateFree {
+		w.state = stateFree
+		w.reportedAt = time.Now()
+	}
+}
+
+// noteCheck passes the result of checkStore to run.
+func (w *waitReporter) noteCheck(ctx context.Context, err error) {
+	select {
+	case w.checked <- err:
+	case <-ctx.Done():
+	}
+}
+
+func (w *waitReporter) facts(checkErr error) waitFacts {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return waitFacts{
+		waited:   time.Since(w.began),
+		state:    w.state,
+		age:      time.Since(w.reportedAt),
+		left:     w.left,
+		checkErr: checkErr,
+	}
+}
+
+// run publishes the reason when it changes, and after each check so that reminders are logged. It begins with the first check, and
+// returns when ctx is done.
+func (w *waitReporter) run(ctx context.Context) {
+	var checkErr error
+	select {
+	case checkErr = <-w.checked:
+	case <-ctx.Done():
+		return
+	}
+	clock := time.NewTicker(shortWait)
+	defer clock.Stop()
+	var previous waitReason
+	isAfterCheck := true
+	for ctx.Err() == nil {
+		reason := explainWait(w.cfg, w.facts(checkErr))
+		if isAfterCheck || reason != previous {
+			w.publish(reason)
+		}
+		previous = reason
+		isAfterCheck = false
+		select {
+		case checkErr = <-w.checked:
+			isAfterCheck = true
+		case <-w.changed:
+		case <-clock.C:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (w *waitReporter) publish(reason waitReason) {
+	list := w.tracker.Problems()
+	if reason.err != nil {
+		list.Forget(problems.LeaseTaken)
+		w.tracker.NoteProblem(problems.LeaseFails, reason.err)
+		return
+	}
+	list.Forget(problems.StoreFails)
+	if reason.clearsError {
+		list.Solved(problems.LeaseFails)
+		list.Solved(problems.RenewFails)
+		w.tracker.SetError(nil)
+	}
+	list.ReportWait(reason.level, reason.advice)
+}
