@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/listener/storetest"
@@ -72,4 +73,19 @@ func TestTheStoreLeavesAClosedConnectionAlone(t *testing.T) {
 		require.ErrorIs(t, err, context.Canceled)
 	}
 	require.Empty(t, d.effects())
+}
+
+// RunAll finds listeners that share a checkpoint by the places of their stores.
+func TestStoresOfOneTableHaveOnePlace(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t)
+	place := checkpoints.PlaceOf(openStore(t, d.pool))
+	isSame := func(other *pgxstore.Store) bool { return checkpoints.PlaceOf(other) == place }
+	require.True(t, isSame(openStore(t, d.pool)))
+	require.False(t, isSame(newDatabase(t).store), "another schema")
+
+	require.NoError(t, pgxstore.CreateTable(t.Context(), d.pool, "south"))
+	south, err := pgxstore.New(t.Context(), d.pool, "south")
+	require.NoError(t, err)
+	require.False(t, isSame(south), "another table")
 }

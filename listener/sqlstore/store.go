@@ -110,13 +110,19 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/listener"
 	tables "github.com/goeventstore/eventstore/listener/internal/table"
 )
 
 // Store is a [listener.TxStore] for *sql.Tx and a [listener.Leaser]. It is safe for concurrent use, and several stores
 // can share a table.
-type Store struct{ table *tables.Store[*sql.Tx] }
+type Store struct {
+	place
+	table *tables.Store[*sql.Tx]
+}
+
+type place = checkpoints.Place
 
 var (
 	_ listener.TxStore[*sql.Tx] = (*Store)(nil)
@@ -155,7 +161,7 @@ func New(ctx context.Context, db *sql.DB, d Dialect, table string) (*Store, erro
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: %w", err)
 	}
-	return &Store{opened}, nil
+	return &Store{place: checkpoints.At([2]any{db, table}), table: opened}, nil
 }
 
 // Load returns the named checkpoint, or [listener.ErrNoCheckpoint].

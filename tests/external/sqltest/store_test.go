@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
@@ -45,6 +46,22 @@ func effects(t *testing.T, d database, db *sql.DB) storetest.Effects[*sql.Tx] {
 func runStoreSuite(t *testing.T, d database) {
 	t.Helper()
 	storetest.RunTx(t, func(t *testing.T) listener.TxStore[*sql.Tx] { return d.store(t) }, effects(t, d, d.open(t)))
+}
+
+// RunAll finds listeners that share a checkpoint by the places of their stores.
+func TestStoresOfOneTableHaveOnePlace(t *testing.T) {
+	t.Parallel()
+	d := sqlite(t, usual...)
+	db := d.open(t)
+	place := checkpoints.PlaceOf(d.storeOn(t, db))
+	isSame := func(other *sqlstore.Store) bool { return checkpoints.PlaceOf(other) == place }
+	require.True(t, isSame(d.storeOn(t, db)))
+	require.False(t, isSame(sqlite(t, usual...).store(t)), "another database")
+
+	require.NoError(t, sqlstore.CreateTable(t.Context(), db, d.dialect, "south"))
+	south, err := sqlstore.New(t.Context(), db, d.dialect, "south")
+	require.NoError(t, err)
+	require.False(t, isSame(south), "another table")
 }
 
 func TestStoresSQLite(t *testing.T) {
