@@ -3,6 +3,7 @@ package typed
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/base/erasure"
@@ -18,6 +19,7 @@ type keyring interface {
 // encrypter returns the key with which a value of a person is encrypted.
 type encrypter interface {
 	key(person string, value []byte) (Key, error)
+	logger() *slog.Logger
 }
 
 // keysTime is how long a call waits for the key of a person.
@@ -62,6 +64,18 @@ func (l lookup) base() context.Context {
 		return context.Background()
 	}
 	return l.ctx
+}
+
+// logger returns the logger of the client that stores the keys, or else the default one.
+func (l lookup) logger() *slog.Logger {
+	keys := l.keys
+	if cached, ok := keys.(*cachedKeys); ok {
+		keys = cached.Keys
+	}
+	if streams, ok := keys.(*streamKeys); ok {
+		return streams.client.Logger()
+	}
+	return slog.Default()
 }
 
 // find returns the key with an id, and reports it to the trace of the context. found is false if the key was erased.

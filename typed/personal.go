@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 	"github.com/goeventstore/eventstore/listener"
@@ -22,9 +23,11 @@ const personalTag = "personal"
 // personalField is a field that is encrypted, with the JSON keys of the two fields.
 type personalField struct {
 	name, key, person string
-	ownPerson         string // like person, but in the struct that declares the field. An outer field can have the same name
-	index             []int  // as for reflect.Value.FieldByIndex
-	hasOwnKey         bool   // otherwise its content may be spread over other keys
+	ownPerson         string       // like person, but in the field's own struct. An outer field can have the same name
+	index             []int        // as for reflect.Value.FieldByIndex
+	personIndex       []int        // the same for the field that identifies the person
+	hasOwnKey         bool         // otherwise its content may be spread over other keys
+	hasLoggedZeroID   *atomic.Bool // see logZeroIDs
 }
 
 // secret takes the place of an encrypted value in the JSON of an event. It names the person, so that the value can be
@@ -76,7 +79,10 @@ func personalFields(t reflect.Type) (fields []personalField) {
 					wrong(f, fmt.Sprintf("is %q: it must name another field that appears in the JSON and identifies the person", of))
 				}
 				next, _ := in.FieldByName(of)
-				fields = append(fields, personalField{f.Name, jsonKey(f), jsonKey(person), jsonKey(next), index, jsonshape.HasOwnKey(f)})
+				fields = append(fields, personalField{
+					name: f.Name, key: jsonKey(f), person: jsonKey(person), ownPerson: jsonKey(next),
+					index: index, personIndex: person.Index, hasOwnKey: jsonshape.HasOwnKey(f), hasLoggedZeroID: new(atomic.Bool),
+				})
 			}
 			embedded := f.Anonymous && f.Tag.Get("json") == "" && isStruct(f.Type) // its fields are in the same JSON object
 			visit(elementOf(f.Type), index, nested || !embedded)
@@ -168,7 +174,11 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	if !changed {
 		return data, nil
 	}
-	return protect(keys, t.personal, all)
+	data, err = protect(keys, t.personal, all)
+	if err == nil {
+		t.logZeroIDs(keys, v, all)
+	}
+	return data, err
 }
 
 // protect encrypts the personal fields in the JSON object of an event.
