@@ -199,6 +199,18 @@ func TestATruncatedScope(t *testing.T) {
 	}
 }
 
+func TestTruncationThatAReadFindsStopsRequests(t *testing.T) {
+	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		s := open(t, srv)
+		place(t, s, "1", 1, 2, 3)
+		require.NoError(t, srv.Client(t).TruncateBefore(t.Context(), "lot-1", 3))
+		_, err := s.Events(t.Context(), "1")
+		require.ErrorIs(t, err, atomicstore.ErrTruncated)
+		_, err = s.StoreIfValid(t.Context(), "1", BidPlaced{4}, accept)
+		require.ErrorIs(t, err, atomicstore.ErrTruncated)
+	})
+}
+
 func TestScopesAreSeparate(t *testing.T) {
 	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
 		s := open(t, srv)

@@ -12,7 +12,6 @@ import (
 
 // viewOfStream is a viewCore or an otherView.
 type viewOfStream interface {
-	snapshotName() string
 	// epochs returns the epochs of a stream key that the view can use. The newest comes first.
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
 }
@@ -60,9 +59,10 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 // oldestEpoch returns the lowest sequence among the newest epochs of all views of the stream. It returns -1 if a view has
 // none.
 func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
-	v.stream.mu.Lock()
-	views := v.stream.views[:len(v.stream.views):len(v.stream.views)]
-	v.stream.mu.Unlock()
+	var views []viewOfStream
+	for _, view := range v.stream.allViews() {
+		views = append(views, view)
+	}
 	for _, name := range v.stream.options.otherViews {
 		views = append(views, otherView{v.cfg.Snapshots, v.stream.category, name})
 	}
@@ -125,8 +125,6 @@ type otherView struct {
 	snapshots      SnapshotStorage
 	category, name string
 }
-
-func (o otherView) snapshotName() string { return o.category + "_" + o.name }
 
 func (o otherView) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {

@@ -26,7 +26,7 @@ type streamCore struct {
 	usesIDs  atomic.Bool // a call has had a RequestID
 
 	mu    sync.Mutex
-	views []viewOfStream // those of NewView, in their order
+	views []*viewCore // those of NewView, in their order
 }
 
 func newStream(storage Storage, category string, events *typed.Registry[any], opts ...StreamOption) anyStream {
@@ -56,6 +56,21 @@ func newStream(storage Storage, category string, events *typed.Registry[any], op
 }
 
 func (s *streamCore) name(key string) string { return s.category + "-" + key }
+
+// allViews returns the views of the stream. The caller must not change the slice.
+func (s *streamCore) allViews() []*viewCore {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.views
+}
+
+// invalidate makes all views read the stream of a key before they use its cached state. An append would not show that
+// events were deleted, because the stream keeps its version.
+func (s *streamCore) invalidate(key string) {
+	for _, v := range s.allViews() {
+		v.cache.Invalidate(key, (*entry).copy)
+	}
+}
 
 func checkKey(key string) error {
 	if err := engine.CheckLength("key", key); err != nil {

@@ -165,7 +165,8 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 }
 
 // Replace stores next, which was computed from old, and reports whether it did. If another goroutine has stored a state
-// in the meantime, the newer one wins. If next has expired, the key is left without a state.
+// in the meantime, the newer one wins, and an invalidated one always does. If next has expired, the key is left without
+// a state.
 func (c *Cache[S]) Replace(key string, old, next S) bool {
 	var now size
 	en := next.entry()
@@ -208,7 +209,9 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	}
 	it := place.Value.(*item[S])
 	if it.state != old {
-		if m := it.state.entry(); m.Connection > en.Connection || m.Connection == en.Connection && m.Last >= en.Last {
+		m := it.state.entry()
+		isNewer := m.Connection > en.Connection || m.Connection == en.Connection && m.Last >= en.Last
+		if isNewer || m.Connection == noConnection {
 			return false
 		}
 	}
@@ -228,6 +231,26 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		c.remove(c.used.Back())
 	}
 	return true
+}
+
+// noConnection is Mark.Connection of an invalidated state. Streams.Connection never returns it.
+const noConnection = -1
+
+// Invalidate makes callers read the stream before they use the state of a key, as after a reconnect. The state stays
+// in the cache: the storage may only lag, and the state may be the only record of deleted events. clone returns a
+// shallow copy, and runs under the lock.
+func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	place := c.find(key)
+	if place == nil {
+		return
+	}
+	it := place.Value.(*item[S])
+	if it.state.entry().Connection != noConnection {
+		it.state = clone(it.state)
+		it.state.entry().Connection = noConnection
+	}
 }
 
 // count sets how much an item counts for the limits.
