@@ -105,3 +105,14 @@ func TestTheEventOfAHandlerIsTheCause(t *testing.T) {
 		})
 	})
 }
+
+func TestEmptyCorrelationIDIsNone(t *testing.T) {
+	events := accountEvents.MetadataFromContext()
+	id := accountEvents.Encode(opened{})[0].ID
+	want := fmt.Sprintf(`{"$causationId":%q,"$correlationId":%[1]q}`, id)
+	for _, metadata := range []string{`{"$correlationId":""}`, `{"$correlationId":null}`, `{}`} {
+		cause := eventstore.ResolvedEvent{Event: &eventstore.Event{ID: id, Metadata: []byte(metadata)}}
+		require.JSONEq(t, want, string(events.Encode(deposited{}).CausedBy(cause)[0].Metadata), metadata)
+		require.JSONEq(t, want, string(events.EncodeContext(typed.WithCause(t.Context(), cause), deposited{})[0].Metadata), metadata)
+	}
+}

@@ -52,7 +52,7 @@ func withMetadata(e eventstore.EventData, key string, value json.RawMessage, err
 }
 
 // CausedBy returns a copy of the events with the ID of cause as their $causationId, and with its $correlationId. If
-// cause has no correlation ID, its own ID is used, which starts a new chain of events.
+// cause has no correlation ID or an empty one, its own ID is used, which starts a new chain of events.
 func (events NewEvents) CausedBy(cause eventstore.ResolvedEvent) NewEvents {
 	id, correlation := idsOfCause(cause)
 	return events.With(KeyCausation, id).With(KeyCorrelation, correlation)
@@ -65,9 +65,9 @@ func idsOfCause(cause eventstore.ResolvedEvent) (id, correlation string) {
 		e = cause.Link
 	}
 	id = e.ID.String()
-	correlation = id
-	if _, err := Metadata(cause, KeyCorrelation, &correlation); err != nil {
-		correlation = id // the cause was not written by a program that uses this key
+	_, err := Metadata(cause, KeyCorrelation, &correlation)
+	if err != nil || correlation == "" { // with an error, the cause was not written by a program that uses this key
+		return id, id
 	}
 	return id, correlation
 }
