@@ -98,7 +98,7 @@ func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 // remove removes all snapshots of a name, unless isNeeded returns true for one of them. isNeeded may be nil.
 func (v *viewCore) remove(ctx context.Context, name string, isNeeded func(Snapshot) (bool, error)) error {
 	found := false
-	for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
+	for s, err := range v.readSnapshots(ctx, name) {
 		if err == nil && s.Event == uuid.Nil {
 			continue
 		}
@@ -117,7 +117,8 @@ func (v *viewCore) remove(ctx context.Context, name string, isNeeded func(Snapsh
 	if !found {
 		return nil
 	}
-	return v.cfg.Snapshots.Store(ctx, name, Snapshot{}, 1) // a storage can only replace. No view uses a snapshot without an event
+	// A storage can only replace. No view uses a snapshot without an event.
+	return v.writeSnapshot(ctx, name, Snapshot{}, 1)
 }
 
 // tidy is removeOld for a caller that does not get the error.
@@ -159,7 +160,7 @@ func (v *viewCore) removeOld(ctx context.Context, key string, always bool) error
 // newest returns the newest snapshot of a name that can be read. It is zero if there is none.
 func (v *viewCore) newest(ctx context.Context, name string) (Snapshot, error) {
 	var failed error
-	for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
+	for s, err := range v.readSnapshots(ctx, name) {
 		failed = err
 		if err == nil && s.Event != uuid.Nil {
 			return s, nil

@@ -85,7 +85,7 @@ func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep
 	case v.isPersonal:
 		s.Version += notPersonal
 	}
-	return v.cfg.Snapshots.Store(ctx, v.names(kind, key)[0], s, keep)
+	return v.writeSnapshot(ctx, v.names(kind, key)[0], s, keep)
 }
 
 // notPersonal ends the version of an epoch that has no personal data, although the events can have some.
@@ -107,6 +107,34 @@ func (o *outage) note(ctx, limited context.Context) {
 }
 
 var errSnapshotTimeout = errors.New("the snapshot storage did not respond within SnapshotTimeout")
+
+// readSnapshots calls SnapshotStorage.Snapshots, and names SnapshotTimeout in its errors.
+func (v *viewCore) readSnapshots(ctx context.Context, name string) iter.Seq2[Snapshot, error] {
+	return func(yield func(Snapshot, error) bool) {
+		for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
+			if !yield(s, nameTimeout(ctx, err)) {
+				return
+			}
+		}
+	}
+}
+
+// writeSnapshot calls SnapshotStorage.Store, and names SnapshotTimeout in its error.
+func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, keep int) error {
+	return nameTimeout(ctx, v.cfg.Snapshots.Store(ctx, name, s, keep))
+}
+
+// nameTimeout adds the cause to an error of the snapshot storage if SnapshotTimeout has canceled ctx, because a storage
+// may return only ctx.Err(). It is not for reads of events, which the same timeout can cancel.
+func nameTimeout(ctx context.Context, err error) error {
+	switch {
+	case err == nil, !errors.Is(context.Cause(ctx), errSnapshotTimeout), errors.Is(err, errSnapshotTimeout):
+		return err
+	case err == ctx.Err(): //nolint:errorlint // a wrapped error has details that are worth keeping
+		return errSnapshotTimeout
+	}
+	return fmt.Errorf("%w: %w", errSnapshotTimeout, err)
+}
 
 var errPersonal = fmt.Errorf("%w: the value may contain personal data, which could never be erased from an epoch: keep the events, "+
 	"or move that data to another stream", eventstore.ErrArgument)
@@ -290,14 +318,14 @@ func (v *viewCore) ofKind(ctx context.Context, limit time.Duration, kind, key st
 // limited returns the snapshots of a name. Each time that it waits for the storage, it waits for limit at most. 0: no limit.
 func (v *viewCore) limited(ctx context.Context, limit time.Duration, name string) iter.Seq2[Snapshot, error] {
 	if _, isMemory := v.cfg.Snapshots.(*memorySnapshots); limit == 0 || isMemory {
-		return v.cfg.Snapshots.Snapshots(ctx, name)
+		return v.readSnapshots(ctx, name)
 	}
 	return func(yield func(Snapshot, error) bool) {
 		limited, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		timer := time.AfterFunc(limit, func() { cancel(errSnapshotTimeout) })
 		defer timer.Stop()
-		for s, err := range v.cfg.Snapshots.Snapshots(limited, name) {
+		for s, err := range v.readSnapshots(limited, name) {
 			timer.Stop()
 			if err != nil {
 				v.outage.note(ctx, limited)

@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 var errRefused = errors.New("connection refused")
@@ -60,6 +61,55 @@ func TestViewsWorkWithoutTheirSnapshots(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSnapshotTimeoutIsNamedInTheLog(t *testing.T) {
+	for _, operation := range []string{"read", "store", "remove"} {
+		t.Run(operation, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				type named struct {
+					ID   string
+					Name string `personal:"ID"`
+				}
+				events := typed.NewRegistry[any](typed.JSON[Deposited]("deposited"))
+				if operation == "remove" { // a view with personal data first looks for old snapshots to remove
+					events = typed.NewRegistry[any](typed.JSON[Deposited]("deposited"), typed.JSON[named]("named")).Personal(typed.MemoryKeys())
+				}
+				var log bytes.Buffer
+				snapshots := &snapshotSpy{SnapshotStorage: eventsrc.MemorySnapshots()}
+				if operation != "store" {
+					snapshots.before = hang
+				}
+				counts := eventsrc.NewView(eventsrc.NewStream(eventsrc.Memory(), "account", events), eventsrc.ViewConfig[any, int]{
+					Name: "count", Evolve: func(n int, _ typed.Event[any]) int { return n + 1 },
+					Snapshots: snapshots, SnapshotEvery: 1, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+				})
+				_, err := counts.Update(t.Context(), "7", func(int) ([]any, error) {
+					snapshots.before = hang
+					return []any{Deposited{1}}, nil
+				})
+				require.NoError(t, err)
+				require.Regexp(t, "operation="+operation+".*within SnapshotTimeout", log.String())
+				require.NotContains(t, log.String(), "context")
+			})
+		})
+	}
+}
+
+// Before a view stores a snapshot, it reads its own events back, within the same timeout.
+func TestSnapshotTimeoutDoesNotBlameTheStorageForSlowEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		storage := &spy{Storage: eventsrc.Memory()}
+		_, accounts := newAccounts(storage, accountConfig{
+			Snapshots: eventsrc.MemorySnapshots(), SnapshotEvery: 1, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		})
+		requireBalance(t, 0, accounts)
+		storage.beforeRead = func(ctx context.Context, _ string) error { return hang(ctx) }
+		deposit(t, accounts, 1)
+		require.Contains(t, log.String(), "operation=store")
+		require.NotContains(t, log.String(), "snapshot storage")
+	})
 }
 
 // The server has stored the event, and then the connection hangs. Without this limit, Update would return at its deadline.
