@@ -48,6 +48,9 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 		sides, errs := s.readDocuments(file, data)
 		found = append(found, sides...)
 		e.errs = append(e.errs, errs...)
+		if err := noBreakSpaceError(file, data, errs); err != nil {
+			e.errs = append(e.errs, err)
+		}
 	}
 	if n := len(skipped); n > 0 {
 		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {

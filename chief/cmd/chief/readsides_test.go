@@ -84,21 +84,54 @@ func TestReadSidesOfAFile(t *testing.T) {
 	require.Empty(t, log)
 }
 
+func inUTF16(order binary.AppendByteOrder, text string) string {
+	var data []byte
+	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
+		data = order.AppendUint16(data, unit)
+	}
+	return string(data)
+}
+
+func TestNoBreakSpaceIsNamedIfItCausesAnError(t *testing.T) {
+	const (
+		afterAKey = "# a\u00a0comment\nreadSideId:\u00a0 a\nhost: h\nport: 1\n"
+		harmless  = 0
+	)
+	for name, c := range map[string]struct {
+		text string
+		line int
+	}{
+		"after a key":           {afterAKey, 2},
+		"byte-order mark":       {"\ufeff" + afterAKey, 2},
+		"CRLF":                  {strings.ReplaceAll(afterAKey, "\n", "\r\n"), 2},
+		"UTF-16, little endian": {inUTF16(binary.LittleEndian, afterAKey), 2},
+		"UTF-16, big endian":    {inUTF16(binary.BigEndian, afterAKey), 2},
+		"after each key":        {"readSideId:\u00a0a\nhost:\u00a0h\nport:\u00a01\n", 1},
+		"before a comment":      {"readSideId: a\nhost: h\nport: 1\u00a0# gRPC\n", 3},
+		"in a comment":          {"readSideId: a # a\u00a0b\n  host: h\n", harmless},
+		"in quotes":             {"note: \"a\u00a0b\"\nmore: 'a\u00a0b'\n  host: h\n", harmless},
+		"in an unused value":    {"readSideId: a\nnote: a\u00a0b\nport: 1\n", harmless},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, _, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"a.yaml": c.text}))
+			require.Error(t, err)
+			if c.line == harmless {
+				require.NotContains(t, err.Error(), "no-break")
+				return
+			}
+			require.ErrorContains(t, err, fmt.Sprintf("a.yaml, line %d has a no-break space", c.line))
+		})
+	}
+}
+
 // Editors, Windows and people write the same settings in many ways.
 func TestFilesOfReadSidesAsPeopleWriteThem(t *testing.T) {
-	inUTF16 := func(order binary.AppendByteOrder) (text string) {
-		var data []byte
-		for _, unit := range utf16.Encode([]rune("\ufeff" + twoReadSides)) {
-			data = order.AppendUint16(data, unit)
-		}
-		return string(data)
-	}
 	replaced := func(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(twoReadSides) }
 	for name, text := range map[string]string{
 		"byte-order mark":          "\ufeff" + twoReadSides,
 		"a mark in each document":  "\ufeff" + replaced("---\n", "---\n\ufeff"),
-		"UTF-16, little endian":    inUTF16(binary.LittleEndian),
-		"UTF-16, big endian":       inUTF16(binary.BigEndian),
+		"UTF-16, little endian":    inUTF16(binary.LittleEndian, twoReadSides),
+		"UTF-16, big endian":       inUTF16(binary.BigEndian, twoReadSides),
 		"lines of Windows":         replaced("\n", "\r\n"),
 		"blank lines":              replaced("\n", "\n\n \t\n"),
 		"no line end":              strings.TrimSuffix(twoReadSides, "\n"),
