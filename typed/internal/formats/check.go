@@ -27,7 +27,7 @@ func Check(events Events, name string) error {
 	d := compare(f, current)
 	switch {
 	case len(d.lost) > 0:
-		return d.lostError()
+		return d.lostError(events)
 	case len(d.reused) > 0:
 		return fmt.Errorf("these names were dropped, but stored events can still have them:\n%s"+
 			`Choose other names. If you mean the same field or tag as before, remove the word "dropped" in the file`, list("+", d.reused))
@@ -81,6 +81,9 @@ func compare(f file, current []line) (d difference) {
 }
 
 const (
+	adviceForRegistries = `If these events belong to another registry, the two registries share this file.
+Give each its own file: move the lines of one registry to a second file, and pass that to its CheckFormats.
+Otherwise this registry can no longer read these events`
 	adviceForValues = `Stored events would lose these values or fail to decode. Undo the change, or give each of these
 events a new name. Pass the old name to typed.Formerly, or to typed.FormerName if the fields are the same.
 If no reader needs the stored values, write "dropped" before each of these lines in the file.
@@ -90,7 +93,16 @@ Restore the tag, or write "dropped" before its line in the file`
 	adviceForMerges = `If a merge has left a line both with and without "dropped", keep only the dropped one`
 )
 
-func (d difference) lostError() error {
+// hasLostName reports whether the file has an event name that the registry lacks.
+func (d difference) hasLostName(events Events) bool {
+	isRegistered := make(map[string]bool, len(events)) // by path
+	for name := range events {
+		isRegistered[quote(name)] = true
+	}
+	return slices.ContainsFunc(d.lost, func(l line) bool { return isEventPath(l.path) && !isRegistered[l.path] })
+}
+
+func (d difference) lostError(events Events) error {
 	isValueLost := make(map[string]bool) // by path
 	for _, l := range d.lost {
 		if l.kind != personal {
@@ -98,6 +110,9 @@ func (d difference) lostError() error {
 		}
 	}
 	var advice []string
+	if d.hasLostName(events) {
+		advice = append(advice, adviceForRegistries)
+	}
 	if len(isValueLost) > 0 {
 		advice = append(advice, adviceForValues)
 	}

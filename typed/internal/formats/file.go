@@ -42,8 +42,9 @@ const (
 )
 
 var (
-	rowOfText = regexp.MustCompile(`[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+`)
-	rowOfLine = regexp.MustCompile(`^(dropped\s+)?(` + pathPattern + `)\s+(` + kindPattern + `)(?:\s+#.*)?$`)
+	isEventPath = regexp.MustCompile(`^` + quotedPattern + `$`).MatchString
+	rowOfText   = regexp.MustCompile(`[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+`)
+	rowOfLine   = regexp.MustCompile(`^(dropped\s+)?(` + pathPattern + `)\s+(` + kindPattern + `)(?:\s+#.*)?$`)
 )
 
 // read returns a file with only the header if there is none yet.
