@@ -62,11 +62,11 @@ func listenHTTP(cfg *Config) (l net.Listener, url string, err error) {
 	return l, "http://" + address, nil
 }
 
-// withBothProtocols returns a configuration that prefers HTTP/1.1, and has HTTP/2 for clients that offer nothing else.
-// Those are the gRPC clients. All others get HTTP/1.1, because only its replies can have the reasons of a real server.
+// withBothProtocols returns a configuration that prefers HTTP/2, as a real server does. Proxies such as Traefik and
+// Caddy offer both protocols, and forward gRPC calls over the one that the server chooses.
 func withBothProtocols(cfg *tls.Config) *tls.Config {
 	cfg = secure.AtLeast12(cfg)
-	cfg.NextProtos = append([]string{"http/1.1", "h2"}, cfg.NextProtos...)
+	cfg.NextProtos = append([]string{"h2", "http/1.1"}, cfg.NextProtos...)
 	if choose := cfg.GetConfigForClient; choose != nil {
 		cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			chosen, err := choose(hello)

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -73,7 +74,7 @@ type call struct {
 // response is the reply to a request. The reason is that of a real server, although clients should not depend on it.
 type response struct {
 	status    int
-	reason    string // in the status line; "" stands for the standard one
+	reason    string // in the status line, or over HTTP/2 in the body; "" stands for the standard one
 	media     string // "" sends no Content-Type
 	header    []string
 	body      []byte
@@ -348,11 +349,21 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, answer *response) {
 			a.sendRaw(hijacker, answer, header)
 			return
 		}
+		if answer.isRefusalWithoutText() { // HTTP/2 has no status line
+			header.Set("Content-Type", mediaPlain+"; charset=utf-8")
+			answer.body = []byte(answer.reason)
+		}
 	}
 	if !a.writeBody(w, answer.status, answer.body) {
 		clear(header)
 		a.send(w, r, &response{status: http.StatusServiceUnavailable, reason: reasonNoMemory})
 	}
+}
+
+// isRefusalWithoutText reports whether the reply is a failure whose body says nothing about the cause.
+func (r *response) isRefusalWithoutText() bool {
+	hasText := len(r.body) > 0 && !bytes.Equal(r.body, noEvent)
+	return r.status >= http.StatusBadRequest && !hasText
 }
 
 // sendRaw writes a reply with its own reason, which the http package does not support, and closes the connection.
