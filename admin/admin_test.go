@@ -304,6 +304,33 @@ func TestAPortWithOnlyHTTP2IsNamed(t *testing.T) {
 	require.ErrorContains(t, err, "accepts only HTTP/2")
 }
 
+// A proxy writes its own status line, so a reason that it has received over HTTP/2 is only in the body.
+func TestStatusErrorTakesItsReasonFromATextBody(t *testing.T) {
+	for name, c := range map[string]struct {
+		status       int
+		body, reason string
+		maybeApplied bool
+	}{
+		"text":               {http.StatusBadRequest, "The loginName\nis missing\n", "The loginName is missing", false},
+		"no body":            {http.StatusBadRequest, "", "Bad Request", false},
+		"HTML":               {http.StatusBadRequest, "\n<html>no</html>", "Bad Request", false},
+		"JSON":               {http.StatusBadRequest, `{"reason":"too long"}`, "too long", false},
+		"failure of a proxy": {http.StatusInternalServerError, "no reply from upstream", "no reply from upstream", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := canned(t, func(w http.ResponseWriter, _ *http.Request) {
+				w.WriteHeader(c.status)
+				_, _ = io.WriteString(w, c.body)
+			})
+			err := a.DeleteUser(t.Context(), "ada")
+			var failure *admin.StatusError
+			require.ErrorAs(t, err, &failure)
+			require.Equal(t, c.reason, failure.Reason)
+			require.Equal(t, c.maybeApplied, eventstore.MaybeApplied(err))
+		})
+	}
+}
+
 // Credentials are never sent to another server, also when a reply is a redirect.
 func TestRedirectsAreNotFollowed(t *testing.T) {
 	var called atomic.Bool
