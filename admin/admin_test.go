@@ -2,6 +2,8 @@ package admin_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -302,6 +304,21 @@ func TestAPortWithOnlyHTTP2IsNamed(t *testing.T) {
 	})
 	_, err := a.Users(t.Context())
 	require.ErrorContains(t, err, "accepts only HTTP/2")
+}
+
+// An http.Transport adds h2 to the configuration that it is given, which a program may share with the Admin.
+func TestTLSConfigurationThatOffersHTTP2(t *testing.T) {
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	s.EnableHTTP2 = true
+	s.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12}
+	s.StartTLS()
+	defer s.Close()
+	trust := &tls.Config{RootCAs: x509.NewCertPool(), NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12}
+	trust.RootCAs.AddCert(s.Certificate())
+	a, err := admin.New(s.URL, eventstore.WithTLS(trust))
+	require.NoError(t, err)
+	require.NoError(t, a.Shutdown(t.Context()))
+	require.Equal(t, []string{"h2", "http/1.1"}, trust.NextProtos)
 }
 
 // A proxy writes its own status line, so a reason that it has received over HTTP/2 is only in the body.

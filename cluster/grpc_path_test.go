@@ -126,6 +126,18 @@ func TestGossipForGRPCNeedsOnlyOneProtocol(t *testing.T) {
 	}
 }
 
+// An http.Transport adds h2 to the configuration that it is given, which a program may share with the client.
+func TestGossipOverHTTP1WithAConfigurationThatOffersHTTP2(t *testing.T) {
+	node := path{http1: true, http2: true, secure: true, call: withStatus(403), other: serving(t, "kurrentdb-26.1.0.json")}
+	synctest.Test(t, func(t *testing.T) {
+		g := node.gossip(t)
+		g.cfg.TLS.NextProtos = []string{"h2", "http/1.1"}
+		addr, err := g.Resolve(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, recordedLeader, addr)
+	})
+}
+
 func TestFailuresOfTheGossipCallAreTemporary(t *testing.T) {
 	for says, call := range map[string]http.HandlerFunc{
 		"429 Too Many Requests":   withStatus(429),
