@@ -131,11 +131,10 @@ func events(ctx context.Context, q *request) (any, error) {
 		s.index, prefix = prefix, ""
 	}
 	if s.stream == eventstore.AllStreams {
-		system := q.form.Has("system") || isSystem(prefix) || isSystem(typ)
-		s.limit, selects = maxSearched, func(e *eventstore.Event) bool {
-			return strings.HasPrefix(e.Stream, prefix) && strings.HasPrefix(e.Type, typ) &&
-				(system || !isSystem(e.Stream) && !isSystem(e.Type)) && (id == "" || correlationOf(e) == id)
-		}
+		filter := allFilter{prefix: prefix, typ: typ, correlation: id, isIndex: s.index != ""}
+		filter.withSystem = q.form.Has("system") || isSystem(prefix) || isSystem(typ)
+		s.limit = maxSearched
+		selects = filter.selects
 	}
 	list := eventList{Events: []shownEvent{}, Head: eventstore.Start.String()}
 	err = s.run(ctx, q, func(r eventstore.ResolvedEvent) bool {
@@ -149,6 +148,35 @@ func events(ctx context.Context, q *request) (any, error) {
 	})
 	list.Next, list.End, list.Searched = s.next.String(), s.end, s.count
 	return list, err
+}
+
+// allFilter selects the events of a list of $all.
+type allFilter struct {
+	prefix, typ string // prefixes of the stream and of the type
+	correlation string
+	isIndex     bool
+	withSystem  bool // also system events and the library's records
+}
+
+func (f allFilter) selects(e *eventstore.Event) bool {
+	switch {
+	case !strings.HasPrefix(e.Stream, f.prefix), !strings.HasPrefix(e.Type, f.typ):
+		return false
+	case f.correlation != "" && correlationOf(e) != f.correlation:
+		return false
+	case f.withSystem:
+		return true
+	case isSystem(e.Stream), isSystem(e.Type):
+		return false
+	}
+	return f.asksFor(e) || !isLibraryRecord(e)
+}
+
+// asksFor reports whether the filter names the type, the category, an index or the correlation ID of a matching event.
+func (f allFilter) asksFor(e *eventstore.Event) bool {
+	category, _, _ := strings.Cut(e.Stream, "-")
+	namesCategory := f.prefix != "" && strings.HasPrefix(f.prefix, category)
+	return namesCategory || f.typ == e.Type || f.isIndex || f.correlation != ""
 }
 
 func isSystem(name string) bool { return strings.HasPrefix(name, "$") }

@@ -99,4 +99,25 @@ module.exports = async function listeners({site, page, text, texts, until, see, 
   await look('listener-rebuilds');
   await openReport('unknown', 'no listener has a report or a checkpoint in "listener_report-unknown"');
   await look('listener-unknown');
+
+  // The records of all these listeners appear in "All events" only with the system events, also on live and older pages.
+  const types = async () => new Set(await texts('.events .type'));
+  const places = async () => (await texts('.events .place')).join('\n');
+  const record = {at: 'after 7', lease: '0b8f1c3e-5a52-4a0e-9d55-6f0c2f7a1b01', ttlMilliseconds: 10_000};
+  await append('lap-1', 'Finished', {}, 60, site.ListenersHTTP);
+  await append('idle-saga', 'checkpoint', record, 60, site.ListenersHTTP);
+  await open('all', 'Finished');
+  assert.deepEqual([...await types()], ['Finished']);
+  await append('idle-saga', 'checkpoint', record, 1, site.ListenersHTTP);
+  await append('race-1', 'checkpoint', {at: 'start', runner: 'Ada'}, 1, site.ListenersHTTP);
+  await see('race-1');
+  assert.doesNotMatch(await places(), /idle-saga|checkpoint-|listener_report-/);
+  await look('all-without-records');
+  await go(() => click('Older'), 'sale-1048');
+  assert(!(await types()).has('checkpoint'));
+  assert(!(await types()).has('listener-held'));
+  await open('all?prefix=idle', 'idle-saga');
+  await open('all?prefix=i&type=c', 'No events.');
+  await page.getByLabel('System events').check();
+  await go(() => click('Filter'), 'idle-saga');
 };

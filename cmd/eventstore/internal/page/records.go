@@ -1,0 +1,84 @@
+package page
+
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// isLibraryRecord reports whether the library or chief has stored an event for its own use. Applications can have types
+// with the same names, so the stream or the data must fit too. An event that could be either is not a record.
+func isLibraryRecord(e *eventstore.Event) bool {
+	if checkpoints.IsBookkeeping(e) {
+		return true
+	}
+	switch e.Type {
+	case checkpoints.Type:
+		return strings.Contains(e.Stream, "~readside~") || isCheckpointRecord(e.Data)
+	case "snapshot":
+		return isViewSnapshot(e.Data) || isScopeSnapshot(e.Data)
+	case "personal-key":
+		return !e.JSON && len(e.Data) == len(typed.Key{})
+	case "personal-key-erased":
+		return !e.JSON && len(e.Data) == 0
+	case "readsides":
+		return strings.HasSuffix(e.Stream, "~readsides")
+	case "process":
+		return strings.HasSuffix(e.Stream, "~readside~processes")
+	case "compaction":
+		return strings.HasSuffix(e.Stream, "~compaction")
+	case "scavenged":
+		return strings.HasSuffix(e.Stream, "~scavenges")
+	}
+	return false
+}
+
+// isCheckpointRecord recognizes a checkpoint or a lease of listener.StreamStore.
+func isCheckpointRecord(data []byte) bool {
+	var r checkpoints.Record
+	if !decodeStrictly(data, &r) {
+		return false
+	}
+	hasLease := r.Lease != uuid.Nil && r.TTL > 0
+	hasListener := r.Listener != nil && r.Listener.Stream != ""
+	// "start" and "end" are ordinary words, which an application's event can have too.
+	hasPosition := r.Checkpoint != nil && *r.Checkpoint != eventstore.Start && *r.Checkpoint != eventstore.End
+	return hasLease || hasListener || hasPosition
+}
+
+// isViewSnapshot recognizes an eventsrc.Snapshot.
+func isViewSnapshot(data []byte) bool {
+	var s struct {
+		Sequence *int64          `json:"sequence"`
+		Event    *uuid.UUID      `json:"event"`
+		Time     string          `json:"time"`
+		Version  string          `json:"version"`
+		Values   json.RawMessage `json:"values"`
+	}
+	return decodeStrictly(data, &s) && s.Sequence != nil && s.Event != nil && s.Values != nil
+}
+
+// isScopeSnapshot recognizes a snapshot of package atomicstore.
+func isScopeSnapshot(data []byte) bool {
+	var s struct {
+		Event   *int64            `json:"event"`
+		ID      *uuid.UUID        `json:"id"`
+		State   json.RawMessage   `json:"state"`
+		Version map[string]string `json:"version"`
+		Partial bool              `json:"partial"`
+	}
+	return decodeStrictly(data, &s) && s.Event != nil && s.ID != nil && s.State != nil
+}
+
+// decodeStrictly decodes JSON, and reports whether each of its keys is a field of into.
+func decodeStrictly(data []byte, into any) bool {
+	d := json.NewDecoder(bytes.NewReader(data))
+	d.DisallowUnknownFields()
+	return d.Decode(into) == nil
+}
