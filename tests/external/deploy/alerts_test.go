@@ -1,0 +1,90 @@
+package deploy
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+)
+
+// ListenerIsTooSlow fired minutes after a deployment had repaired the listener, because it counted the old replica.
+// The histories are in promtool's notation, with four samples a minute. "stale" is the end of a replica.
+func TestAlertsIgnoreReplacedReplicas(t *testing.T) {
+	testenv.FullLaneOnly(t) // it needs promtool
+	const (
+		behind  = "eventstoredb_listener_behind_seconds"
+		problem = "eventstoredb_listener_problem_duration_seconds"
+	)
+	for name, c := range map[string]struct {
+		old, next map[string]string // the history of each metric on two replicas
+		from      int               // the minute from which the alerts count
+		alerts    []string
+	}{
+		"a deployment repairs a slow listener after 8 minutes": {
+			old:  map[string]string{behind: "0+10x32 stale"},
+			next: map[string]string{behind: "_x33 0x100"},
+			from: 9,
+		},
+		"a deployment repairs a stuck listener after 8 minutes": {
+			old:  map[string]string{behind: "0+15x32 stale", problem: "0+15x32 stale"},
+			next: map[string]string{behind: "_x33 0x100", problem: "_x33 0x100"},
+			from: 10, // ListenerHasAProblem lasts a minute longer than a problem, to span the restarts of a replica
+		},
+		"a slow listener is not repaired": {
+			old:    map[string]string{behind: "0+10x130"},
+			alerts: []string{"ListenerIsBehind", "ListenerIsTooSlow"},
+		},
+		"the new replica is slow too": {
+			old:    map[string]string{behind: "0+10x32 stale"},
+			next:   map[string]string{behind: "_x33 330+10x100"},
+			from:   20,
+			alerts: []string{"ListenerIsBehind", "ListenerIsTooSlow"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var input []object
+			for instance, metrics := range map[string]map[string]string{"old": c.old, "next": c.next} {
+				for metric, values := range metrics {
+					series := fmt.Sprintf(`%s{job="shop",instance=%q,eventstoredb_listener_name="totals"}`, metric, instance)
+					input = append(input, object{"series": series, "values": values})
+				}
+			}
+			requireAlerts(t, input, c.from, c.alerts)
+		})
+	}
+}
+
+type object = map[string]any
+
+// requireAlerts requires that exactly these alerts of the manual fire between the minute from and minute 30.
+func requireAlerts(t *testing.T, input []object, from int, alerts []string) {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/how-to/incidents.md")
+	require.NoError(t, err)
+	_, rules, found := strings.Cut(string(page), "```yaml\n")
+	require.True(t, found)
+	rules, _, _ = strings.Cut(rules, "```")
+
+	samples := []object{}
+	for _, name := range alerts {
+		samples = append(samples, object{"labels": fmt.Sprintf("{alertname=%q}", name), "value": 1})
+	}
+	fired := fmt.Sprintf(`group by (alertname) (count_over_time(ALERTS{alertstate="firing"}[%dm]))`, 30-from)
+	test, err := json.Marshal(object{"rule_files": []string{"rules.yml"}, "evaluation_interval": "15s", "tests": []object{{
+		"interval": "15s", "input_series": input,
+		"promql_expr_test": []object{{"expr": fired, "eval_time": "30m", "exp_samples": samples}},
+	}}})
+	require.NoError(t, err)
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(rules), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), test, 0o600))
+	out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", filepath.Join(dir, "test.yml")).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
