@@ -2,14 +2,10 @@ package oncall
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -124,24 +120,8 @@ func (p *prometheus) requireAlerts(t *testing.T, want ...string) {
 	t.Helper()
 	t.Run("alerts", func(t *testing.T) {
 		testenv.FullLaneOnly(t) // it needs promtool
-		type object = map[string]any
-		samples := []object{}
-		for _, name := range want {
-			samples = append(samples, object{"labels": fmt.Sprintf("{alertname=%q}", name), "value": 1})
-		}
-		end := fmt.Sprintf("%.0fs", (time.Duration(len(p.scrapes)-1) * scrapeInterval).Seconds())
-		test, err := json.Marshal(object{"rule_files": []string{"rules.yml"}, "evaluation_interval": "15s", "tests": []object{{
-			"interval": scrapeInterval.String(), "input_series": p.series(rules(t)),
-			"promql_expr_test": []object{{
-				"expr": `group by (alertname) (count_over_time(ALERTS{alertstate="firing"}[1d]))`, "eval_time": end, "exp_samples": samples,
-			}},
-		}}})
-		require.NoError(t, err)
-		dir := t.TempDir()
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(rules(t)), 0o600))
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), test, 0o600))
-		out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", filepath.Join(dir, "test.yml")).CombinedOutput()
-		require.NoError(t, err, "%s", out)
+		end := time.Duration(len(p.scrapes)-1) * scrapeInterval
+		requireFiring(t, p.series(rules(t)), 0, end, want)
 	})
 }
 

@@ -1,4 +1,4 @@
-package deploy
+package oncall
 
 import (
 	"encoding/json"
@@ -6,8 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -49,41 +49,35 @@ func TestAlertsIgnoreReplacedReplicas(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var input []object
+			var history []map[string]string
 			for instance, metrics := range map[string]map[string]string{"old": c.old, "next": c.next} {
 				for metric, values := range metrics {
 					series := fmt.Sprintf(`%s{job="shop",instance=%q,eventstoredb_listener_name="totals"}`, metric, instance)
-					input = append(input, object{"series": series, "values": values})
+					history = append(history, map[string]string{"series": series, "values": values})
 				}
 			}
-			requireAlerts(t, input, c.from, c.alerts)
+			requireFiring(t, history, time.Duration(c.from)*time.Minute, 30*time.Minute, c.alerts)
 		})
 	}
 }
 
 type object = map[string]any
 
-// requireAlerts requires that exactly these alerts of the manual fire between the minute from and minute 30.
-func requireAlerts(t *testing.T, input []object, from int, alerts []string) {
+// requireFiring requires that exactly these alerts of the manual fire between two times of a history.
+func requireFiring(t *testing.T, history []map[string]string, from, to time.Duration, alerts []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/how-to/incidents.md")
-	require.NoError(t, err)
-	_, rules, found := strings.Cut(string(page), "```yaml\n")
-	require.True(t, found)
-	rules, _, _ = strings.Cut(rules, "```")
-
 	samples := []object{}
 	for _, name := range alerts {
 		samples = append(samples, object{"labels": fmt.Sprintf("{alertname=%q}", name), "value": 1})
 	}
-	fired := fmt.Sprintf(`group by (alertname) (count_over_time(ALERTS{alertstate="firing"}[%dm]))`, 30-from)
+	fired := fmt.Sprintf(`group by (alertname) (count_over_time(ALERTS{alertstate="firing"}[%.0fs]))`, (to - from).Seconds())
 	test, err := json.Marshal(object{"rule_files": []string{"rules.yml"}, "evaluation_interval": "15s", "tests": []object{{
-		"interval": "15s", "input_series": input,
-		"promql_expr_test": []object{{"expr": fired, "eval_time": "30m", "exp_samples": samples}},
+		"interval": scrapeInterval.String(), "input_series": history,
+		"promql_expr_test": []object{{"expr": fired, "eval_time": fmt.Sprintf("%.0fs", to.Seconds()), "exp_samples": samples}},
 	}}})
 	require.NoError(t, err)
 	dir := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(rules), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(rules(t)), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), test, 0o600))
 	out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", filepath.Join(dir, "test.yml")).CombinedOutput()
 	require.NoError(t, err, "%s", out)
