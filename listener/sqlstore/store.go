@@ -110,7 +110,6 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/listener"
 	tables "github.com/goeventstore/eventstore/listener/internal/table"
 )
@@ -122,7 +121,7 @@ type Store struct {
 	table *tables.Store[*sql.Tx]
 }
 
-type place = checkpoints.Place
+type place = tables.Place
 
 var (
 	_ listener.TxStore[*sql.Tx] = (*Store)(nil)
@@ -161,7 +160,7 @@ func New(ctx context.Context, db *sql.DB, d Dialect, table string) (*Store, erro
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: %w", err)
 	}
-	return &Store{place: checkpoints.At([2]any{db, table}), table: opened}, nil
+	return &Store{place: opened.Place(), table: opened}, nil
 }
 
 // Load returns the named checkpoint, or [listener.ErrNoCheckpoint].
