@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
@@ -102,7 +103,8 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 		return err
 	}
 	a.credentials = o.credentials
-	ordered, partOf := make([]messages.Append, len(appends)), make(map[string]int)
+	ordered := make([]messages.Append, len(appends))
+	partOf := make(map[string]int)
 	for i, s := range appends {
 		_, err = checkAppend(s.Stream, s.Expected, s.Events)
 		if err != nil {
@@ -120,9 +122,11 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 			}
 			a.size += int64(len(e.Type) + len(e.Data) + len(e.Metadata))
 		}
-		a.guarded = a.guarded || len(s.Events) > 0 && s.Expected >= NoStream
+		hasGuard := len(s.Events) > 0 && s.Expected >= NoStream
+		a.guarded = a.guarded || hasGuard
 	}
-	if a.request, err = tcpext.SeveralRequest(ordered); err != nil {
+	a.request, err = tcpext.SeveralRequest(ordered)
+	if err != nil {
 		return argument("%w", err)
 	}
 	return nil
@@ -138,8 +142,10 @@ func (a *streamsAppend) add(entry *messages.Append, partOf map[string]int) error
 		a.parts = append(a.parts, *entry)
 		return nil
 	}
-	p, expected := &a.parts[i], ExpectedVersion(entry.Expected)
-	switch last := p.Expected + int64(len(p.Events)); {
+	p := &a.parts[i]
+	expected := ExpectedVersion(entry.Expected)
+	last := p.Expected + int64(len(p.Events))
+	switch {
 	case len(p.Events) == 0 || len(entry.Events) == 0:
 		return argument("every entry of a repeated stream must have events: move the expected version to the first entry with events")
 	case expected == Any:
@@ -161,7 +167,8 @@ func (a *streamsAppend) fail(err error) error {
 // run makes the attempts. A new leader does not recognize a repeated append with Any. So run searches the streams after
 // each attempt that leaves a doubt, and repeats the append only on the connection on which that search began.
 func (a *streamsAppend) run(ctx context.Context) ([]WriteResult, error) {
-	t, since := a.c.transport, time.Now().Add(-clockDifference)
+	t := a.c.transport
+	since := time.Now().Add(-clockDifference)
 	waits := t.Backoff()
 	for connection := transport.AnyConnection; ; {
 		results, err := a.attempt(ctx, connection)
@@ -173,7 +180,7 @@ func (a *streamsAppend) run(ctx context.Context) ([]WriteResult, error) {
 		}
 		again := Retryable(err) && (t.MaxAttempts <= 0 || a.failed.Attempts < t.MaxAttempts)
 		if again && errors.Is(err, ErrTimeout) { // a lost connection has its own pauses
-			again = transport.Sleep(ctx, waits) == nil
+			again = pause.Next(ctx, waits) == nil
 		}
 		connection = a.c.Transport().Connection()
 		results, searchErr := a.search(ctx, since)
@@ -199,13 +206,16 @@ func (a *streamsAppend) attempt(ctx context.Context, connection int64) ([]WriteR
 	var results []WriteResult
 	err := call.Do(ctx)
 	if err == nil {
-		if results, err = a.decode(call.Answer.Body); err == nil {
+		results, err = a.decode(call.Answer.Body)
+		if err == nil {
 			return results, nil
 		}
 		a.failed.Unknown = a.failed.Unknown || errors.Is(err, ErrTimeout) || errors.Is(err, ErrProtocol)
 	}
 	f := call.Failure(err)
-	a.failed.Addr, a.failed.Attempts, a.failed.Unknown = cmp.Or(f.Addr, a.failed.Addr), a.failed.Attempts+f.Attempts, a.failed.Unknown || f.Unknown
+	a.failed.Addr = cmp.Or(f.Addr, a.failed.Addr)
+	a.failed.Attempts += f.Attempts
+	a.failed.Unknown = a.failed.Unknown || f.Unknown
 	return nil, f.Err
 }
 
@@ -260,7 +270,8 @@ func (a *streamsAppend) results(at Position, lastOf func(*messages.Append) (int6
 func (a *streamsAppend) conflicts(failed []tcpext.FailedStream) error {
 	all := make([]error, len(failed))
 	for i, f := range failed {
-		expected, actual := ExpectedVersion(f.Expected), ExpectedVersion(f.Actual)
+		expected := ExpectedVersion(f.Expected)
+		actual := ExpectedVersion(f.Actual)
 		err := wrongVersion(f.Stream, expected, true, f.Actual)
 		switch {
 		case actual < NoStream:
@@ -268,7 +279,8 @@ func (a *streamsAppend) conflicts(failed []tcpext.FailedStream) error {
 		case expected < NoStream && actual >= 0:
 			err = errPartlyKnown(err)
 		}
-		a.overtaken = a.overtaken || expected >= NoStream && actual > expected
+		isOvertaken := expected >= NoStream && actual > expected
+		a.overtaken = a.overtaken || isOvertaken
 		all[i] = &OpError{Op: "check", Stream: f.Stream, Err: err}
 	}
 	return errors.Join(all...)
@@ -318,8 +330,13 @@ func (a *streamsAppend) search(ctx context.Context, since time.Time) (_ []WriteR
 // find returns the number of the last event of a part, or -1 if the leader has not stored it. It reads backward to the
 // expected version. If that is far, it ends after readBackLimit events at the first one that is older than since.
 func (a *streamsAppend) find(ctx context.Context, p *messages.Append, since time.Time) (int64, error) {
-	atLeader := callOption(func(o *callOptions) { o.nested, o.credentials, o.anyNode = true, a.credentials, false })
-	id, read := p.Events[len(p.Events)-1].ID, 0
+	atLeader := callOption(func(o *callOptions) {
+		o.nested = true
+		o.credentials = a.credentials
+		o.anyNode = false
+	})
+	id := p.Events[len(p.Events)-1].ID
+	read := 0
 	truncated := true // the event may be among those that cannot be read
 	for r, err := range a.c.ReadStream(ctx, p.Stream, End, atLeader, RawLinks(), Backward()) {
 		if errors.Is(err, ErrStreamNotFound) {
@@ -333,7 +350,10 @@ func (a *streamsAppend) find(ctx context.Context, p *messages.Append, since time
 			return e.Number, nil
 		}
 		isOld := e.Created.Before(since)
-		if read++; e.Number <= max(p.Expected+1, 0) || isOld && read >= readBackLimit {
+		read++
+		isEarliestPossible := e.Number <= max(p.Expected+1, 0)
+		hasReadEnough := isOld && read >= readBackLimit
+		if isEarliestPossible || hasReadEnough {
 			return -1, nil
 		}
 		truncated = !isOld
@@ -347,7 +367,8 @@ func (a *streamsAppend) find(ctx context.Context, p *messages.Append, since time
 // checkNotDeleted returns an error if a stream that is not found may have been soft-deleted after since. A soft delete
 // changes the metadata.
 func (a *streamsAppend) checkNotDeleted(ctx context.Context, stream string, since time.Time, o ReadOption) error {
-	switch r, err := a.c.ReadEvent(ctx, transport.MetadataPrefix+stream, End, o); {
+	r, err := a.c.ReadEvent(ctx, transport.MetadataPrefix+stream, End, o)
+	switch {
 	case errors.Is(err, ErrStreamNotFound), err == nil && r.Original().Created.Before(since):
 		return nil
 	default:

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -62,7 +63,8 @@ func (c *Client) delete(ctx context.Context, op, stream string, expected Expecte
 			return result, nil
 		}
 		err.Attempts = max(err.Attempts, attempts)
-		if !err.Unknown || ctx.Err() != nil || errors.Is(err, ErrClosed) || c.transport.MaxAttempts > 0 && attempts >= c.transport.MaxAttempts {
+		isExhausted := c.transport.MaxAttempts > 0 && attempts >= c.transport.MaxAttempts
+		if !err.Unknown || isExhausted || ctx.Err() != nil || errors.Is(err, ErrClosed) {
 			return WriteResult{}, err
 		}
 		gone, readErr := c.isGone(ctx, stream, hard, o, opts)
@@ -76,7 +78,7 @@ func (c *Client) delete(ctx context.Context, op, stream string, expected Expecte
 		if !Retryable(err) { // for example a malformed reply, which the server would send again
 			return WriteResult{}, err
 		}
-		if errors.Is(err, ErrTimeout) && transport.Sleep(ctx, waits) != nil { // a lost connection has its own pauses
+		if errors.Is(err, ErrTimeout) && pause.Next(ctx, waits) != nil { // a lost connection has its own pauses
 			return WriteResult{}, err
 		}
 	}
@@ -115,8 +117,11 @@ func (c *Client) deleteOnce(
 // from 21.10 on refuse it as a wrong expected version if the stream has neither events nor metadata. Any is never wrong
 // for another reason. With NoStream, the current version shows whether another client has written to the stream.
 func isNothingToDelete(m *pb.DeleteStreamCompleted, expected ExpectedVersion) bool {
-	return m.GetResult() == messages.WrongExpectedVersion &&
-		(expected == Any || expected == NoStream && m.CurrentVersion != nil && m.GetCurrentVersion() == int64(NoStream))
+	if m.GetResult() != messages.WrongExpectedVersion {
+		return false
+	}
+	isStillMissing := expected == NoStream && m.CurrentVersion != nil && m.GetCurrentVersion() == int64(NoStream)
+	return expected == Any || isStillMissing
 }
 
 // isGone reports whether the stream is in the state that a soft or a hard delete leaves.

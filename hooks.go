@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/workers"
+	"github.com/goeventstore/eventstore/internal/client/node"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
@@ -148,7 +150,7 @@ type hooks struct {
 	// hooks.
 	queued chan any // nil if no hook needs it
 	cancel context.CancelFunc
-	ended  transport.Workers
+	ended  workers.Group
 }
 
 // maxQueuedInfos is how many entries wait for slow hooks.
@@ -182,10 +184,12 @@ func add[T any](to *[]T, hook Hook) bool {
 // nothing.
 func (h *hooks) observer(tls bool) transport.Observer {
 	o := transport.Observer{
-		Dialed: func(addr string, took time.Duration, err error) {
-			for _, hook := range h.onDial {
-				hook.OnDial(DialInfo{Addr: addr, TLS: tls, Took: took, Err: err})
-			}
+		Hooks: node.Hooks{
+			Dialed: func(addr string, took time.Duration, err error) {
+				for _, hook := range h.onDial {
+					hook.OnDial(DialInfo{Addr: addr, TLS: tls, Took: took, Err: err})
+				}
+			},
 		},
 		Connected: func(addr string) {
 			for _, hook := range h.onConnect {
@@ -199,7 +203,8 @@ func (h *hooks) observer(tls bool) transport.Observer {
 		},
 	}
 	if len(h.traceCall)+len(h.onCallStart)+len(h.onCallEnd) > 0 {
-		o.CallStarted, o.CallEnded = h.callStarted, h.callEnded
+		o.CallStarted = h.callStarted
+		o.CallEnded = h.callEnded
 	}
 	if len(h.onHeartbeat) > 0 {
 		o.Heartbeat = func(addr string, roundTrip time.Duration) { h.queue(HeartbeatInfo{Addr: addr, RoundTrip: roundTrip}) }

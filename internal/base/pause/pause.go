@@ -25,6 +25,18 @@ func For(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// ErrStopped says that a backoff allows no further attempt.
+var ErrStopped = errors.New("the backoff allows no more retries")
+
+// Next waits for the next interval of waits. It returns an error if ctx is done first or waits returns backoff.Stop.
+func Next(ctx context.Context, waits backoff.BackOff) error {
+	d := waits.NextBackOff()
+	if d == backoff.Stop {
+		return ErrStopped
+	}
+	return For(ctx, d)
+}
+
 // ContextError returns the error of a done context together with its cause. If last, the last failure before that, is
 // not nil, the error includes it too. errors.Is matches all three.
 func ContextError(ctx context.Context, last error) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/client/node"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
@@ -60,8 +61,8 @@ func TestAConnectionStringSetsTheOptions(t *testing.T) {
 	require.NoError(t, err)
 	var o Options
 	got.Apply(&o)
-	want := transport.Config{GRPC: true, User: "u", Password: "p", Preference: cluster.Follower, Timeout: 1500 * time.Millisecond}
-	require.Equal(t, Options{Config: want, TargetTLS: TLS{On: true}}, o)
+	want := node.Config{GRPC: true, User: "u", Password: "p", Preference: cluster.Follower, Timeout: 1500 * time.Millisecond}
+	require.Equal(t, Options{Config: transport.Config{Config: want}, TargetTLS: TLS{On: true}}, o)
 }
 
 func TestPasswordsNeedNoEscapes(t *testing.T) {

@@ -8,7 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The methods in this file turn appends into a request, and give them their results. They are called with streams.mu held.
+// The methods in this file turn appends into a request, and give them their results. They are called with streams.mu
+// held.
 
 // newRequest returns the request for the n appends from first on: the append itself, or a batch.
 func (q *streamQueue) newRequest(first *entry, n int) *Write {
@@ -21,9 +22,12 @@ func (q *streamQueue) newRequest(first *entry, n int) *Write {
 		w.unsendable = fmt.Errorf("%w: %w", errOvertaken, w.lastErr)
 		w.mu.Unlock()
 	}
-	w.first, w.appends, w.callers = first, n, n
-	if w.follows = q.Send(n); !w.follows {
-		q.line = line{q.s.t.live.Load(), q.s.t.credentials.Load()}
+	w.first = first
+	w.appends = n
+	w.callers = n
+	w.follows = q.Send(n)
+	if !w.follows {
+		q.line = q.s.t.lineOf(q.s.t.live.Load())
 	}
 	w.line = q.line
 	q.s.requests++
@@ -33,20 +37,27 @@ func (q *streamQueue) newRequest(first *entry, n int) *Write {
 func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	m := first.Owner
 	b := q.s.t.BeginAppend(m.credentials)
-	b.queue, b.sequence, b.admitted = q, m.sequence, true
-	b.Append.Stream, b.Append.Expected, b.Append.RequireLeader = m.Append.Stream, m.Append.Expected, m.Append.RequireLeader
+	b.queue = q
+	b.sequence = m.sequence
+	b.admitted = true
+	b.Append.Stream = m.Append.Stream
+	b.Append.Expected = m.Append.Expected
+	b.Append.RequireLeader = m.Append.RequireLeader
 	b.setHistory(&m.history)
-	for a := first; n > 0; a, n = a.Next(), n-1 {
+	a := first
+	for range n {
 		m = a.Owner
-		m.batch, m.offset = b, len(b.Append.Events)
+		m.batch = b
+		m.offset = len(b.Append.Events)
 		b.Append.Events = append(b.Append.Events, m.Append.Events...)
+		a = a.Next()
 	}
 	return b
 }
 
 // drop is called for a member whose context has ended. If the batch is certainly not stored, the member fails without
-// MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have the same events, so that
-// the server recognizes it. The batch then needs a copy of the data, which the caller may change from now on.
+// MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have the same events, so
+// that the server recognizes it. The batch then needs a copy of the data, which the caller may change from now on.
 //
 // A batch without callers still waits for its reply, because a repeat of one of its events must not overtake it.
 func (q *streamQueue) drop(m *Write) {
@@ -64,7 +75,8 @@ func (q *streamQueue) drop(m *Write) {
 	default:
 		for i := range m.Append.Events {
 			e := &b.Append.Events[m.offset+i]
-			e.Data, e.Metadata = slices.Clone(e.Data), slices.Clone(e.Metadata)
+			e.Data = slices.Clone(e.Data)
+			e.Metadata = slices.Clone(e.Metadata)
 		}
 	}
 }
@@ -73,9 +85,11 @@ func (q *streamQueue) drop(m *Write) {
 // linked by nextSettled. The newest is first, so that a caller that waits for all of them is woken once.
 func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 	w.mu.Lock()
-	result, history := w.resultOf(err), w.history
+	result := w.resultOf(err)
+	history := w.history
 	w.mu.Unlock()
-	first, n := w.first, w.appends
+	first := w.first
+	n := w.appends
 	if n > 1 {
 		w.queue = nil
 	} else {
@@ -84,14 +98,16 @@ func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 	q.s.requests--
 	again := history
 	if again.replied { // the refusal does not count, because another append may be its cause
-		again.attempts, again.replied = again.attempts-1, false
+		again.attempts--
+		again.replied = false
 	}
 	if result.Outcome == appendqueue.Stored { // the appends that are sent again are the part that the stream does not have
 		again.outcomeUnknown = false
 	}
 	var reply messages.AppendCompleted
 	if err == nil {
-		reply, q.failure = w.Completed, nil
+		reply = w.Completed
+		q.failure = nil
 	}
 	q.Resolve(first, n, result, func(a *entry, offset int, v appendqueue.Verdict) {
 		m := a.Owner
@@ -108,19 +124,23 @@ func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 		case v == appendqueue.Cut:
 			m.result = errCut
 		case v == appendqueue.Misplaced:
-			m.result, history.outcomeUnknown = errMisplaced, true
+			m.result = errMisplaced
+			history.outcomeUnknown = true
 			m.setHistory(&history)
 		default:
 			m.result = err
 		}
 		if m != w {
 			m.setHistory(&history)
-			if m.Completed = reply; reply.Result == messages.Success {
+			m.Completed = reply
+			if reply.Result == messages.Success {
 				m.Completed.First += int64(offset)
 				m.Completed.Last = m.Completed.First + int64(a.Events) - 1
 			}
 		}
-		m.queue, m.nextSettled, settled = nil, settled, m
+		m.queue = nil
+		m.nextSettled = settled
+		settled = m
 		q.s.appends--
 	})
 	return settled

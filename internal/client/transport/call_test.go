@@ -6,13 +6,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/base/workers"
+	"github.com/goeventstore/eventstore/internal/client/node"
 	"github.com/goeventstore/eventstore/messages"
 )
 
 // The context ends while the read loop handles the reply. The caller gets the error of the context, although the server
 // has stored the events.
 func TestAReplyThatTheCallerMissesLeavesTheResultUnknown(t *testing.T) {
-	transport, err := newTransport(Config{Workers: new(Workers)})
+	transport, err := newTransport(Config{Config: node.Config{Workers: new(workers.Group)}})
 	require.NoError(t, err)
 	success, err := new(messages.AppendCompleted).AppendTo(nil)
 	require.NoError(t, err)

@@ -15,7 +15,10 @@ const recordsAMinute = 10
 // slog.Default, but at most recordsAMinute records per minute for each message. The next forwarded record has the
 // attribute "dropped" with the number of suppressed records.
 func DefaultLogger() *slog.Logger {
-	return slog.New(&defaultHandler{limit: throttle.NewLimiter(recordsAMinute, time.Minute), handler: func() slog.Handler { return slog.Default().Handler() }})
+	return slog.New(&defaultHandler{
+		limit:   throttle.NewLimiter(recordsAMinute, time.Minute),
+		handler: func() slog.Handler { return slog.Default().Handler() },
+	})
 }
 
 type defaultHandler struct {
@@ -45,25 +48,4 @@ func (h *defaultHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 
 func (h *defaultHandler) WithGroup(name string) slog.Handler {
 	return &defaultHandler{h.limit, func() slog.Handler { return h.handler().WithGroup(name) }}
-}
-
-// Logger returns a logger that calls the handler of l with Call, because that handler may close the client.
-func (w *Workers) Logger(l *slog.Logger) *slog.Logger { return slog.New(userHandler{l.Handler(), w}) }
-
-type userHandler struct {
-	slog.Handler
-	workers *Workers
-}
-
-func (h userHandler) Handle(ctx context.Context, r slog.Record) (err error) {
-	h.workers.Call(func() { err = h.Handler.Handle(ctx, r) })
-	return err
-}
-
-func (h userHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return userHandler{h.Handler.WithAttrs(attrs), h.workers}
-}
-
-func (h userHandler) WithGroup(name string) slog.Handler {
-	return userHandler{h.Handler.WithGroup(name), h.workers}
 }

@@ -46,7 +46,7 @@ func (t *Transport) EnterWrite(ctx context.Context, credentials []byte, n int64)
 	case t.draining.Load():
 		return ErrClosed
 	}
-	if err := t.checkCallCredentials(ctx, t.credentialsFor(credentials)); err != nil {
+	if err := t.checkCredentials(ctx, credentials); err != nil {
 		return err
 	}
 	if err := t.bytes.acquire(ctx, n); err != nil {

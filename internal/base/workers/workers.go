@@ -1,0 +1,99 @@
+// Package workers waits for the goroutines of a client, although their callbacks may close that client.
+package workers
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+)
+
+// Group waits for goroutines like sync.WaitGroup, except for those that are inside a user callback. A callback may
+// call Close, which would otherwise deadlock.
+type Group struct {
+	mu      sync.Mutex
+	changed *sync.Cond // nil until the first Wait
+	running int
+	calling int // of running: those that are in Call
+}
+
+// Go runs f in a goroutine.
+func (g *Group) Go(f func()) {
+	g.Add(1)
+	go func() {
+		defer g.Done()
+		f()
+	}()
+}
+
+// Add adds goroutines that will call Done.
+func (g *Group) Add(n int) { g.change(n, 0) }
+
+// Done says that a goroutine has ended.
+func (g *Group) Done() { g.change(-1, 0) }
+
+// Call calls a function of the user on a goroutine that was added.
+func (g *Group) Call(f func()) {
+	g.change(0, 1)
+	defer g.change(0, -1)
+	f()
+}
+
+// CallFrom calls a function of the user. It uses Call if ctx comes from Context.
+func (g *Group) CallFrom(ctx context.Context, f func()) {
+	if ctx.Value(workerKey{g}) == nil {
+		f()
+		return
+	}
+	g.Call(f)
+}
+
+// workerKey marks the contexts of the goroutines of a Group. A callback may pass such a context to another client.
+type workerKey struct{ of *Group }
+
+// Context returns a context for the goroutines of the group. It has the values of ctx, and does not end with it.
+func (g *Group) Context(ctx context.Context) context.Context {
+	return context.WithValue(context.WithoutCancel(ctx), workerKey{g}, true)
+}
+
+func (g *Group) change(running, calling int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.running += running
+	g.calling += calling
+	if g.changed != nil {
+		g.changed.Broadcast()
+	}
+}
+
+// Wait waits until all goroutines have ended or are in Call.
+func (g *Group) Wait() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.changed == nil {
+		g.changed = sync.NewCond(&g.mu)
+	}
+	for g.running > g.calling {
+		g.changed.Wait()
+	}
+}
+
+// Logger returns a logger that calls the handler of l with Call, because that handler may close the client.
+func (g *Group) Logger(l *slog.Logger) *slog.Logger { return slog.New(userHandler{l.Handler(), g}) }
+
+type userHandler struct {
+	slog.Handler
+	group *Group
+}
+
+func (h userHandler) Handle(ctx context.Context, r slog.Record) (err error) {
+	h.group.Call(func() { err = h.Handler.Handle(ctx, r) })
+	return err
+}
+
+func (h userHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return userHandler{h.Handler.WithAttrs(attrs), h.group}
+}
+
+func (h userHandler) WithGroup(name string) slog.Handler {
+	return userHandler{h.Handler.WithGroup(name), h.group}
+}

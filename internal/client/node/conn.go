@@ -1,0 +1,101 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// Conn is a connection, and what is known about its node. None of that carries over to the next connection.
+type Conn struct {
+	*conn.Conn
+
+	bridge       *bridge.Bridge // nil over TCP
+	greeting     int64          // the bytes that it has received before the first call
+	lacksFilters atomic.Bool    // the server is older than 20.6
+
+	// hints has room for the newest hint of this node. Only the connection in use has a receiver, so a late reply of a
+	// node that the client has left has no effect.
+	hints chan hint
+}
+
+// SupportsMultiStreamAppend reports whether the node can append to several streams atomically, with checks.
+func (c *Conn) SupportsMultiStreamAppend() bool {
+	return c.bridge != nil && c.bridge.AppendsToStreams()
+}
+
+// LacksFilters reports whether the server is already known not to filter $all.
+func (c *Conn) LacksFilters() bool { return c.lacksFilters.Load() }
+
+// NoteLacksFilters is called when the server has not understood a filtered request.
+func (c *Conn) NoteLacksFilters() { c.lacksFilters.Store(true) }
+
+// ProbeFilters reports whether the server can filter $all, which means that its version is 20.6 or later.
+func (c *Conn) ProbeFilters(ctx context.Context) (supportsFilters bool, err error) {
+	if c.bridge != nil {
+		return true, nil
+	}
+	if c.LacksFilters() {
+		return false, nil
+	}
+	reply := make(filterWaiter, 1)
+	if err := c.sendProbe(filteredProbe, nil, reply); err != nil {
+		return false, err
+	}
+	select {
+	case err := <-reply:
+		if errors.Is(err, errFiltersUnknown) {
+			c.NoteLacksFilters()
+			return false, nil
+		}
+		return err == nil, err
+	case <-ctx.Done():
+		return false, pause.ContextError(ctx, nil)
+	}
+}
+
+// endGreeting is called after the last probe of a new connection. Any later byte shows that the server works.
+func (c *Conn) endGreeting() { _, c.greeting = c.Bytes() }
+
+// sendProbe sends a request of this package. Unlike a call, it takes no slot, is not retried, and reaches no hook.
+func (c *Conn) sendProbe(r messages.Request, credentials []byte, w conn.Waiter) error {
+	const untimed = false
+	return c.Call(c.NextTicket(), r, credentials, w, untimed)
+}
+
+// filteredProbe is a request that only servers from 20.6 on know.
+var filteredProbe = messages.Of(messages.FilteredReadAllEventsForward, &pb.FilteredReadAllEvents{
+	CommitPosition:  proto.Int64(0),
+	PreparePosition: proto.Int64(0),
+	MaxCount:        proto.Int32(1),
+	MaxSearchWindow: proto.Int32(1),
+	ResolveLinkTos:  proto.Bool(false),
+	RequireLeader:   proto.Bool(false),
+	Filter:          &pb.Filter{Context: pb.Filter_StreamId.Enum(), Type: pb.Filter_Prefix.Enum(), Data: []string{"x"}},
+})
+
+// errFiltersUnknown says that a server is older than 20.6.
+var errFiltersUnknown = errors.New("the server does not support filters")
+
+// filterWaiter gets nil when the server knows filteredProbe, and errFiltersUnknown when it does not.
+type filterWaiter chan error
+
+// Reply implements conn.Waiter.
+func (w filterWaiter) Reply(command messages.Command, _ []byte) {
+	if command == messages.BadRequest {
+		w <- errFiltersUnknown
+		return
+	}
+	w <- nil
+}
+
+// End implements conn.Waiter.
+func (w filterWaiter) End(err error) { w <- err }

@@ -1,0 +1,85 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// connectTime is the timeout of Connect if its context has no deadline.
+const connectTime = 10 * time.Second
+
+// Connect returns the first connection. It dials until it succeeds, until another attempt is useless, or until ctx is
+// done.
+func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error) {
+	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, connectTime)
+		defer cancel()
+	}
+	deadline, _ := ctx.Deadline()
+	waits := d.Backoff()
+	var failures failures
+	for attempt := 1; ; attempt++ {
+		c, addr, err := d.dialNext(ctx)
+		if err == nil {
+			isRetry := attempt > 1
+			err = d.probeInConnect(ctx, c, isRetry)
+		}
+		if err == nil {
+			return c, attempt, nil
+		}
+		hasTimeLeft := ctx.Err() == nil && time.Now().Before(deadline)
+		if hasTimeLeft {
+			failures.set(addr, err)
+		} else { // an attempt that ran out of time must not hide the earlier failures
+			failures = append(failures, failure{addr, err})
+		}
+		isFinal := errors.Is(err, conn.ErrRefused) || errors.Is(err, ErrNotAuthenticated) || errors.Is(err, ErrArgument)
+		if isFinal || pause.Next(ctx, waits) != nil {
+			return nil, attempt, d.newConnectError(ctx, failures)
+		}
+	}
+}
+
+// Reconnect dials until it succeeds, and passes the error of each failed attempt to onFailure. It returns nil if ctx is
+// done first.
+func (d *Dialer) Reconnect(ctx context.Context, waits backoff.BackOff, onFailure func(error)) *Conn {
+	for {
+		begun := time.Now()
+		c, _, err := d.dialNext(ctx)
+		if err == nil {
+			err = d.probeAfterReconnect(ctx, c)
+		}
+		if err == nil {
+			return c
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+		onFailure(err)
+		if pauseSince(ctx, waits, begun) != nil {
+			return nil
+		}
+	}
+}
+
+// pauseSince waits for the next interval. The time since begun, when the last attempt began, counts as a part of it.
+func pauseSince(ctx context.Context, waits backoff.BackOff, begun time.Time) error {
+	return pause.For(ctx, time.Until(begun.Add(nextInterval(waits))))
+}
+
+// nextInterval returns the next interval of waits. If waits has ended, it starts again.
+func nextInterval(waits backoff.BackOff) time.Duration {
+	d := waits.NextBackOff()
+	if d == backoff.Stop {
+		waits.Reset()
+		return stableAfter
+	}
+	return d
+}

@@ -1,0 +1,97 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/addrtext"
+	"github.com/goeventstore/eventstore/internal/base/sockerr"
+)
+
+// connectError is the error of Connect when its time is over, or when further attempts are useless. It wraps the last
+// failure of each address.
+type connectError struct {
+	addr         string // Config.Addr, which the text does not repeat
+	failures     failures
+	ctxErr       error // the error of the context, if no failure matches it
+	needsTCPHint bool  // the servers may be of a version that accepts TCP only with an option
+}
+
+func (d *Dialer) newConnectError(ctx context.Context, all failures) error {
+	failed := &connectError{addr: d.Addr, failures: all, needsTCPHint: !d.GRPC}
+	gossip, knowsVersions := d.Resolver.(interface{ TCPNeedsOption() bool }) // a *cluster.Gossip
+	if knowsVersions && !d.GRPC {
+		failed.needsTCPHint = gossip.TCPNeedsOption()
+	}
+	if ctx.Err() != nil && !errors.Is(failed, ctx.Err()) {
+		failed.ctxErr = ctx.Err()
+	}
+	return failed
+}
+
+// tcpHint follows the error of a port that refuses connections.
+const tcpHint = "; servers from 20.6 on accept TCP only with the option EnableExternalTcp " +
+	"(24.x: EventStore:TcpPlugin:EnableExternalTcp)"
+
+// Error returns the failures, one in each line. It does not mention that the time is over, because that is not the
+// reason.
+func (e *connectError) Error() string {
+	var texts []string
+	hinted := -1 // the text that gets the hint
+	for _, f := range e.failures {
+		text := addrtext.TrimConnect(f.err.Error(), e.addr)
+		if f.addr == e.addr {
+			text = strings.ReplaceAll(text, ": "+e.addr+": ", ": ")
+		}
+		if slices.Contains(texts, text) { // the last attempt has failed like an earlier one
+			continue
+		}
+		isRefusedByNode := f.addr != "" && sockerr.IsRefused(f.err) // without an address, gossip has failed
+		if e.needsTCPHint && hinted < 0 && isRefusedByNode {
+			hinted = len(texts)
+		}
+		texts = append(texts, text)
+	}
+	if hinted >= 0 {
+		texts[hinted] += tcpHint
+	}
+	text := strings.Join(texts, "\n")
+	if e.ctxErr == nil || errors.Is(e.ctxErr, context.DeadlineExceeded) {
+		return text
+	}
+	return fmt.Sprintf("%v (last failure: %s)", e.ctxErr, text)
+}
+
+// Unwrap returns the failures and the error of the context.
+func (e *connectError) Unwrap() []error {
+	errs := make([]error, 0, len(e.failures)+1)
+	if e.ctxErr != nil {
+		errs = append(errs, e.ctxErr)
+	}
+	for _, f := range e.failures {
+		errs = append(errs, f.err)
+	}
+	return errs
+}
+
+// failures has the last error of each address, in the order of the first errors. If the last attempt ran out of time,
+// its error is at the end.
+type failures []failure
+
+type failure struct {
+	addr string
+	err  error
+}
+
+func (f *failures) set(addr string, err error) {
+	for i := range *f {
+		if (*f)[i].addr == addr {
+			(*f)[i].err = err
+			return
+		}
+	}
+	*f = append(*f, failure{addr, err})
+}

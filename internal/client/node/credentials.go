@@ -1,0 +1,161 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// Credentials has the encoded user name and password of a client, and gets new ones from Config.Supply. Its methods are
+// safe for concurrent use.
+type Credentials struct {
+	cfg      *Config
+	login    atomic.Pointer[login]  // nil until Config.Supply has returned one
+	versions atomic.Int64           // the last login.version
+	givenUp  atomic.Pointer[[]byte] // rejected credentials for which Config.Supply had no others in time
+}
+
+type login struct {
+	current  []byte
+	previous []byte // what Config.Supply returned before
+	version  int64
+}
+
+// NewCredentials does not call Config.Supply.
+func NewCredentials(cfg *Config) (*Credentials, error) {
+	c := &Credentials{cfg: cfg}
+	if cfg.Supply != nil {
+		return c, nil
+	}
+	encoded, err := encodeCredentials(cfg.User, cfg.Password)
+	if err != nil {
+		return nil, err
+	}
+	c.store(encoded, nil)
+	return c, nil
+}
+
+// encodeCredentials returns nil for two empty strings.
+func encodeCredentials(user, password string) ([]byte, error) {
+	if user == "" && password == "" {
+		return nil, nil
+	}
+	encoded, err := messages.AppendCredentials(nil, user, password)
+	if err != nil {
+		return nil, invalidCredentials("%w", err)
+	}
+	return encoded, nil
+}
+
+func (c *Credentials) store(current, previous []byte) {
+	c.login.Store(&login{current: current, previous: previous, version: c.versions.Add(1)})
+}
+
+// Current returns the credentials for requests without their own. It returns nil for anonymous requests.
+func (c *Credentials) Current() []byte {
+	if l := c.login.Load(); l != nil {
+		return l.current
+	}
+	return nil
+}
+
+// Or returns the credentials of a call, or Current if the call has none.
+func (c *Credentials) Or(ofCall []byte) []byte {
+	if ofCall != nil {
+		return ofCall
+	}
+	return c.Current()
+}
+
+// Version returns a number that changes whenever Current does.
+func (c *Credentials) Version() int64 {
+	if l := c.login.Load(); l != nil {
+		return l.version
+	}
+	return 0
+}
+
+// SupplyPanic is the error of a Config.Supply that panicked. A call whose credentials were rejected fails on this
+// error, whereas after other errors it waits for new credentials.
+type SupplyPanic struct{ Err error }
+
+func (e SupplyPanic) Error() string { return e.Err.Error() }
+
+func (e SupplyPanic) Unwrap() error { return e.Err }
+
+func isSupplyPanic(err error) bool { return errors.As(err, new(SupplyPanic)) }
+
+// refresh calls Config.Supply, if it is set, and stores the result.
+func (c *Credentials) refresh(ctx context.Context) error {
+	if c.cfg.Supply == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout) // a source that hangs once must not stop the client for ever
+	defer cancel()
+	var user, password string
+	var err error
+	c.cfg.Workers.CallFrom(ctx, func() { user, password, err = c.cfg.Supply(ctx) })
+	if err != nil {
+		return fmt.Errorf("WithCredentialsFunc: %w", err)
+	}
+	encoded, err := encodeCredentials(user, password)
+	if err != nil {
+		return err
+	}
+	previous := c.Current()
+	isFirst := c.login.Load() == nil
+	if isFirst || !bytes.Equal(encoded, previous) {
+		c.store(encoded, previous)
+	}
+	return nil
+}
+
+// renewTime is how long Renew waits for other credentials. A new password may reach the server before Config.Supply
+// returns it.
+const renewTime = 3 * time.Second
+
+// Renew reports whether the client has other credentials than the rejected ones. If necessary it calls Config.Supply,
+// several times within renewTime. It does so once for each password: later calls with the same one fail at once. It
+// returns false for the credentials of a single call, which cannot be renewed. The only error is a SupplyPanic.
+func (c *Credentials) Renew(ctx context.Context, rejected []byte) (hasOthers bool, err error) {
+	waits := pause.Doubling(50*time.Millisecond, renewTime/4)
+	deadline := time.Now().Add(renewTime)
+	for {
+		l := c.login.Load()
+		if c.cfg.Supply == nil || l == nil {
+			return false, nil
+		}
+		if !bytes.Equal(rejected, l.current) {
+			isOutdated := l.previous != nil && bytes.Equal(rejected, l.previous)
+			return isOutdated, nil
+		}
+		err := c.refresh(ctx)
+		if isSupplyPanic(err) {
+			return false, err
+		}
+		if err == nil && !bytes.Equal(rejected, c.Current()) {
+			return true, nil
+		}
+		if c.hasGivenUp(rejected) {
+			return false, nil
+		}
+		if time.Now().After(deadline) {
+			c.givenUp.Store(&rejected)
+			return false, nil
+		}
+		if pause.Next(ctx, waits) != nil {
+			return false, nil // the caller returns the error of the server
+		}
+	}
+}
+
+func (c *Credentials) hasGivenUp(rejected []byte) bool {
+	givenUp := c.givenUp.Load()
+	return givenUp != nil && bytes.Equal(*givenUp, rejected)
+}
