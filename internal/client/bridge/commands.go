@@ -102,7 +102,8 @@ func emptied(b []byte, limit int) []byte {
 
 func (b *Bridge) dispatch(f *messages.Frame) {
 	err := b.cutToken(f)
-	switch c := &commands[f.Command]; {
+	c := &commands[f.Command]
+	switch {
 	case err != nil:
 	case c.inOrder != nil:
 		err = c.inOrder(b, f)
@@ -118,7 +119,8 @@ func (b *Bridge) dispatch(f *messages.Frame) {
 func (b *Bridge) start(c *command, f *messages.Frame) error {
 	b.announce(nil)
 	authorization, err := b.authorizationOf(f)
-	isForeignRead := b.cfg.Foreign != nil && (c.isPage || f.Command == messages.ReadEvent)
+	isRead := c.isPage || f.Command == messages.ReadEvent
+	isForeignRead := isRead && b.cfg.Foreign != nil
 	var r *request
 	switch {
 	case err != nil:
@@ -137,8 +139,11 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 	default:
 		r = requests.Get().(*request)
 	}
-	r.Bridge, r.sender = b, sender{authorization: authorization}
-	r.command, r.id, r.body = f.Command, f.ID, append(r.body, f.Body...)
+	r.Bridge = b
+	r.sender = sender{authorization: authorization}
+	r.command = f.Command
+	r.id = f.ID
+	r.body = append(r.body, f.Body...)
 	if c.isPage {
 		r.takeCursor()
 	}
@@ -248,7 +253,8 @@ func (r *request) scavenge(ctx context.Context) error {
 	var started rpcpb.ScavengeReply
 	err := r.unary(ctx, r.sender, methodScavenge, &rpcpb.ScavengeRequest{Options: &rpcpb.ScavengeRequest_Options{Threads: 1}}, &started)
 	result := pb.ScavengeDatabaseResponse_Started
-	switch kind, status := kindOf(err); {
+	kind, status := kindOf(err)
+	switch {
 	case kind == denied:
 		result = pb.ScavengeDatabaseResponse_Unauthorized
 	case kind == undecided, mayBeApplied(err):
@@ -263,7 +269,9 @@ func (r *request) scavenge(ctx context.Context) error {
 
 // refuseTransaction replies as the servers do that have TCP and no transactions.
 func (b *Bridge) refuseTransaction(f *messages.Frame) error {
-	result, text, none := messages.InvalidTransaction.Enum(), proto.String(tcpext.Unsupported.Text("transactions; append the events with one call")), proto.Int64(-1)
+	result := messages.InvalidTransaction.Enum()
+	text := proto.String(tcpext.Unsupported.Text("transactions; append the events with one call"))
+	none := proto.Int64(-1)
 	var m proto.Message
 	switch f.Command {
 	case messages.TransactionStart:

@@ -137,7 +137,7 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 		begun := r.now()
 		if r.hasMissedEvents(ctx, f, c) {
 			f.patience = min(2*f.patience, maxSilenceTime)
-			r.doubt()
+			r.requestProbe()
 			return ErrSilent
 		}
 		checkedAt = r.now()

@@ -58,9 +58,9 @@ func (l *link) Read(b []byte) (int, error) {
 			}
 			close(l.gone)
 			l.b.goAways.Add(1)
-			l.b.doubt()
+			l.b.requestProbe()
 		case frameType == frameReset && !isNoError: // its call notices it only after all earlier replies were read
-			l.b.doubt()
+			l.b.requestProbe()
 		}
 	})
 	if n > 0 && l.isInData && l.in.skip > 0 {
@@ -100,7 +100,7 @@ func (l *link) Write(b []byte) (int, error) {
 // Close is called by net/http, for example after a ping without a reply.
 func (l *link) Close() error {
 	if !l.closed.Swap(true) && !l.isGone() {
-		l.b.doubt()
+		l.b.requestProbe()
 	}
 	return l.Conn.Close()
 }

@@ -15,30 +15,30 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 )
 
-// Behind a proxy, a connection outlives its node. So the bridge doubts the node at its start, after a GOAWAY, after an
-// interrupted call, and when it has heard nothing for Config.PingInterval. Calls then wait in openWith until a probe has
-// cleared the doubt. The bridge ends if no call gets a reply for Config.PingTimeout. It also ends if the node was replaced:
-// it may run on a backup now, and the client checks its checkpoints and caches only after a new connection.
+// Behind a proxy, a connection outlives its node. So the bridge requests a probe at its start, after a GOAWAY, after an
+// interrupted call, and when it has heard nothing for Config.PingInterval. Calls then wait in openWith until a probe
+// has verified the node. The bridge ends if no call gets a reply for Config.PingTimeout. It also ends if the node was
+// replaced: it may run on a backup now, and the client checks its checkpoints and caches only after a new connection.
 //
-// A node can also be replaced without a sign while no call is open. So a read that continues on a new call asks for a probe,
-// and only that read waits for it.
+// A node can also be replaced without a sign while no call is open. So a read that continues on a new call asks for a
+// probe, and only that read waits for it.
 
 // health is what the bridge knows about its node.
 type health struct {
-	heardAt  atomic.Int64          // Bridge.now at the last reply
-	doubts   atomic.Int64          // how often there was a reason for a probe
-	cleared  atomic.Int64          // the value of doubts before the last probe that has succeeded
-	asked    atomic.Int64          // how often a read has asked for a probe
-	answered atomic.Int64          // the value of asked before the last probe that has succeeded
-	next     atomic.Pointer[probe] // the probe that ends next
-	wake     chan struct{}         // has room for one value, which tells monitor to look at the counters
-	hurry    chan struct{}         // likewise, and says that a call waits for a probe
+	heardAt   atomic.Int64          // Bridge.now at the last reply
+	requested atomic.Int64          // how often requestProbe was called
+	verified  atomic.Int64          // the value of requested before the last probe that has succeeded
+	asked     atomic.Int64          // how often a read has asked for a probe
+	answered  atomic.Int64          // the value of asked before the last probe that has succeeded
+	next      atomic.Pointer[probe] // the probe that ends next
+	wake      chan struct{}         // has room for one value, which tells monitor to look at the counters
+	hurry     chan struct{}         // likewise, and says that a call waits for a probe
 
-	// instances has the members that are alive according to the last gossip, and is empty if the node refuses gossip. A node gets a
-	// new id each time it starts.
+	// instances has the members that are alive according to the last gossip, and is empty if the node refuses gossip. A
+	// node gets a new id each time it starts.
 	instances atomic.Pointer[[]uuid.UUID]
 
-	compared int64 // the value of doubts before the last comparison of the version; only for monitor
+	compared int64 // the value of requested before the last comparison of the version; only for monitor
 }
 
 // probe is the result of a probe, which all waiting calls share.
@@ -58,25 +58,33 @@ func (b *Bridge) now() int64 { return int64(time.Since(b.begun)) }
 // since returns how long ago now has returned a value.
 func (b *Bridge) since(now int64) time.Duration { return time.Duration(b.now() - now) }
 
-// doubt makes the bridge probe its node.
-func (b *Bridge) doubt() {
-	b.health.doubts.Add(1)
+// requestProbe makes the bridge probe its node. New calls wait for that probe.
+func (b *Bridge) requestProbe() {
+	b.health.requested.Add(1)
 	signal(b.health.wake)
 }
 
-// confirmNode waits until a probe that begins from now on has found the same node. All earlier replies were then its replies.
+// confirmNode waits until a probe that begins from now on has found the same node. All earlier replies were then its
+// replies.
 func (h *health) confirmNode(ctx context.Context) error {
-	return h.waitUntil(ctx, &h.answered, h.asked.Add(1), true)
+	return h.waitUntil(ctx, &h.answered, h.asked.Add(1), beforeReply)
 }
 
-// waitForProbe waits until the doubts so far are cleared.
-func (h *health) waitForProbe(ctx context.Context, isSent bool) error {
-	return h.waitUntil(ctx, &h.cleared, h.doubts.Load(), isSent)
+// waitPoint says where a call waits for a probe.
+type waitPoint int
+
+const (
+	beforeChange waitPoint = iota // a change is not sent yet, so it fails with the probe
+	beforeReply                   // the node may have carried out the request, so the call waits for the next probe
+)
+
+// waitForProbe waits until the probes that were requested so far have verified the node.
+func (h *health) waitForProbe(ctx context.Context, at waitPoint) error {
+	return h.waitUntil(ctx, &h.verified, h.requested.Load(), at)
 }
 
-// waitUntil waits until probes have raised a counter to a value. If a probe fails before the request is sent, it returns an
-// error. Afterwards it waits for the next probe, because the node may have carried out the request.
-func (h *health) waitUntil(ctx context.Context, counter *atomic.Int64, value int64, isSent bool) error {
+// waitUntil waits until probes have raised a counter to a value.
+func (h *health) waitUntil(ctx context.Context, counter *atomic.Int64, value int64, at waitPoint) error {
 	for p := h.next.Load(); counter.Load() < value; p = h.next.Load() {
 		signal(h.hurry)
 		select {
@@ -84,7 +92,7 @@ func (h *health) waitUntil(ctx context.Context, counter *atomic.Int64, value int
 		case <-ctx.Done():
 			return ErrNoReply
 		}
-		if p.err != nil && !isSent {
+		if p.err != nil && at == beforeChange {
 			return notSent(p.err)
 		}
 	}
@@ -96,9 +104,9 @@ func (b *Bridge) monitor() {
 	h := &b.health
 	untilIdle := func() time.Duration { return b.cfg.PingInterval - b.since(h.heardAt.Load()) }
 	for b.ctx.Err() == nil {
-		if h.cleared.Load() < h.doubts.Load() {
+		if h.verified.Load() < h.requested.Load() {
 			b.waitForReply()
-			select { // a probe may cause the next doubt, for example if a proxy sends GOAWAY for each call
+			select { // a probe may make the next one necessary, for example if a proxy sends GOAWAY for each call
 			case <-b.ctx.Done():
 			case <-h.hurry:
 			case <-time.After(probePause):
@@ -107,7 +115,7 @@ func (b *Bridge) monitor() {
 		}
 		if h.answered.Load() < h.asked.Load() {
 			if b.probe(b.cfg.Timeout) != nil {
-				b.doubt()
+				b.requestProbe()
 			}
 			continue
 		}
@@ -119,7 +127,7 @@ func (b *Bridge) monitor() {
 			if limit := untilIdle(); limit > 0 {
 				_ = b.probe(limit) // a proxy may change the node without a sign. No call waits for this probe
 			} else {
-				b.doubt()
+				b.requestProbe()
 			}
 		}
 	}
@@ -127,7 +135,8 @@ func (b *Bridge) monitor() {
 
 // waitForReply probes until a call has a reply. It ends the bridge after Config.PingTimeout.
 func (b *Bridge) waitForReply() {
-	heardAt, deadline := b.health.heardAt.Load(), time.Now().Add(b.cfg.PingTimeout)
+	heardAt := b.health.heardAt.Load()
+	deadline := time.Now().Add(b.cfg.PingTimeout)
 	lost := fmt.Errorf("the server has not replied for %v", b.cfg.PingTimeout)
 	last := lost
 	for time.Until(deadline) > 0 {
@@ -136,7 +145,8 @@ func (b *Bridge) waitForReply() {
 		if err == nil || pause.For(b.ctx, min(probePause, time.Until(deadline))) != nil {
 			return
 		}
-		switch kind, _ := kindOf(err); {
+		kind, _ := kindOf(err)
+		switch {
 		case b.health.heardAt.Load() != heardAt:
 			return
 		case kind == undecided:
@@ -144,33 +154,36 @@ func (b *Bridge) waitForReply() {
 		case kind != noStatus: // a refusal is a reply
 			return
 		case b.partialReads.Load() != partialReads:
-			// On a slow link, a large reply keeps arriving after its call has timed out, and the reply to the probe waits behind it.
+			// On a slow link, a large reply keeps arriving after its call has timed out, and the reply to the probe waits behind
+			// it.
 			return
 		}
 	}
 	b.fail(last)
 }
 
-// probe clears the doubts so far, or ends the bridge if the node was replaced. Only monitor calls it.
+// probe verifies the node, or ends the bridge if the node was replaced. Only monitor calls it.
 func (b *Bridge) probe(limit time.Duration) (err error) {
 	ctx, cancel := context.WithTimeout(b.ctx, min(limit, b.cfg.Timeout))
 	defer cancel()
 	h := &b.health
-	doubts, asked := h.doubts.Load(), h.asked.Load()
-	if h.compared < doubts { // so a rate limit need not let two calls in a row pass
+	requested := h.requested.Load()
+	asked := h.asked.Load()
+	if h.compared < requested { // so a rate limit need not let two calls in a row pass
 		err = b.compareVersion(ctx)
 	}
 	if err == nil {
-		h.compared = doubts
+		h.compared = requested
 		err = b.compareInstances(ctx)
 	}
 	kind, _ := kindOf(err)
 	isDown := kind == undecided || kind == notReady
+	mayBeRestored := isDown && h.verified.Load() > 0 && len(b.Instances()) == 0 // without gossip, any outage may hide that
 	switch {
 	case err == nil:
-		h.cleared.Store(doubts)
+		h.verified.Store(requested)
 		h.answered.Store(asked)
-	case errors.Is(err, errReplaced), isDown && h.cleared.Load() > 0 && len(b.Instances()) == 0: // without gossip, any outage may be a restore
+	case errors.Is(err, errReplaced), mayBeRestored:
 		b.fail(err)
 	}
 	p := h.next.Swap(&probe{done: make(chan struct{})})
@@ -189,13 +202,16 @@ func (b *Bridge) compareVersion(ctx context.Context) error {
 	return err
 }
 
-// compareInstances returns errReplaced if all nodes of the last gossip have ended, as they must for a restore. It also does
-// if the node has begun or ceased to refuse gossip.
+// compareInstances returns errReplaced if all nodes of the last gossip have ended, as they must for a restore. It also
+// does if the node has begun or ceased to refuse gossip.
 func (b *Bridge) compareInstances(ctx context.Context) error {
-	h, before := &b.health, b.Instances()
+	h := &b.health
+	before := b.Instances()
 	var gossip rpcpb.Gossip
 	err := b.unary(ctx, sender{isProbe: true}, rpc.MethodGossip, &rpcpb.Empty{}, &gossip)
-	if kind, _ := kindOf(err); kind == unauthenticated || kind == denied || kind == forbidden || kind == failed {
+	kind, _ := kindOf(err)
+	refusesGossip := kind == unauthenticated || kind == denied || kind == forbidden || kind == failed
+	if refusesGossip {
 		err = nil
 		if len(before) > 0 {
 			err = b.compareVersion(ctx) // a proxy that refuses all calls says nothing about the node
@@ -205,9 +221,10 @@ func (b *Bridge) compareInstances(ctx context.Context) error {
 		return err
 	}
 	var alive []uuid.UUID
-	isSame := h.cleared.Load() == 0 && len(before) == 0
+	isSame := h.verified.Load() == 0 && len(before) == 0
 	for _, m := range gossip.GetMembers() {
-		if id := rpc.ParseUUID(m.GetInstance()); m.GetAlive() && id != uuid.Nil { // the id of a seed is zero until it replies
+		id := rpc.ParseUUID(m.GetInstance()) // that of a seed is zero until it replies
+		if m.GetAlive() && id != uuid.Nil {
 			alive = append(alive, id)
 			isSame = isSame || slices.Contains(before, id)
 		}
