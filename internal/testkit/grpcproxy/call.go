@@ -1,6 +1,7 @@
 package grpcproxy
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"maps"
@@ -21,6 +22,7 @@ type Call struct {
 	status                      atomic.Int64 // for the client, if the proxy has ended the call
 	dropsRequests, dropsReplies atomic.Bool
 	received                    atomic.Int64
+	exception                   atomic.Value // a string
 }
 
 // End ends the call with an HTTP status. If the reply has begun, the proxy resets the stream instead.
@@ -45,6 +47,12 @@ func (c *Call) DropReplies() { c.dropsReplies.Store(true) }
 
 // Received returns how many request bytes the proxy has read.
 func (c *Call) Received() int { return int(c.received.Load()) }
+
+// Exception returns the trailer "exception" with which the server has ended the call, or "".
+func (c *Call) Exception() string {
+	exception, _ := c.exception.Load().(string)
+	return exception
+}
 
 func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
@@ -87,6 +95,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 }
 
 func (c *Call) passReply(ctx context.Context, w http.ResponseWriter, reply *http.Response, idle limit) {
+	c.exception.Store(reply.Header.Get("Exception")) // a reply without messages has its trailers there
 	maps.Copy(w.Header(), reply.Header)
 	w.WriteHeader(reply.StatusCode)
 	buffer := make([]byte, 16<<10)
@@ -101,6 +110,7 @@ func (c *Call) passReply(ctx context.Context, w http.ResponseWriter, reply *http
 			break
 		}
 	}
+	c.exception.Store(cmp.Or(c.Exception(), reply.Trailer.Get("Exception")))
 	for name, values := range reply.Trailer {
 		w.Header()[http.TrailerPrefix+name] = values
 	}
