@@ -44,15 +44,20 @@ func discoverAndAppend(ctx context.Context, t *testing.T, nodes *eventstoretest.
 	return c
 }
 
+// countPasswords returns a context for Connect that counts the gRPC calls with credentials.
+func countPasswords(ctx context.Context) (context.Context, *atomic.Int64) {
+	calls := new(atomic.Int64)
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaderField: func(key string, _ []string) {
+		if key == "authorization" {
+			calls.Add(1)
+		}
+	}}), calls
+}
+
 // A node hashes the password for each call, and after a resignation all clients come at once.
 func TestAResignationCostsFewCallsWithAPassword(t *testing.T) {
 	onSecureGRPCCluster(t, func(t *testing.T, nodes *eventstoretest.ClusterServer) {
-		var calls atomic.Int64
-		counting := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{WroteHeaderField: func(key string, _ []string) {
-			if key == "authorization" {
-				calls.Add(1)
-			}
-		}})
+		counting, calls := countPasswords(t.Context())
 		c := discoverAndAppend(counting, t, nodes)
 		time.Sleep(6 * time.Second) // the call of that append has ended
 		nodes.Elect(nodes.Followers()[0])

@@ -42,6 +42,7 @@ var commands = [256]command{
 	messages.TransactionCommit: {inOrder: (*Bridge).refuseTransaction},
 
 	messages.ReadEvent:                     {once: (*request).readEvent},
+	tcpext.CheckLeader:                     {once: (*request).checkLeader, isPrivate: true},
 	messages.ReadStreamEventsForward:       {once: (*request).readStream, isPage: true},
 	messages.ReadStreamEventsBackward:      {once: (*request).readStream, isPage: true},
 	messages.ReadAllEventsForward:          {once: (*request).readAll, isPage: true},

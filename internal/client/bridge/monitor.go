@@ -36,7 +36,8 @@ type health struct {
 
 	// instances has the members that are alive according to the last gossip, and is empty if the node refuses gossip. A
 	// node gets a new id each time it starts.
-	instances atomic.Pointer[[]uuid.UUID]
+	instances        atomic.Pointer[[]uuid.UUID]
+	isListedAsLeader atomic.Bool // in that gossip, under Config.Addr
 
 	compared int64 // the value of requested before the last comparison of the version; only for monitor
 }
@@ -233,6 +234,7 @@ func (b *Bridge) compareInstances(ctx context.Context) error {
 		return errReplaced
 	}
 	h.instances.Store(&alive)
+	h.isListedAsLeader.Store(isLeaderIn(&gossip, b.cfg.Addr))
 	return nil
 }
 

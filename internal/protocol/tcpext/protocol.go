@@ -1,5 +1,7 @@
 package tcpext
 
+import "github.com/goeventstore/eventstore/messages"
+
 // Protocol describes what the client can do and must expect over one of its two protocols. Code above the bridge asks
 // for the property that it depends on instead of the protocol's name. What also depends on the version of the node is
 // known only after connecting, see transport.Session.
@@ -64,3 +66,6 @@ func ProtocolOf(grpc bool) *Protocol {
 // LeaderQuestion is the stream that the client and the bridge read to find out whether a node is the leader. It does not
 // exist, and its name has no $, so that the read is cheap and needs no special permission.
 const LeaderQuestion = "leader-question"
+
+// CheckLeader has the body and the reply of a ReadEvent for LeaderQuestion. The bridge leaves out the read if it can.
+const CheckLeader messages.Command = 0xE5
