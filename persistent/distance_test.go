@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -89,4 +91,58 @@ func TestAFilteredWorkerIsLimitedOnlyByItsWindow(t *testing.T) {
 			require.NoError(t, sub.Close())
 		})
 	}
+}
+
+// Acks that waited for half of the window would leave the worker without messages for a part of each round trip.
+func TestADistantWorkerUsesItsWholeWindow(t *testing.T) {
+	const roundTrip, handling = 20 * time.Millisecond, 2 * time.Millisecond
+	const events, window = 500, 10
+	inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
+		w.fill(events, 1)
+		cfg := persistent.Config{Stream: stream, Group: group}
+		sub, err := persistent.CreateAndJoin(t.Context(), w.far(roundTrip, nil), cfg, persistent.DefaultSettings())
+		require.NoError(t, err)
+		begun := time.Now()
+		for range events {
+			m, err := sub.Recv(t.Context())
+			require.NoError(t, err)
+			time.Sleep(handling)
+			require.NoError(t, m.Ack(t.Context()))
+		}
+		took := time.Since(begun)
+		t.Logf("%d round trips", took/roundTrip)
+		withPromptAcks := events / window * (roundTrip + handling)
+		require.LessOrEqual(t, took, withPromptAcks*21/20)
+		require.NoError(t, sub.Close())
+	})
+}
+
+// Early acks gain nothing if the window has room to spare, and each frame is work for the server.
+func TestAcksOfARoomyWindowStayInBatches(t *testing.T) {
+	const events = 1000
+	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
+		w.fill(events, 1)
+		var frames, handled atomic.Int64
+		w.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.PersistentSubscriptionAckEvents {
+				frames.Add(1)
+			}
+			return eventstoretest.Pass
+		})
+		cfg := persistent.Config{Stream: stream, Group: group, Window: 256}
+		sub, err := persistent.CreateAndJoin(t.Context(), w.client, cfg, persistent.DefaultSettings())
+		require.NoError(t, err)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		require.NoError(t, sub.Run(ctx, 64, func(_ context.Context, m *persistent.Message) error {
+			time.Sleep(time.Duration(25+m.Event.Number%50) * time.Millisecond)
+			if handled.Add(1) == events {
+				cancel()
+			}
+			return nil
+		}))
+		require.Positive(t, frames.Load())
+		require.Less(t, frames.Load(), int64(events/8))
+		require.NoError(t, sub.Close())
+	})
 }

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// A server fixes the window when a worker joins, and starts the timeout of a message when it sends it. So a worker changes
-// its window by leaving and joining again, while no handler has a message. That costs each message in the window a retry, and
-// happens only for these reasons:
+// A server fixes the window when a worker joins, and starts the timeout of a message when it sends it. So a worker
+// changes its window by leaving and joining again, while no handler has a message. That costs each message in the
+// window a retry, and happens only for these reasons:
 //
 //   - The next message has waited for a quarter of its timeout. It is not handled, and the window shrinks to the handlers.
 //   - Handlers are idle although the window is in use. It grows to cover the round trip and the messages that wait for a
@@ -50,8 +50,8 @@ type sizing struct {
 	finished    int
 }
 
-// resize is a change of the window. No message is delivered meanwhile. Only Run has patience, because a caller of Recv may
-// answer its messages only after it has received more.
+// resize is a change of the window. No message is delivered meanwhile. Only Run has patience, because a caller of Recv
+// may answer its messages only after it has received more.
 type resize struct {
 	size     int
 	patience time.Duration // it is given up if a handler has had its message for longer
@@ -81,8 +81,20 @@ func (s *Subscription) firstSize() int {
 	return cmp.Or(s.cfg.Window, max(defaultWindow, s.sizing.running))
 }
 
+// ackEvery returns how many acks make a batch.
 func (s *Subscription) ackEvery() int {
-	return min(cmp.Or(s.cfg.AckEvery, max(s.sizing.size/2, 1)), s.sizing.size, maxIDs)
+	return min(cmp.Or(s.cfg.AckEvery, s.sizing.defaultAckEvery()), s.sizing.size, maxIDs)
+}
+
+// defaultAckEvery is at most half of the window. An ack that waits keeps its place there, so a batch takes only the
+// places that the handlers do not need during a round trip, or what they finish in a millisecond if that is more.
+func (z *sizing) defaultAckEvery() int {
+	finishedPerNanosecond := float64(z.handlers()) / max(z.handling.mean, 1)
+	inTransit := finishedPerNanosecond * float64(z.roundTrip)
+	spare := float64(z.size-z.handlers()) - inTransit
+	smallest := finishedPerNanosecond * float64(time.Millisecond)
+	batch := min(max(spare, smallest), float64(z.size/2))
+	return max(int(batch), 1)
 }
 
 // timeout returns the MessageTimeout of the group, as far as it is known.
@@ -104,7 +116,8 @@ func (s *Subscription) noteArrivals(n, bytes int) {
 	}
 }
 
-// askForSettings lets Run learn the settings of the group, if there are enough messages for the size of the window to matter.
+// askForSettings lets Run learn the settings of the group, if there are enough messages for the size of the window to
+// matter.
 func (s *Subscription) askForSettings() {
 	if s.sizing.arrived < defaultWindow {
 		return
