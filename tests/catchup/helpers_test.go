@@ -42,15 +42,17 @@ type world struct {
 func inWorld(t *testing.T, dialect server.Dialect, test func(*testing.T, *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{network: memnet.New()}
-		dialect.TLS = false
-		var err error
-		w.Server, err = server.Start(server.Config{Listen: w.network.Listen, Dialect: dialect, Logger: slog.New(slog.DiscardHandler)})
-		require.NoError(t, err)
-		t.Cleanup(func() { require.NoError(t, w.Close()) })
-		w.writer = connect(t, w.AdminURL(), es.WithDialer(w.network.Dial))
-		test(t, w)
+		test(t, newWorld(t, memnet.New(), dialect))
 	})
+}
+
+func newWorld(t *testing.T, network *memnet.Network, dialect server.Dialect) *world {
+	t.Helper()
+	dialect.TLS = false
+	srv, err := server.Start(server.Config{Listen: network.Listen, Dialect: dialect, Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, srv.Close()) })
+	return &world{Server: srv, network: network, writer: connect(t, srv.AdminURL(), es.WithDialer(network.Dial))}
 }
 
 func connect(t *testing.T, target string, opts ...es.Option) *es.Client {

@@ -2,9 +2,11 @@ package catchup
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
@@ -33,9 +35,8 @@ func listened(ctx context.Context, c *es.Client, cfg listener.Config) events {
 	}
 }
 
-// A catch-up takes few round trips. The limits are for a new client, with hooks, that reads 100,000 events of 256 bytes. Over
-// gRPC, a call gets 16 MiB in a round trip, and each further call needs one more to confirm the node. Over TCP, the window has
-// room for 2,048 events.
+// A catch-up takes few round trips. The limits are for a new client, with hooks, that reads 100,000 events of 256
+// bytes. Over gRPC, a call gets 16 MiB in a round trip. Over TCP, the window has room for 2,048 events.
 func TestRoundTripsOfACatchUp(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	const n, overTCP = 100_000, 55
@@ -47,14 +48,14 @@ func TestRoundTripsOfACatchUp(t *testing.T) {
 			read func(*es.Client) events
 			grpc int
 		}{
-			{"ReadStream", func(c *es.Client) events { return c.ReadStream(ctx, stream, es.Start) }, 7},
-			{"ReadAll", func(c *es.Client) events { return c.ReadAll(ctx, es.Start) }, 7},
-			{"an aggregate", func(c *es.Client) events { return engine.Events(ctx, engine.OnServer(c), stream, 0) }, 7},
-			{"a subscription to a stream", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: stream}) }, 8},
-			{"a subscription to $all", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: es.AllStreams}) }, 8},
+			{"ReadStream", func(c *es.Client) events { return c.ReadStream(ctx, stream, es.Start) }, 5},
+			{"ReadAll", func(c *es.Client) events { return c.ReadAll(ctx, es.Start) }, 5},
+			{"an aggregate", func(c *es.Client) events { return engine.Events(ctx, engine.OnServer(c), stream, 0) }, 6},
+			{"a subscription to a stream", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: stream}) }, 6},
+			{"a subscription to $all", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: es.AllStreams}) }, 6},
 			{"a listener with a filter", func(c *es.Client) events {
 				return listened(ctx, c, listener.Config{Stream: es.AllStreams, Where: where})
-			}, 8},
+			}, 6},
 		} {
 			for target, most := range map[string]int{w.AdminURL(): overTCP, w.grpc(): tt.grpc} {
 				c := w.far(t, target, es.WithHooks(new(calls)))
@@ -103,5 +104,35 @@ func TestRoundTripsOfASparseFilter(t *testing.T) {
 		c, begun := w.far(t, w.grpc()), time.Now()
 		take(t, subscribed(t.Context(), c, subscription.Config{Stream: es.AllStreams, Where: es.StreamPrefix(stream)}), 100, nil)
 		require.Equal(t, 3*roundTrip, time.Since(begun))
+	})
+}
+
+// Each further call of a read proves its node by its first event, and does not wait for a probe.
+func TestAFurtherCallCostsOneRoundTrip(t *testing.T) {
+	const n = 5000
+	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
+		w.write(t, stream, n, eventSize)
+		for _, tt := range []struct {
+			source         string
+			readers, trips int
+		}{
+			{stream, 1, 2},
+			{stream, 10, 3}, // only four of them keep a call open
+			{es.AllStreams, 1, 2},
+			{es.AllStreams, 10, 4}, // the other six need a call to find the end
+		} {
+			c := w.far(t, w.grpc())
+			begun := time.Now()
+			var running sync.WaitGroup
+			for range tt.readers {
+				running.Go(func() {
+					got, err := textsOf(c.ReadStream(t.Context(), tt.source, es.Start), func([]string) {})
+					assert.NoError(t, err)
+					assert.Len(t, got, n)
+				})
+			}
+			running.Wait()
+			require.Equal(t, tt.trips, int(time.Since(begun)/roundTrip), "%d readers of %s", tt.readers, tt.source)
+		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
@@ -77,9 +78,10 @@ type request struct {
 	cursor       *cursor
 	temporary    cursor
 	part         tcpext.Part
-	isPartOfRead bool  // the request is a PageRequest
-	hasNewCall   bool  // the page does not only come from the call of its cursor
-	meter        Meter // nil without Config.Foreign
+	isPartOfRead bool // the request is a PageRequest
+	proof        pageProof
+	lastID       uuid.UUID // see tcpext.AppendLastID
+	meter        Meter     // nil without Config.Foreign
 
 	names       messages.Names
 	got         rpc.ReadReply // the last reply to a read

@@ -8,9 +8,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A cursor keeps a call of Read open between the pages of a long read. Our client names one in its requests, and says how many
-// events the call may read after the page. A cursor is only a cache: each request is complete, and gets a new call unless it
-// begins where the last page has ended.
+// A cursor keeps a call of Read open between the pages of a long read. Our client names one in its requests, and says
+// how many events the call may read after the page. A cursor is only a cache: each request is complete, and gets a new
+// call unless it begins where the last page has ended.
 //
 //	state   event                                         next state
 //	in use  the page is complete                          idle
@@ -34,6 +34,7 @@ const (
 type cursor struct {
 	source
 	id     int64              // 0 for a temporary one
+	probe  int64              // the result of askForProbe after its last new call
 	ctx    context.Context    //nolint:containedctx // the life of the cursor
 	cancel context.CancelFunc // of ctx
 	idle   *time.Timer        // runs while no request has the cursor
@@ -41,11 +42,13 @@ type cursor struct {
 
 // takeCursor gives a request its cursor. The read loop calls it, so that a later closeCursor finds the cursor.
 func (r *request) takeCursor() {
-	r.temporary, r.cursor = cursor{ctx: r.ctx}, &r.temporary
+	r.temporary = cursor{ctx: r.ctx}
+	r.cursor = &r.temporary
 	if r.cfg.OwnClient {
 		r.part, r.isPartOfRead = tcpext.ParsePart(r.body)
 	}
-	b, id := r.Bridge, r.part.Cursor
+	b := r.Bridge
+	id := r.part.Cursor
 	if id == 0 {
 		return
 	}
@@ -70,7 +73,8 @@ func (r *request) takeCursor() {
 		c.reset()
 	})
 	c.idle.Stop()
-	r.cursor, b.cursors[id] = c, c
+	r.cursor = c
+	b.cursors[id] = c
 }
 
 // returnCursor ends the use of the request's cursor. It may be called more than once.

@@ -21,7 +21,7 @@ import (
 // replaced: it may run on a backup now, and the client checks its checkpoints and caches only after a new connection.
 //
 // A node can also be replaced without a sign while no call is open. So a read that continues on a new call asks for a
-// probe, and only that read waits for it.
+// probe, and at most that read waits for it; see proof.go.
 
 // health is what the bridge knows about its node.
 type health struct {
@@ -65,10 +65,17 @@ func (b *Bridge) requestProbe() {
 	signal(b.health.wake)
 }
 
-// confirmNode waits until a probe that begins from now on has found the same node. All earlier replies were then its
-// replies.
-func (h *health) confirmNode(ctx context.Context) error {
-	return h.waitUntil(ctx, &h.answered, h.asked.Add(1), beforeReply)
+// askForProbe asks for a probe that begins from now on, and returns the argument for waitForAnswer. Unlike
+// requestProbe, it makes no other call wait.
+func (h *health) askForProbe() (asked int64) {
+	asked = h.asked.Add(1)
+	signal(h.wake)
+	return asked
+}
+
+// waitForAnswer waits until a probe of askForProbe has found the same node.
+func (h *health) waitForAnswer(ctx context.Context, asked int64) error {
+	return h.waitUntil(ctx, &h.answered, asked, beforeReply)
 }
 
 // waitPoint says where a call waits for a probe.

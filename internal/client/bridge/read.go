@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
@@ -51,11 +52,15 @@ const subscribing = 0
 
 // openRead begins a read of count events, or a subscription. The caller must close the call.
 func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*call, error) {
-	r.hasNewCall = true
+	r.proof.hasNewCall = true
+	r.proof.overlaps = false
 	s := r.sender
-	o.Ids, o.Control, o.Extent = idsAsNumbers, withNumbers, &rpcpb.ReadRequest_Options_Count{Count: uint64(count)}
+	o.Ids = idsAsNumbers
+	o.Control = withNumbers
+	o.Extent = &rpcpb.ReadRequest_Options_Count{Count: uint64(count)}
 	if count == subscribing {
-		o.Extent, s.needsLeader = &rpcpb.ReadRequest_Options_Subscribe{}, false // a follower would end it with Unknown
+		o.Extent = &rpcpb.ReadRequest_Options_Subscribe{}
+		s.needsLeader = false // a follower would end it with Unknown
 	}
 	if o.Selection == nil {
 		o.Selection = noFilter
@@ -139,10 +144,11 @@ func (r *request) pageReply() messages.Command {
 
 // sendReply sends the frame in r.out.
 func (r *request) sendReply(ctx context.Context) (err error) {
-	if r.part.Continues && r.hasNewCall {
-		if err := r.health.confirmNode(ctx); err != nil {
-			return err
-		}
+	if err := r.confirmNode(ctx); err != nil {
+		return err
+	}
+	if r.isPartOfRead {
+		r.out = tcpext.AppendLastID(r.out, r.lastID)
 	}
 	r.returnCursor() // the next request may come at once
 	r.out, err = messages.EndFrame(r.out, 0)
@@ -171,8 +177,8 @@ func (r *request) isFull(end time.Time) bool {
 	return !r.cursor.call.ready() && time.Until(end) <= 0
 }
 
-// tellsPosition reports whether the client gets the position of the event in r.got, where TCP has none. In a stream, nodes do not
-// know the position of an event in a transaction.
+// tellsPosition reports whether the client gets the position of the event in r.got, where TCP has none. In a stream,
+// nodes do not know the position of an event in a transaction.
 func (r *request) tellsPosition() bool {
 	at := r.position()
 	return r.cfg.OwnClient && at.Commit >= 0 && at.Prepare >= 0
@@ -181,7 +187,9 @@ func (r *request) tellsPosition() bool {
 // appendEvent appends the event in r.got as the field num.
 func (r *request) appendEvent(b []byte, num protowire.Number) []byte {
 	event, link := r.records()
-	if at := r.position(); r.tellsPosition() {
+	r.notePageEvent(len(event) + len(link))
+	if r.tellsPosition() {
+		at := r.position()
 		return messages.AppendResolved(b, num, event, link, at.Commit, at.Prepare)
 	}
 	return messages.AppendIndexed(b, num, event, link)
@@ -212,13 +220,15 @@ func (r *request) readStream(ctx context.Context) error {
 		return err
 	}
 	r.out = page.AppendTo(r.out)
+	r.proof.isLastPage = page.EndOfStream
 	return r.sendReply(ctx)
 }
 
 // PageReader leaves the events of a page in request.out, and returns its other fields.
 type PageReader func(context.Context, *messages.StreamRead) (messages.StreamPage, error)
 
-// streamPage calls read. It adds the last number of a stream that is not found, and turns errors into results where TCP has one.
+// streamPage calls read. It adds the last number of a stream that is not found, and turns errors into results where TCP
+// has one.
 func (r *request) streamPage(ctx context.Context, m *messages.StreamRead, read PageReader) (page messages.StreamPage, err error) {
 	found, last, err := r.findStream(ctx, m.Stream, func() (found bool, err error) {
 		page, err = read(ctx, m)
@@ -257,23 +267,33 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 		return page, rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("a forward read cannot begin at event number %d", m.From))
 	}
 	r.beginReply(r.pageReply())
-	end, count, number, hasLast := r.pageEnd(), int32(0), int64(-1), false
+	end := r.pageEnd()
+	count := int32(0)
+	number := int64(-1) // of the last event of the page
+	hasLast := false
 	following := int64(-1) // the number of the first event after the page, if that has ended the call
 	r.beginPage("", Position{Commit: m.From})
 	isEnd, err := r.fill(ctx, &filler{
 		options: func() (*readOptions, int64, error) {
-			return inStream(m.Stream, m.From, m.Backward, m.ResolveLinks), int64(m.Count), nil
+			overlap := r.overlapOf(m)
+			return inStream(m.Stream, m.From-overlap, m.Backward, m.ResolveLinks), int64(m.Count) + overlap, nil
 		},
 		hasMoved: func() bool { return count > 0 },
 		visit: func() bool {
 			switch r.got.Content {
 			case rpc.HasEvent:
 				n := r.got.Event.Original().Number
+				if !m.Backward && n < m.From {
+					r.noteOverlap()
+					return true
+				}
 				if count == m.Count {
 					following = n
 					return false
 				}
-				r.out, count, number = r.appendEvent(r.out, 1), count+1, n
+				r.out = r.appendEvent(r.out, 1)
+				count++
+				number = n
 				return count < m.Count && !r.isFull(end)
 			case rpc.HasLastNumber:
 				page.Last, hasLast = r.got.Number, true
@@ -316,13 +336,22 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 	return page, nil
 }
 
+// overlapOf returns by how many events a new call begins before a page of a stream. A call for $all needs none, because
+// it begins with the event before its page anyway.
+func (r *request) overlapOf(m *messages.StreamRead) int64 {
+	if r.part.PreviousID == uuid.Nil || m.Backward || m.From == 0 {
+		return 0
+	}
+	return 1
+}
+
 // readOne calls readFirst for the last event up to a number, which is -1 for the end.
 func (r *request) readOne(ctx context.Context, stream string, number int64, resolve bool, take func()) (found bool, err error) {
 	return r.readFirst(ctx, inStream(stream, number, true, resolve), take)
 }
 
-// readFirst reads at most one event of a stream. It calls take, if that is not nil, while r.got has the event. found says that
-// the stream exists, and r.got.Number is then its last number.
+// readFirst reads at most one event of a stream. It calls take, if that is not nil, while r.got has the event. found
+// says that the stream exists, and r.got.Number is then its last number.
 func (r *request) readFirst(ctx context.Context, o *readOptions, take func()) (found bool, err error) {
 	last, missing := int64(-1), false
 	_, err = r.read(ctx, o, 1, func() bool {

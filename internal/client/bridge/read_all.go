@@ -99,6 +99,7 @@ func (r *request) add(p *allPage) bool {
 	at, w := r.position(), p.whole
 	if w == nil || w.Takes(r.got.Event.Original(), at) {
 		event, link := r.records()
+		r.notePageEvent(len(event) + len(link))
 		r.out = messages.AppendResolved(r.out, 3, event, link, at.Commit, at.Prepare)
 	}
 	p.events, p.next = p.events+1, at
@@ -156,6 +157,7 @@ func (r *request) readAll(ctx context.Context) error {
 	}
 	r.endPage(p.index, p.next)
 	r.cursor.isAtEnd = p.end && p.events > 0 && p.filter == nil
+	r.proof.isLastPage = p.end
 	page.NextCommit, page.NextPrepare = p.next.Commit, p.next.Prepare
 	if filtered != nil {
 		page.EndOfStream = p.end
@@ -216,6 +218,7 @@ func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited boo
 			case disorder != nil:
 				return false
 			case !p.wants(r.position()):
+				r.noteOverlap()
 				return true
 			}
 			return p.events < p.Count && r.add(p)
@@ -274,9 +277,9 @@ func (r *request) startOfRead(ctx context.Context, p *allPage) (start Position, 
 	return start, count, err
 }
 
-// eventAfter returns where a backward read from p must begin. If p is an event of a transaction, a server would skip the
-// rest of the transaction. So the read begins at the next event with another commit position, as it does for a marker.
-// Other positions are those of a TCP page, which servers understand.
+// eventAfter returns where a backward read from p must begin. If p is an event of a transaction, a server would skip
+// the rest of the transaction. So the read begins at the next event with another commit position, as it does for a
+// marker. Other positions are those of a TCP page, which servers understand.
 func (r *request) eventAfter(ctx context.Context, p Position) (start Position, err error) {
 	event, isMarker := forServer(p), forServer(p) != p
 	start, needed := endOfAll, isMarker

@@ -3,6 +3,9 @@ package tcpext
 import (
 	"math"
 
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -12,12 +15,16 @@ const CloseCursor messages.Command = 0xE2
 
 // The fields of a Part. No version of the TCP protocol has them.
 const (
-	fieldCursor    = 1001
-	fieldAhead     = 1002
-	fieldAnySize   = 1003
-	fieldContinues = 1004
-	fieldOmitLast  = 1005
+	fieldCursor     = 1001
+	fieldAhead      = 1002
+	fieldAnySize    = 1003
+	fieldContinues  = 1004
+	fieldOmitLast   = 1005
+	fieldPreviousID = 1006
 )
+
+// fieldLastID is in the reply to a PageRequest.
+const fieldLastID = 1007
 
 // PageRequest is a request for a page that is part of a longer read.
 type PageRequest struct {
@@ -32,6 +39,10 @@ type Part struct {
 	AnySize   bool  // the count of the request is only an upper limit, because the caller has not chosen it
 	Continues bool  // the read has had earlier pages, so this one must come from the same node
 	OmitLast  bool  // the caller does not need the last number of a stream that is not found, which costs another call
+
+	// PreviousID is the LastID of the previous page, or zero. A node that has this event proves that it has the same
+	// history.
+	PreviousID uuid.UUID
 }
 
 // AppendTo implements messages.Request.
@@ -43,6 +54,7 @@ func (m *PageRequest) AppendTo(b []byte) ([]byte, error) {
 	if m.Continues {
 		b = wire.AppendNumber(b, fieldContinues, 1)
 	}
+	b = appendID(b, fieldPreviousID, m.PreviousID)
 	if m.OmitLast {
 		b = wire.AppendNumber(b, fieldOmitLast, 1)
 	}
@@ -59,7 +71,8 @@ func ParsePart(body []byte) (p Part, ok bool) {
 	for f := (wire.Fields{Rest: body}); f.Next(); {
 		switch {
 		case f.Is(fieldCursor, wire.Varint):
-			p.Cursor, ok = int64(f.Number), true
+			p.Cursor = int64(f.Number)
+			ok = true
 		case f.Is(fieldAhead, wire.Varint):
 			p.Ahead = min(max(int64(f.Number), 0), math.MaxInt32)
 		case f.Is(fieldAnySize, wire.Varint):
@@ -68,13 +81,37 @@ func ParsePart(body []byte) (p Part, ok bool) {
 			p.Continues = true
 		case f.Is(fieldOmitLast, wire.Varint):
 			p.OmitLast = true
+		case f.Is(fieldPreviousID, wire.Text):
+			copy(p.PreviousID[:], f.Bytes)
 		}
 	}
 	return p, ok
 }
 
-// AppendFilteredTail appends the fields that follow the events of a filtered page. They have other numbers than those of
-// AllPage.AppendTo.
+// AppendLastID adds the ID of its last event to the reply to a PageRequest. The client asks for the next page before
+// it has decoded the events of this one. id is zero if the next call should not read that event again.
+func AppendLastID(b []byte, id uuid.UUID) []byte { return appendID(b, fieldLastID, id) }
+
+// LastID returns the ID that AppendLastID has added to a reply, or zero.
+func LastID(reply []byte) (id uuid.UUID) {
+	for f := (wire.Fields{Rest: reply}); f.Next(); {
+		if f.Is(fieldLastID, wire.Text) {
+			copy(id[:], f.Bytes)
+		}
+	}
+	return id
+}
+
+// appendID appends a field, unless the ID is zero.
+func appendID(b []byte, field protowire.Number, id uuid.UUID) []byte {
+	if id == uuid.Nil {
+		return b
+	}
+	return protowire.AppendBytes(protowire.AppendTag(b, field, wire.Text), id[:])
+}
+
+// AppendFilteredTail appends the fields that follow the events of a filtered page. They have other numbers than those
+// of AllPage.AppendTo.
 func AppendFilteredTail(b []byte, page *messages.AllPage) []byte {
 	b = wire.AppendInt(b, 4, page.NextCommit)
 	b = wire.AppendInt(b, 5, page.NextPrepare)

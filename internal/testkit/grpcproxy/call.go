@@ -60,7 +60,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	c := &Call{Method: r.URL.Path[strings.LastIndexByte(r.URL.Path, '.')+1:], Header: r.Header, cancel: cancel}
 	p.mu.Lock()
 	p.calls[c] = struct{}{}
-	rule, addr := p.rule, p.addr
+	rule := p.rule
 	p.mu.Unlock()
 	defer func() {
 		p.mu.Lock()
@@ -80,7 +80,9 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	defer context.AfterFunc(ctx, func() { _ = r.Body.Close() })()
 
 	passed := r.Clone(ctx)
-	passed.RequestURI, passed.URL.Scheme, passed.URL.Host = "", "http", addr
+	passed.RequestURI = ""
+	passed.URL.Scheme = "http"
+	passed.URL.Host = p.route()
 	passed.Body = requests{r.Body, c, p.limits.Body, idle}
 	reply, err := p.upstream.RoundTrip(passed)
 	if err == nil {

@@ -112,11 +112,17 @@ func (p *Proxy) Reload() {
 	}
 }
 
-// Route passes new calls to another server.
+// Route passes new calls to another server, also those that are still in a rule of OnCall.
 func (p *Proxy) Route(addr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.addr = addr
+}
+
+func (p *Proxy) route() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.addr
 }
 
 // OnCall calls rule for each new call before the proxy passes it on. nil removes the rule.

@@ -1,0 +1,69 @@
+package catchup
+
+import (
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// tunnel receives 40 KB a second through a buffer of half a megabyte, as an SSH tunnel on a poor link does.
+type tunnel struct {
+	net.Conn
+	buffer chan []byte
+	rest   []byte // of the last piece from buffer
+}
+
+func newTunnel(nc net.Conn) *tunnel {
+	c := &tunnel{Conn: nc, buffer: make(chan []byte, 512)}
+	go c.fill()
+	return c
+}
+
+func (c *tunnel) fill() {
+	defer close(c.buffer)
+	for {
+		piece := make([]byte, 1<<10)
+		n, err := c.Conn.Read(piece)
+		if err != nil {
+			return
+		}
+		c.buffer <- piece[:n]
+	}
+}
+
+func (c *tunnel) Read(b []byte) (int, error) {
+	if len(c.rest) == 0 {
+		piece, isOpen := <-c.buffer
+		if !isOpen {
+			return 0, net.ErrClosed
+		}
+		time.Sleep(time.Duration(len(piece)) * time.Second / 40_000)
+		c.rest = piece
+	}
+	n := copy(b, c.rest)
+	c.rest = c.rest[n:]
+	return n, nil
+}
+
+// The reply to a probe would wait behind the events of the same read for longer than the timeout.
+func TestALongReadGetsThroughASlowTunnel(t *testing.T) {
+	const n = 1500
+	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
+		w.write(t, stream, n, 400)
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // the client reads what the tunnel still has
+		c := connect(t, w.grpc(), es.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			nc, err := w.network.Dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return newTunnel(nc), nil
+		}))
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		take(t, c.ReadStream(ctx, stream, es.Start), n, nil)
+	})
+}
