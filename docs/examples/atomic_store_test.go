@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -42,7 +41,7 @@ func highest(past []typed.Event[LotEvent]) int64 {
 }
 
 func openLots(client *eventstore.Client) (*atomicstore.Store[LotEvent], error) {
-	lots, err := atomicstore.New(client, atomicstore.Config[LotEvent]{Category: "lot", Events: lotEvents, Timeout: 5 * time.Second})
+	lots, err := atomicstore.New(client, atomicstore.Config[LotEvent]{Category: "lot", Events: lotEvents})
 	return lots, err
 }
 
@@ -78,7 +77,6 @@ func bidFolded(ctx context.Context, client *eventstore.Client) error {
 			}
 			return lot
 		},
-		Snapshots: "lotstate",
 	})
 	if err != nil {
 		return err

@@ -38,7 +38,6 @@ func openAccounts(client *eventstore.Client) (*eventsrc.Stream[AccountEvent], *e
 			}
 			return a
 		},
-		Snapshots: eventsrc.SnapshotsOn(client),
 	})
 	return stream, accounts
 }
@@ -59,10 +58,9 @@ func change(ctx context.Context, accounts *eventsrc.View[AccountEvent, Account],
 func readAccount(ctx context.Context, accounts *eventsrc.View[AccountEvent, Account], after eventsrc.State[Account], lastMonth time.Time) ([]eventsrc.State[Account], error) {
 	now, err := accounts.Get(ctx, "7")                                    // after the last event
 	mine, err := accounts.Get(ctx, "7", eventsrc.AtLeast(after.Sequence)) // includes your own events
-	fast, err := accounts.Get(ctx, "7", eventsrc.Stored())                // the last snapshot only
 	then, err := accounts.AtTime(ctx, "7", lastMonth)
 	third, err := accounts.At(ctx, "7", 2) // after event number 2
-	return []eventsrc.State[Account]{now, mine, fast, then, third}, err
+	return []eventsrc.State[Account]{now, mine, then, third}, err
 }
 
 func saveSeveral(ctx context.Context, stream *eventsrc.Stream[AccountEvent], accounts *eventsrc.View[AccountEvent, Account], isOpen func(Account) error) (eventsrc.Result, error) {
@@ -99,7 +97,7 @@ func TestTheViewsOfTheManual(t *testing.T) {
 	require.Equal(t, Account{"Ann", 496}, after.Value)
 	states, err := readAccount(ctx, accounts, after, time.Now().AddDate(0, -1, 0))
 	require.NoError(t, err)
-	for i, cents := range []int64{496, 496, 0, 0, 501} {
+	for i, cents := range []int64{496, 496, 0, 501} {
 		require.Equal(t, cents, states[i].Value.Cents, i)
 	}
 	isOpen := func(Account) error { return nil }

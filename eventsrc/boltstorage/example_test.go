@@ -41,8 +41,7 @@ func Example() {
 		}
 		stream := eventsrc.NewStream(storage, "account", typed.NewRegistry[Moved](typed.JSON[Moved]("money-moved")))
 		accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[Moved, Account]{
-			Evolve:    func(a Account, e typed.Event[Moved]) Account { return Account{a.Cents + e.Value.Cents} },
-			Snapshots: storage,
+			Evolve: func(a Account, e typed.Event[Moved]) Account { return Account{a.Cents + e.Value.Cents} },
 		})
 		account, err := accounts.Update(ctx, "7", func(a Account) ([]Moved, error) {
 			if a.Cents+cents < 0 {

@@ -4,7 +4,9 @@
 //	db, err := bbolt.Open("bank.db", 0o600, nil)
 //	storage, err := boltstorage.New(db, "bank")
 //	stream := eventsrc.NewStream(storage, "account", accountEvents)
-//	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve, Snapshots: storage})
+//	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve})
+//
+// For streams with thousands of events, the same storage can serve as [eventsrc.ViewConfig.Snapshots].
 //
 // Every append is synced to disk before it returns. If you set [bbolt.Options.NoSync], a crash can lose events or
 // corrupt the file.

@@ -2,7 +2,9 @@
 //
 //	storage := dynamostorage.New(dynamodb.NewFromConfig(awsConfig), "events")
 //	stream := eventsrc.NewStream(storage, "account", accountEvents)
-//	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve, Snapshots: storage})
+//	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve})
+//
+// For streams with thousands of events, the same storage can serve as [eventsrc.ViewConfig.Snapshots].
 //
 // Create the table with [CreateTable] or with your own tools. Its partition key is streamName (a string), and its sort
 // key is firstEvent (a number).

@@ -29,6 +29,6 @@ func Example() {
 
 	storage := dynamostorage.New(dynamodb.NewFromConfig(awsConfig), "events")
 	stream := eventsrc.NewStream(storage, "account", accountEvents)
-	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve, Snapshots: storage})
+	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve})
 	_ = accounts
 }

@@ -24,7 +24,9 @@ func Example() {
 
 	redisClient := redis.NewClient(&redis.Options{Addr: "localhost:6379", ReadTimeout: 200 * time.Millisecond, MaxRetries: 1})
 	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
-		Evolve: evolve, Snapshots: redissnapshots.New(redisClient, "bank:"),
+		Evolve:    evolve,
+		Snapshots: redissnapshots.New(redisClient, "bank:"),
+		Version:   1, // increase it with every change of evolve
 	})
 	_ = accounts
 }
