@@ -17,6 +17,10 @@ import (
 // append recreates the stream, with event numbers that continue after the old ones. Only the Position of the result is
 // set.
 //
+// Before you delete an aggregate of package eventsrc or a scope of package atomicstore, store a closing event. Delete
+// keeps the stream's version, so a process that has cached the state would otherwise go on deciding on it and
+// appending, until a new event or a read makes it notice. See docs/how-to/aggregate-lifecycle.md.
+//
 // With [Any] or [NoStream], Delete also succeeds if the stream has never had events or metadata. Servers from 21.10 on
 // store nothing in that case, and the result is zero.
 //

@@ -24,6 +24,6 @@
 // a state that is built from them.
 //
 // If the first events of a scope were deleted, requests fail with [ErrTruncated]. If its whole stream was deleted, the
-// scope starts over. Do not delete a stream while a store is using it, because the store may still have the old events
-// cached.
+// scope starts over. Before you delete a stream, store a closing event after which your validations reject everything.
+// Otherwise a store that has cached the old events still validates against them.
 package atomicstore

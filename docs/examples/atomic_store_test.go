@@ -109,3 +109,30 @@ func TestTheAtomicStoreOfTheManual(t *testing.T) {
 	require.NoError(t, bidFolded(t.Context(), client))
 	require.Equal(t, errTooLow, bidFolded(t.Context(), client))
 }
+
+func TestAClosingEventMakesAnotherStoreNoticeADeletedScope(t *testing.T) {
+	for _, isClosed := range []bool{false, true} {
+		ctx := t.Context()
+		server := eventstoretest.Run(t)
+		lots, err := openLots(server.Client(t))
+		require.NoError(t, err)
+		require.NoError(t, bid(ctx, lots))
+
+		other := server.Client(t)
+		if isClosed {
+			_, err = other.Append(ctx, "lot-12", 0, lotEvents.Encode(BidPlaced{})) // any event causes the conflict
+			require.NoError(t, err)
+		}
+		_, err = other.Delete(ctx, "lot-12", eventstore.Any)
+		require.NoError(t, err)
+
+		var seen int
+		_, err = lots.StoreIfValid(ctx, "12", BidPlaced{Cents: 950}, func(_ context.Context, past []typed.Event[LotEvent]) error {
+			seen = len(past)
+			return nil
+		})
+		require.NoError(t, err)
+		require.Equal(t, isClosed, seen == 0)
+		require.NoError(t, lots.Close())
+	}
+}
