@@ -37,7 +37,8 @@ func WithBackoff(f func() backoff.BackOff) StreamOption {
 // invalid.
 //
 // The category must not be empty or begin with "$". It must not contain "-" either, because the server's $by_category
-// projection splits stream names there. Never change the category of stored streams, or every aggregate looks new.
+// projection splits stream names there. For the stream shopping-cart-7, use the category "shopping" and the key
+// "cart-7". Never change the category of stored streams, or every aggregate looks new.
 func NewStream[E any](storage Storage, category string, events *typed.Registry[E], opts ...StreamOption) *Stream[E] {
 	return &Stream[E]{newStream(storage, category, (*typed.Registry[any])(events), opts...)}
 }
