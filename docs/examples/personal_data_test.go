@@ -26,7 +26,7 @@ var customerEvents = typed.NewRegistry[any](
 )
 
 func eraseCustomer(ctx context.Context, client *eventstore.Client, use func(events *typed.Registry[any])) error {
-	keys := typed.CachedKeys(typed.StreamKeys(client, "person"), time.Minute)
+	keys := typed.StreamKeys(client, "person")
 	events := customerEvents.Personal(keys)
 	use(events)
 	if err := keys.Erase(ctx, "7"); err != nil {
@@ -61,6 +61,24 @@ func TestPersonalDataOfTheManual(t *testing.T) {
 		}
 	}))
 	require.Equal(t, []string{"Ann", "", "Ann"}, names)
+}
+
+func TestAnErasureDoesNotReachTheCacheOfAnotherProcessAtOnce(t *testing.T) {
+	ctx := t.Context()
+	client := eventstoretest.Run(t).Client(t)
+	keys := typed.CachedKeys(typed.StreamKeys(client, "person"), time.Minute)
+	events := customerEvents.Personal(keys)
+	_, err := client.Append(ctx, "customer-7", eventstore.NoStream, events.Encode(CustomerRegistered{"7", "Ann", "SE"}))
+	require.NoError(t, err)
+	stored, err := client.LastEvent(ctx, "customer-7")
+	require.NoError(t, err)
+	_, err = events.Decode(stored)
+	require.NoError(t, err)
+
+	require.NoError(t, typed.StreamKeys(client, "person").Erase(ctx, "7"))
+	e, err := events.Decode(stored)
+	require.NoError(t, err)
+	require.False(t, e.Erased)
 }
 
 // erasingKeys erases each key as soon as a reader has found it.
