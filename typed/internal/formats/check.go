@@ -1,5 +1,5 @@
 // Package formats compares the types of events with a file that lists what stored events can contain. It does the work of
-// typed.Registry.CheckFormats. docs/reference/typed.md describes the file, which is a stored format.
+// typed.Registry.CheckFormats, whose comment describes the file, which is a stored format.
 package formats
 
 import (
