@@ -24,7 +24,7 @@ type Model struct {
 	// Empty deletes everything that the handler writes.
 	Empty func(ctx context.Context) error
 	// Dump returns the rows of all tables as text, in any order. Leave out the checkpoints, and the columns that may differ after a
-	// rebuild, such as generated IDs.
+	// rebuild, such as generated IDs. For a handler that stores events, such as a saga, return a row for each event.
 	Dump func(ctx context.Context) ([]string, error)
 	// Repair calls [listener.Repair] for one stream. Leave it nil if you use neither that nor [listener.Verify].
 	Repair func(ctx context.Context, l *listener.Listener, stream string) error
@@ -138,7 +138,8 @@ func (c *checker) runPlainly(ctx context.Context) error {
 
 	isChanged := func(rows []string) bool { return difference(c.want[0], rows) != "" }
 	if !slices.ContainsFunc(c.want, isChanged) {
-		return fmt.Errorf("%w: none of the %d events changes the result of Model.Dump; dump all tables, and append events that write to them",
+		return fmt.Errorf("%w: none of the %d events changes the result of Model.Dump; "+
+			"dump all tables or streams that the handler writes, and append events that change them",
 			eventstore.ErrArgument, len(c.events))
 	}
 	return c.checkEmpty(ctx)

@@ -2,6 +2,7 @@ package listenertest_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"testing"
@@ -58,5 +59,48 @@ func TestTheAdviceForAHandlerThatStoresEventsNamesOnce(t *testing.T) {
 			require.ErrorContains(t, err, when)
 			require.ErrorContains(t, err, "eventsrc.Once")
 		}
+	})
+}
+
+func TestTheAdviceForASagaOnASharedAggregateIsToKeepTheOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		for _, order := range []string{"order-1", "order-2"} {
+			_, err := client.AppendOne(t.Context(), order, eventstore.Any, eventstore.JSONEvent("placed", 1))
+			require.NoError(t, err)
+		}
+		var targets eventsrc.Storage
+		reserveLastItem := func(ctx context.Context, e eventstore.ResolvedEvent) error {
+			reserved := []eventstore.EventData{{Type: "reserved", Data: []byte(e.Event.Stream)}}
+			_, err := targets.Append(ctx, "stock-lamp", eventstore.NoStream, reserved)
+			if errors.Is(err, eventstore.ErrWrongExpectedVersion) {
+				return nil
+			}
+			return err
+		}
+		cfg := listener.Config{Name: "saga", Stream: eventstore.AllStreams, Where: eventstore.Category("order")}
+		model := listenertest.Model{
+			New: func() (*listener.Listener, error) { return listener.New(client, cfg, reserveLastItem) },
+			Empty: func(context.Context) error {
+				targets = eventsrc.Memory()
+				return nil
+			},
+			Dump: func(ctx context.Context) (rows []string, _ error) {
+				page, err := targets.ReadPage(ctx, "stock-lamp", 0, 10)
+				for _, e := range page.Events {
+					rows = append(rows, string(e.Event.Data))
+				}
+				return rows, err
+			},
+		}
+
+		cfg.Parallel = 2
+		err := listenertest.Check(t.Context(), model)
+		require.ErrorContains(t, err, "use RetryForever without Partitions and Parallel")
+		require.ErrorContains(t, err, "If the handler stores events, it needs the order of the log when several keys compete")
+		require.Regexp(t, "\nIf the handler writes rows, .* join ", err.Error())
+
+		cfg.Parallel = 0
+		require.NoError(t, listenertest.Check(t.Context(), model), "the advice works")
 	})
 }
