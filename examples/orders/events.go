@@ -1,0 +1,92 @@
+package main
+
+import (
+	"slices"
+
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// The events of the stream "order-ID".
+type (
+	OrderEvent interface{ orderEvent() }
+	Placed     struct {
+		Item     string
+		Quantity int
+	}
+	Rejected         struct{} // the stock has refused
+	PaymentRequested struct{}
+	Confirmed        struct{}
+	Canceled         struct { // the payment has failed
+		Item     string
+		Quantity int
+	}
+	RefundRequested struct{} // for a payment that the order did not expect
+	DeclineIgnored  struct{}
+)
+
+func (Placed) orderEvent()           {}
+func (Rejected) orderEvent()         {}
+func (PaymentRequested) orderEvent() {}
+func (Confirmed) orderEvent()        {}
+func (Canceled) orderEvent()         {}
+func (RefundRequested) orderEvent()  {}
+func (DeclineIgnored) orderEvent()   {}
+
+// The events of the stream "stock-ITEM". All orders share it, so its answers name the order.
+type (
+	StockEvent interface{ stockEvent() }
+	Stocked    struct{ Quantity int }
+	Reserved   struct {
+		Order    string
+		Quantity int
+	}
+	Refused  struct{ Order string }
+	Released struct {
+		Order    string
+		Quantity int
+	}
+)
+
+func (Stocked) stockEvent()  {}
+func (Reserved) stockEvent() {}
+func (Refused) stockEvent()  {}
+func (Released) stockEvent() {}
+
+// The events of the stream "payment-ID", which has the ID of its order. The payment service stores one of them.
+type (
+	PaymentEvent interface{ paymentEvent() }
+	Paid         struct{}
+	Declined     struct{}
+)
+
+func (Paid) paymentEvent()     {}
+func (Declined) paymentEvent() {}
+
+var orderTypes = []typed.Type{
+	typed.JSON[Placed]("order-placed"),
+	typed.JSON[Rejected]("order-rejected"),
+	typed.JSON[PaymentRequested]("payment-requested"),
+	typed.JSON[Confirmed]("order-confirmed"),
+	typed.JSON[Canceled]("order-canceled"),
+	typed.JSON[RefundRequested]("refund-requested"),
+	typed.JSON[DeclineIgnored]("decline-ignored"),
+}
+
+var paymentTypes = []typed.Type{
+	typed.JSON[Paid]("payment-received"),
+	typed.JSON[Declined]("payment-declined"),
+}
+
+var stockTypes = []typed.Type{
+	typed.JSON[Stocked]("items-stocked"),
+	typed.JSON[Reserved]("items-reserved"),
+	typed.JSON[Refused]("reservation-refused"),
+	typed.JSON[Released]("items-released"),
+}
+
+var (
+	orderEvents   = typed.NewRegistry[OrderEvent](orderTypes...)
+	stockEvents   = typed.NewRegistry[StockEvent](stockTypes...)
+	paymentEvents = typed.NewRegistry[PaymentEvent](paymentTypes...)
+	sagaEvents    = typed.NewRegistry[any](slices.Concat(orderTypes, stockTypes, paymentTypes)...)
+)

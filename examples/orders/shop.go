@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"errors"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+type shop struct {
+	orders *eventsrc.View[OrderEvent, Order]
+	stocks *eventsrc.View[StockEvent, Stock]
+	saga   *listener.Listener
+}
+
+// newShop takes eventsrc.On(client) as its storage, except in a test.
+func newShop(client *eventstore.Client, storage eventsrc.Storage) (s *shop, err error) {
+	orders := eventsrc.NewStream(storage, "order", orderEvents)
+	stocks := eventsrc.NewStream(storage, "stock", stockEvents)
+	s = &shop{
+		orders: eventsrc.NewView(orders, eventsrc.ViewConfig[OrderEvent, Order]{Evolve: evolveOrder}),
+		stocks: eventsrc.NewView(stocks, eventsrc.ViewConfig[StockEvent, Stock]{Evolve: evolveStock}),
+	}
+	s.saga, err = listener.New(client, listener.Config{
+		Name:   "ordering",
+		Stream: eventstore.AllStreams,
+		Where:  eventstore.Category("order").Or("stock", "payment"),
+		Store:  listener.StreamStore(client, "checkpoint-"),
+		Report: true,
+	}, typed.Handler(sagaEvents, s.react))
+	return s, err
+}
+
+// react chooses each command from the event alone.
+func (s *shop) react(ctx context.Context, e typed.Event[any]) error {
+	key := e.StreamKey() // the 7 of order-7 or payment-7
+	switch v := e.Value.(type) {
+	case Placed:
+		reserve := func(stock Stock) []StockEvent { return stock.reserve(key, v.Quantity) }
+		return decide(ctx, s.stocks, v.Item, reserve, once("reserve", e.Event))
+	case Reserved:
+		return decide(ctx, s.orders, v.Order, Order.requestPayment, once("request-payment", e.Event))
+	case Refused:
+		return decide(ctx, s.orders, v.Order, Order.reject, once("reject", e.Event))
+	case Paid:
+		return decide(ctx, s.orders, key, Order.confirm, once("confirm", e.Event))
+	case Declined:
+		return decide(ctx, s.orders, key, Order.cancel, once("cancel", e.Event))
+	case Canceled: // the compensation
+		release := func(Stock) []StockEvent { return []StockEvent{Released{Order: key, Quantity: v.Quantity}} }
+		return decide(ctx, s.stocks, v.Item, release, once("release", e.Event))
+	}
+	return nil
+}
+
+// decide stores the events of a decision. It discards the resulting state, so that no step can depend on it.
+func decide[E, A any](
+	ctx context.Context, target *eventsrc.View[E, A], key string, decision func(A) []E, id eventsrc.WriteOption,
+) error {
+	_, err := target.Update(ctx, key, func(state A) ([]E, error) { return decision(state), nil }, id)
+	return err
+}
+
+// once names one command of one cause. The ID is stored, so never change this function or the name of a step.
+func once(step string, cause *eventstore.Event) eventsrc.WriteOption {
+	return eventsrc.Once(step + "/" + uuid.NewSHA1(cause.ID, []byte(cause.Stream)).String())
+}
+
+var (
+	errInvalid = errors.New("an order needs a known item and a positive quantity")
+	errPlaced  = errors.New("the order has been placed already")
+)
+
+// place validates an order before it stores it, because the saga would stop at an item that is not a valid key.
+func (s *shop) place(ctx context.Context, id string, order Placed) error {
+	stock, err := s.stocks.Get(ctx, order.Item)
+	if err != nil {
+		return err
+	}
+	if !stock.Exists() || order.Quantity < 1 {
+		return errInvalid
+	}
+	_, err = s.orders.Update(ctx, id, func(o Order) ([]OrderEvent, error) {
+		if o.Item != "" {
+			return nil, errPlaced
+		}
+		return []OrderEvent{order}, nil
+	})
+	return err
+}
+
+// settle waits until the saga has handled the stored events, and then for the events that this has caused.
+func (s *shop) settle(ctx context.Context) error {
+	err := s.saga.CatchUp(ctx)
+	if err != nil {
+		return err
+	}
+	return s.saga.CatchUp(ctx)
+}

@@ -1,0 +1,323 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/listenertest"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+func Example() {
+	main()
+	// Output:
+	// stock-lamp items-stocked
+	// order-1 order-placed
+	// stock-lamp items-reserved
+	// order-1 payment-requested
+	// order-2 order-placed
+	// stock-lamp reservation-refused
+	// order-2 order-rejected
+	// payment-1 payment-declined
+	// order-1 order-canceled
+	// stock-lamp items-released
+	// order-3 order-placed
+	// stock-lamp items-reserved
+	// order-3 payment-requested
+	// payment-3 payment-received
+	// order-3 order-confirmed
+}
+
+var (
+	lamp       = Placed{Item: "lamp", Quantity: 1}
+	categories = eventstore.Category("order").Or("stock", "payment")
+)
+
+func TestCrashesAndTakeoversChangeNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := sample(t)
+		firstEvents := map[string]typed.NewEvents{ // of each target; the saga stores the rest
+			"stock-lamp": stockEvents.Encode(Stocked{Quantity: 1}),
+			"order-1":    orderEvents.Encode(lamp),
+			"order-2":    orderEvents.Encode(lamp),
+			"order-3":    orderEvents.Encode(lamp),
+		}
+		targets := eventsrc.Memory()
+		require.NoError(t, listenertest.Check(t.Context(), listenertest.Model{
+			New: func() (*listener.Listener, error) {
+				s, err := newShop(client, targets)
+				return s.saga, err
+			},
+			Empty: func(ctx context.Context) error {
+				targets = eventsrc.Memory()
+				for stream, events := range firstEvents {
+					_, err := targets.Append(ctx, stream, eventstore.NoStream, events)
+					require.NoError(t, err)
+				}
+				return nil
+			},
+			Dump: func(ctx context.Context) (rows []string, _ error) {
+				for stream := range firstEvents {
+					page, err := targets.ReadPage(ctx, stream, 0, 100)
+					require.NoError(t, err)
+					for _, e := range page.Events {
+						rows = append(rows, fmt.Sprintf("%s %s %s", stream, e.Event.Type, e.Event.Data))
+					}
+				}
+				return rows, nil
+			},
+		}))
+	})
+}
+
+// Check only compares runs. This test notices a wrong decision.
+func TestEachPathStoresTheExpectedEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		got := eventsByStream(t, sample(t))
+		require.Equal(t, []any{lamp, PaymentRequested{}, Canceled(lamp), RefundRequested{}}, got["order-1"])
+		require.Equal(t, []any{lamp, Rejected{}, DeclineIgnored{}}, got["order-2"])
+		require.Equal(t, []any{lamp, PaymentRequested{}, Confirmed{}}, got["order-3"])
+		wantStock := []any{Stocked{1}, Reserved{"1", 1}, Refused{"2"}, Released{"1", 1}, Reserved{"3", 1}}
+		require.Equal(t, wantStock, got["stock-lamp"])
+	})
+}
+
+func TestAReplayStoresNoEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := sample(t)
+		// The stock would now accept the order that it has refused, and would have forgotten a RequestID.
+		deliveries := slices.Repeat([]StockEvent{Stocked{Quantity: 1}}, 2000)
+		store(t, client, "stock-lamp", stockEvents.Encode(deliveries...))
+		want := eventsByStream(t, client)
+		total := 0
+		for _, events := range want {
+			total += len(events)
+		}
+
+		require.NoError(t, listener.StreamStore(client, "checkpoint-").Save(t.Context(), "ordering", eventstore.Start))
+		r := startReplica(t, client)
+		r.awaitSaga(t)
+		r.stop()
+		require.EqualValues(t, total, r.saga.Status().Handled)
+		require.Equal(t, want, eventsByStream(t, client))
+	})
+}
+
+const competingOrders = 20
+
+func TestTheLastItemIsSoldOnceWithTwoReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := clientWithOneLamp(t)
+		first := startReplica(t, client)
+		first.awaitSaga(t) // it has the lease
+		second := startReplica(t, client)
+		replicas := []*replica{first, second}
+
+		var customers sync.WaitGroup
+		for i := range competingOrders {
+			customers.Go(func() { assert.NoError(t, replicas[i%2].place(t.Context(), strconv.Itoa(i), lamp)) })
+		}
+		customers.Wait()
+		first.stop() // wherever its saga is
+		second.awaitSaga(t)
+		requireOneSale(t, client)
+	})
+}
+
+// A replica that has lost its lease can still be in its handler while the next one works.
+func TestTheLastItemIsSoldOnceIfBothReplicasReact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := clientWithOneLamp(t)
+		for i := range competingOrders {
+			store(t, client, "order-"+strconv.Itoa(i), orderEvents.Encode(lamp))
+		}
+		events := allEvents(t, client)
+		var handlers sync.WaitGroup
+		for range 2 {
+			s, err := newShop(client, eventsrc.On(client))
+			require.NoError(t, err)
+			for _, e := range events {
+				handlers.Go(func() { assert.NoError(t, s.react(t.Context(), e)) })
+			}
+		}
+		handlers.Wait()
+		startReplica(t, client).awaitSaga(t)
+		requireOneSale(t, client)
+	})
+}
+
+func requireOneSale(t *testing.T, client *eventstore.Client) {
+	t.Helper()
+	counts := map[string]int{}
+	for _, e := range allEvents(t, client) {
+		counts[e.Event.Type]++
+	}
+	require.Equal(t, map[string]int{
+		"items-stocked":       1,
+		"order-placed":        competingOrders,
+		"items-reserved":      1,
+		"payment-requested":   1,
+		"reservation-refused": competingOrders - 1,
+		"order-rejected":      competingOrders - 1,
+	}, counts)
+}
+
+func TestAnUndecodableEventDoesNotEndTheProcess(t *testing.T) {
+	for stream, bad := range map[string]eventstore.EventData{
+		"order-9":    eventstore.JSONEvent("order-placed", map[string]string{"Quantity": "two"}),
+		"stock-desk": eventstore.JSONEvent("items-counted", struct{}{}),
+		"payment-9":  {Type: "payment-received", Data: []byte("not JSON")},
+	} {
+		t.Run(stream, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client := clientWithOneLamp(t)
+				first := startReplica(t, client)
+				first.awaitSaga(t) // it has the lease
+				second := startReplica(t, client)
+				store(t, client, stream, typed.NewEvents{bad})
+				time.Sleep(10 * time.Second)
+				status := first.saga.Status()
+				require.Equal(t, "0@"+stream, status.Stuck)
+				require.ErrorAs(t, status.LastError, new(*typed.DecodeError))
+
+				time.Sleep(3 * time.Minute) // both replicas have had the lease
+				for i, r := range []*replica{first, second} {
+					require.Empty(t, r.ended, "RunAll has returned")
+					require.NoError(t, r.place(t.Context(), strconv.Itoa(i), lamp))
+				}
+				time.Sleep(time.Minute)
+				stock, err := first.stocks.Get(t.Context(), "lamp")
+				require.NoError(t, err)
+				require.Equal(t, 1, stock.Value.Available, "the new orders wait")
+
+				if item, isStock := strings.CutPrefix(stream, "stock-"); isStock {
+					err = first.place(t.Context(), "2", Placed{Item: item, Quantity: 1})
+					require.ErrorAs(t, err, new(*typed.DecodeError))
+				}
+			})
+		})
+	}
+}
+
+func TestAReleaseThatDecodesTheEventContinuesTheSaga(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := clientWithOneLamp(t)
+		old := startReplica(t, client)
+		require.NoError(t, old.place(t.Context(), "1", lamp))
+		old.awaitSaga(t)
+		store(t, client, "payment-1", typed.NewEvents{eventstore.JSONEvent("payment-denied", struct{}{})})
+		require.NoError(t, old.place(t.Context(), "2", Placed{Item: "lamp", Quantity: 2}))
+		time.Sleep(10 * time.Second)
+		require.Equal(t, "0@payment-1", old.saga.Status().Stuck)
+
+		oldEvents := sagaEvents
+		defer func() { sagaEvents = oldEvents }()
+		fixedTypes := []typed.Type{
+			typed.JSON[Paid]("payment-received"),
+			typed.JSON("payment-declined", typed.FormerName[Declined]("payment-denied")),
+		}
+		sagaEvents = typed.NewRegistry[any](slices.Concat(orderTypes, stockTypes, fixedTypes)...)
+		startReplica(t, client).awaitSaga(t) // while the old release is still running
+
+		want := []any{Stocked{1}, Reserved{"1", 1}, Refused{"2"}, Released{"1", 1}}
+		require.Equal(t, want, eventsByStream(t, client)["stock-lamp"])
+	})
+}
+
+func TestPlaceRefusesWhatTheSagaCannotHandle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startReplica(t, clientWithOneLamp(t))
+		require.ErrorIs(t, r.place(t.Context(), "1", Placed{Quantity: 1}), eventstore.ErrArgument)
+		require.ErrorIs(t, r.place(t.Context(), "1", Placed{Item: "desk", Quantity: 1}), errInvalid)
+		require.ErrorIs(t, r.place(t.Context(), "1", Placed{Item: "lamp", Quantity: -1}), errInvalid)
+		require.NoError(t, r.place(t.Context(), "1", lamp))
+		require.ErrorIs(t, r.place(t.Context(), "1", lamp), errPlaced)
+	})
+}
+
+// sample returns a client of a server on which the saga has taken each of its paths.
+func sample(t *testing.T) *eventstore.Client {
+	t.Helper()
+	client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+	r := startReplica(t, client)
+	defer r.stop()
+	require.NoError(t, sellLastLamp(t.Context(), client, r.shop))
+	store(t, client, "payment-1", paymentEvents.Encode(Paid{}))     // after the order was canceled
+	store(t, client, "payment-2", paymentEvents.Encode(Declined{})) // for an order that has no items
+	r.awaitSaga(t)
+	return client
+}
+
+func clientWithOneLamp(t *testing.T) *eventstore.Client {
+	t.Helper()
+	client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+	store(t, client, "stock-lamp", stockEvents.Encode(Stocked{Quantity: 1}))
+	return client
+}
+
+// replica is one process of the service, with its own caches.
+type replica struct {
+	*shop
+	ended chan error // has room for the result of RunAll
+	stop  func()
+}
+
+func startReplica(t *testing.T, client *eventstore.Client) *replica {
+	t.Helper()
+	s, err := newShop(client, eventsrc.On(client))
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	r := &replica{shop: s, ended: make(chan error, 1)}
+	go func() { r.ended <- listener.RunAll(ctx, s.saga) }()
+	r.stop = sync.OnceFunc(func() {
+		cancel()
+		require.NoError(t, <-r.ended)
+	})
+	t.Cleanup(r.stop)
+	return r
+}
+
+func (r *replica) awaitSaga(t *testing.T) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	require.NoError(t, r.settle(ctx))
+}
+
+func store(t *testing.T, client *eventstore.Client, stream string, events typed.NewEvents) {
+	t.Helper()
+	_, err := client.Append(t.Context(), stream, eventstore.Any, events)
+	require.NoError(t, err)
+}
+
+func allEvents(t *testing.T, client *eventstore.Client) (all []typed.Event[any]) {
+	t.Helper()
+	for e, err := range typed.Events(sagaEvents, client.ReadAll(t.Context(), eventstore.Start, categories)) {
+		require.NoError(t, err)
+		all = append(all, e)
+	}
+	return all
+}
+
+func eventsByStream(t *testing.T, client *eventstore.Client) map[string][]any {
+	t.Helper()
+	all := map[string][]any{}
+	for _, e := range allEvents(t, client) {
+		all[e.Event.Stream] = append(all[e.Event.Stream], e.Value)
+	}
+	return all
+}
