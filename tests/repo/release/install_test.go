@@ -156,6 +156,19 @@ func TestGoGetFromARepository(t *testing.T) {
 	useEachModule(t, env, get, must(t, root, nil, "git", "rev-parse", "HEAD")[:12])
 }
 
+func TestGoInstallFromARepository(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	needGitAndGo(t)
+	home, env := newUser(t)
+	get := strings.ReplaceAll(installBlock(t, "sh", "export GOPRIVATE"), "GIT_URL", fileURL(published(t, root)))
+	variables, _, _ := strings.Cut(get, "go get")
+	runScript(t, home, env, variables+installBlock(t, "sh", "go install "+rootModule))
+	require.FileExists(t, executable(home, "eventstore"))
+
+	refusal := runScript(t, home, env, variables+"! go install "+rootModule+"/chief/cmd/chief@main 2>&1")
+	require.Contains(t, refusal, "replace directives")
+}
+
 func TestARelease(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	needGitAndGo(t)
