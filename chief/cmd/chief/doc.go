@@ -34,7 +34,7 @@
 //	chief scavenge [--address HOST:PORT]
 //
 // These commands maintain the database of a running "chief serve --db", which must have been started with
-// CHIEF_MANAGER_ADDRESS. They take the same TLS flags as readside. See docs/how-to/restore.md.
+// CHIEF_MANAGER_ADDRESS. They take the same TLS flags as readside. See docs/chief/restore.md.
 //
 // # import
 //
