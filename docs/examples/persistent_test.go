@@ -3,34 +3,67 @@ package examples_test
 import (
 	"context"
 	"errors"
-	"time"
+	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
 )
 
-// What the code of this page calls.
-var (
-	errInvalidOrder = errors.New("the order is not valid")
-	bill            = func(context.Context, eventstore.ResolvedEvent) error { return nil }
-)
+var errInvalidOrder = errors.New("the order is not valid")
+
+type biller = func(context.Context, eventstore.ResolvedEvent) error
 
 // The code of reference/persistent.md.
 
-func _(ctx context.Context, client *eventstore.Client) error {
-	settings := persistent.DefaultSettings()
-	settings.MessageTimeout = time.Minute
-	cfg := persistent.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Group: "billing"}
-	sub, err := persistent.CreateAndJoin(ctx, client, cfg, settings)
+func billOrders(ctx context.Context, client *eventstore.Client, bill biller) error {
+	cfg := persistent.Config{Stream: "orders", Group: "billing"}
+	sub, err := persistent.CreateAndJoin(ctx, client, cfg, persistent.DefaultSettings())
 	if err != nil {
 		return err
 	}
 	defer sub.Close()
 	return sub.Run(ctx, 8, func(ctx context.Context, m *persistent.Message) error {
-		err := bill(ctx, m.ResolvedEvent)
-		if errors.Is(err, errInvalidOrder) {
-			return &persistent.NackError{Action: persistent.ActionPark, Reason: err.Error()}
-		}
-		return err
+		return bill(ctx, m.ResolvedEvent)
 	})
+}
+
+func _() persistent.Config {
+	cfg := persistent.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Group: "billing"}
+	return cfg
+}
+
+func _(ctx context.Context, m *persistent.Message, bill biller) error {
+	err := bill(ctx, m.ResolvedEvent)
+	if errors.Is(err, errInvalidOrder) {
+		return &persistent.NackError{Action: persistent.ActionPark, Reason: err.Error()}
+	}
+	return err
+}
+
+func TestTheFirstWorkerRunsOnTheServerOfTheREADME(t *testing.T) {
+	srv, err := server.Start(server.Config{})
+	require.NoError(t, err)
+	defer srv.Close()
+	client, err := eventstore.Connect(t.Context(), srv.AdminURL())
+	require.NoError(t, err)
+	defer client.Close()
+	placeOrders(t, client, 1)
+
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	require.NoError(t, billOrders(ctx, client, func(context.Context, eventstore.ResolvedEvent) error {
+		stop()
+		return nil
+	}))
+}
+
+func placeOrders(t *testing.T, client *eventstore.Client, n int) {
+	t.Helper()
+	for range n {
+		_, err := client.AppendOne(t.Context(), "orders", eventstore.Any, eventstore.JSONEvent("placed", nil))
+		require.NoError(t, err)
+	}
 }
