@@ -3,11 +3,15 @@ package examples_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -66,4 +70,49 @@ func placeOrders(t *testing.T, client *eventstore.Client, n int) {
 		_, err := client.AppendOne(t.Context(), "orders", eventstore.Any, eventstore.JSONEvent("placed", nil))
 		require.NoError(t, err)
 	}
+}
+
+// work joins a group, and returns a function that says how many messages the worker has handled so far.
+func work(t *testing.T, client *eventstore.Client, group string) func() int {
+	t.Helper()
+	cfg := persistent.Config{Stream: "orders", Group: group}
+	sub, err := persistent.CreateAndJoin(t.Context(), client, cfg, persistent.DefaultSettings())
+	require.NoError(t, err)
+	var handled atomic.Int32
+	ended := make(chan error, 1)
+	go func() {
+		ended <- sub.Run(t.Context(), 1, func(context.Context, *persistent.Message) error {
+			handled.Add(1)
+			return nil
+		})
+	}()
+	t.Cleanup(func() {
+		require.NoError(t, <-ended)
+		require.NoError(t, sub.Close())
+	})
+	return func() int {
+		time.Sleep(time.Second)
+		return int(handled.Load())
+	}
+}
+
+func TestTheNameOfAGroupDecidesWhoGetsAnEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		one := work(t, client, "billing")
+		other := work(t, client, "billing")
+		placeOrders(t, client, 10)
+		require.Equal(t, 5, one())
+		require.Equal(t, 5, other())
+
+		renamed := work(t, client, "invoicing")
+		require.Equal(t, 10, renamed())
+
+		settings := persistent.DefaultSettings()
+		settings.From = eventstore.End
+		require.NoError(t, persistent.Create(t.Context(), client, "orders", "charging", settings))
+		placeOrders(t, client, 1)
+		renamedInSteps := work(t, client, "charging")
+		require.Equal(t, 1, renamedInSteps())
+	})
 }
