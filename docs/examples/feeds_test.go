@@ -27,7 +27,6 @@ func feedAccounts(
 			Where:  eventstore.Category("account"),
 			Store:  listener.StreamStore(client, "checkpoint-"),
 		},
-		Rate: 500, // documents per second
 	}, feed.Values(accounts, nil), index)
 	if err != nil {
 		return err

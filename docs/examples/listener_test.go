@@ -14,12 +14,8 @@ var updateBalance = func(context.Context, eventstore.ResolvedEvent) error { retu
 // The code of reference/listener.md.
 
 func _(ctx context.Context, client *eventstore.Client) error {
-	l, err := listener.New(client, listener.Config{
-		Name:   "balances",
-		Stream: eventstore.AllStreams,
-		Where:  eventstore.Category("account"),
-		Store:  listener.FileStore("checkpoints"),
-	}, updateBalance)
+	cfg := listener.Config{Name: "balances", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
+	l, err := listener.New(client, cfg, updateBalance)
 	if err != nil {
 		return err
 	}
