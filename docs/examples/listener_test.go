@@ -2,9 +2,17 @@ package examples_test
 
 import (
 	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -22,12 +30,48 @@ func _(ctx context.Context, client *eventstore.Client) error {
 	return l.Run(ctx)
 }
 
-func _(ctx context.Context, client *eventstore.Client, l *listener.Listener, event eventstore.EventData) error {
+func writeAndWait(
+	ctx context.Context, w http.ResponseWriter, client *eventstore.Client, l *listener.Listener, event eventstore.EventData,
+) {
 	written, err := client.AppendOne(ctx, "account-7", eventstore.Any, event)
 	if err != nil {
-		return err
+		replyWithError(w, err)
+		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	return l.WaitFor(ctx, "account-7", int64(written.Last))
+	err = l.WaitFor(ctx, "account-7", int64(written.Last))
+	if err != nil {
+		slog.Warn("a write is not in the read model", "err", err)
+		w.WriteHeader(http.StatusAccepted) // stored, but queries may not show it yet
+		return
+	}
+	w.WriteHeader(http.StatusOK)
+}
+
+// runListener runs a listener until the test ends.
+func runListener(t *testing.T, l *listener.Listener) {
+	t.Helper()
+	ended := make(chan error, 1)
+	go func() { ended <- l.Run(t.Context()) }()
+	t.Cleanup(func() { require.NoError(t, <-ended) })
+}
+
+func TestAWriteSucceedsAlthoughWaitForTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		l, err := listener.New(client, listener.Config{Name: "balances", Stream: "account-7"}, updateBalance)
+		require.NoError(t, err)
+		deposit := func() int {
+			response := httptest.NewRecorder()
+			writeAndWait(t.Context(), response, client, l, eventstore.JSONEvent("deposited", nil))
+			return response.Code
+		}
+		require.Equal(t, http.StatusAccepted, deposit(), "the listener does not run")
+		runListener(t, l)
+		require.Equal(t, http.StatusOK, deposit())
+		last, err := client.LastEvent(t.Context(), "account-7")
+		require.NoError(t, err)
+		require.EqualValues(t, 1, last.Event.Number)
+	})
 }
