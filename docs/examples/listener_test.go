@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -73,5 +74,41 @@ func TestAWriteSucceedsAlthoughWaitForTimesOut(t *testing.T) {
 		last, err := client.LastEvent(t.Context(), "account-7")
 		require.NoError(t, err)
 		require.EqualValues(t, 1, last.Event.Number)
+	})
+}
+
+// The claim of how-to/read-models.md: a handler that waits for another read model can still find it ahead.
+func TestAnotherReadModelIsAheadInARebuild(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		write := func(stream, eventType string) {
+			_, err := client.AppendOne(t.Context(), stream, eventstore.Any, eventstore.JSONEvent(eventType, nil))
+			require.NoError(t, err)
+		}
+		follow := func(name, stream string, handle listener.Handler) *listener.Listener {
+			l, err := listener.New(client, listener.Config{Name: name, Stream: stream}, handle)
+			require.NoError(t, err)
+			runListener(t, l)
+			return l
+		}
+		var user atomic.Value
+		users := follow("users", "user-1", func(_ context.Context, e eventstore.ResolvedEvent) error {
+			user.Store(e.Event.Type)
+			return nil
+		})
+		seen := make(chan any, 1)
+		copyUser := func(ctx context.Context, _ eventstore.ResolvedEvent) error {
+			err := users.CatchUp(ctx)
+			seen <- user.Load()
+			return err
+		}
+
+		follow("posts-v1", "post-1", copyUser)
+		write("user-1", "registered")
+		write("post-1", "published")
+		require.Equal(t, "registered", <-seen)
+		write("user-1", "renamed")
+		follow("posts-v2", "post-1", copyUser)
+		require.Equal(t, "renamed", <-seen)
 	})
 }
