@@ -112,3 +112,24 @@ func TestAnotherReadModelIsAheadInARebuild(t *testing.T) {
 		require.Equal(t, "renamed", <-seen)
 	})
 }
+
+// The claim of how-to/independent-streams.md.
+func TestAPanicInKeyEndsRun(t *testing.T) {
+	for name, cfg := range map[string]listener.Config{"parallel": {Parallel: 2}, "partitions": {Partitions: 2}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+				placeOrders(t, client, 1)
+				cfg.Name = "orders"
+				cfg.Stream = "orders"
+				cfg.Store = listener.StreamStore(client, "checkpoint-")
+				cfg.Key = func(eventstore.ResolvedEvent) string { panic("undecodable") }
+				l, err := listener.New(client, cfg, updateBalance)
+				require.NoError(t, err)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				require.ErrorContains(t, listener.RunAll(ctx, l), "undecodable")
+			})
+		})
+	}
+}
