@@ -6,9 +6,14 @@ import (
 	"log"
 	"strings"
 	"sync/atomic"
+	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -113,4 +118,28 @@ func _(ctx context.Context, client *eventstore.Client) error {
 		fmt.Println(e.Position, e.Event.Stream, e.Event.Type)
 	}
 	return nil
+}
+
+func countEvents(ctx context.Context, client *eventstore.Client) (int, error) {
+	count := 0
+	for _, err := range client.ReadAll(ctx, eventstore.Start, eventstore.ExcludeSystemEvents()) {
+		if err != nil {
+			return 0, err
+		}
+		count++
+	}
+	return count, nil
+}
+
+func TestCountingAllLeavesOutLinksAndIncludesDeletedEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Projections()).Client(t)
+		placeOrders(t, client, 3)
+		_, err := client.Delete(t.Context(), "orders", eventstore.Any)
+		require.NoError(t, err)
+		time.Sleep(time.Second) // for the projections
+		count, err := countEvents(t.Context(), client)
+		require.NoError(t, err)
+		require.Equal(t, 3, count)
+	})
 }
