@@ -108,3 +108,23 @@ func TestThePageAboutAdministration(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, p.Running())
 }
+
+// The embedded server runs no queries, so a mock has the state.
+func TestReadingTheStateOfAPartition(t *testing.T) {
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.RequestURI == "/projection/balances/state?partition=account-7" {
+			fmt.Fprint(w, `{"cents": 500}`)
+		}
+	}))
+	defer srv.Close()
+	ctx := t.Context()
+	a, err := admin.New(srv.URL)
+	require.NoError(t, err)
+
+	state, err := a.ProjectionState(ctx, "balances", "account-7")
+	require.NoError(t, err)
+	require.JSONEq(t, `{"cents": 500}`, string(state))
+	state, err = a.ProjectionState(ctx, "balances", "account-8")
+	require.NoError(t, err)
+	require.Empty(t, state)
+}
