@@ -314,3 +314,25 @@ func TestTheCheckpointOfAFilterMovesWhileTheNodeCatchesUp(t *testing.T) {
 		}
 	})
 }
+
+// docs/how-to/proxy.md describes this for a graceful reload.
+func TestAWorkerThatIsNeverIdleLeavesAReloadedProxyAfter30Seconds(t *testing.T) {
+	t.Parallel()
+	on261(t, func(t *testing.T, w *world) {
+		p := w.proxy(t, grpcproxy.Limits{})
+		worker := join(t, behind(t, p), "a")
+		write(t, w.tcp, "a", 1)
+		before := receive(t, worker)
+		calls := openCalls(p, callGroup)
+		p.Reload()
+		time.Sleep(time.Second)
+		write(t, w.tcp, "a", 1)
+		receive(t, worker)
+		require.NoError(t, before.Ack(t.Context()))
+
+		time.Sleep(25 * time.Second)
+		require.Equal(t, calls, openCalls(p, callGroup))
+		time.Sleep(10 * time.Second)
+		require.NotEqual(t, calls, openCalls(p, callGroup))
+	})
+}
