@@ -30,7 +30,7 @@ const (
 
 // contenders returns who runs the case. The second one is the other client.
 func (c *benchCase) contenders() []string {
-	if c.task.CatchUp {
+	if c.task.CatchUp && !c.task.NewConnection {
 		return []string{library, official, traced}
 	}
 	if c.task.GRPC {

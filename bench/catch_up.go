@@ -21,7 +21,8 @@ const catchUpCase = "catchup"
 // logEvents is how many events the server has in these cases.
 const logEvents = 100_000
 
-// catchUpCases subscribe over gRPC from the start, and leave after the last event.
+// catchUpCases subscribe over gRPC from the start, and leave after the last event. A service that starts does so on a
+// new connection, and one that rebuilds a read model on a used one.
 var catchUpCases = func() (cases []benchCase) {
 	for _, source := range []benchCase{
 		{"stream", contend.Task{Events: logEvents}},
@@ -30,15 +31,22 @@ var catchUpCases = func() (cases []benchCase) {
 		{"sparse", contend.Task{Events: logEvents / 100, All: true, Filtered: true, Others: 99}},
 	} {
 		for _, roundTrip := range []time.Duration{0, 2 * time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond} {
-			c := benchCase{fmt.Sprintf("%s/%s/%dms", catchUpCase, source.name, roundTrip.Milliseconds()), source.task}
-			c.task.GRPC, c.task.Read, c.task.CatchUp, c.task.Size, c.task.RoundTrip = true, true, true, 256, roundTrip
-			cases = append(cases, c)
+			name := fmt.Sprintf("%s/%s/%dms", catchUpCase, source.name, roundTrip.Milliseconds())
+			onUsed := source.task
+			onUsed.GRPC = true
+			onUsed.Read = true
+			onUsed.CatchUp = true
+			onUsed.Size = 256
+			onUsed.RoundTrip = roundTrip
+			onNew := onUsed
+			onNew.NewConnection = true
+			cases = append(cases, benchCase{name + "/new", onNew}, benchCase{name + "/used", onUsed})
 		}
 	}
 	return cases
 }()
 
-// catchUpGroup returns the cases for "catchup", and those of one source for a name such as "catchup/stream".
+// catchUpGroup returns the cases for "catchup", or for a longer prefix such as "catchup/stream" or "catchup/all/2ms".
 func catchUpGroup(name string) (group []benchCase) {
 	for _, c := range catchUpCases {
 		if strings.HasPrefix(c.name, name+"/") {

@@ -29,7 +29,7 @@ var busyCases = []benchCase{
 	{"grpc/append1024", contend.Task{GRPC: true, InFlight: 1024, Size: 256}},
 }
 
-// headlineCases give the figures that the manual states for a real server. They are the default for one over gRPC.
+// headlineCases are the default for a real server over gRPC. The manual states its figures for them.
 const headlineCases = "grpc/append1,grpc/append128apart,grpc/append1024," +
 	"catchup/stream/0ms,catchup/all/0ms,catchup/filter/0ms"
 

@@ -56,12 +56,12 @@ func TestEveryContenderDoesEveryCase(t *testing.T) {
 // The fast lane has one case, and does not build the official client.
 func TestCasesOverGRPC(t *testing.T) {
 	t.Chdir(testenv.ByLane(t.TempDir(), "."))
-	names := testenv.ByLane("grpc/short", "grpc/long,grpc/short,grpc/append1,grpc/append64,catchup/stream/0ms,catchup/sparse/2ms")
+	names := testenv.ByLane("grpc/short", "grpc/long,grpc/short,grpc/append1,grpc/append64,catchup/stream/0ms/new,catchup/sparse/2ms/used")
 	var progress, out strings.Builder
 	require.NoError(t, run([]string{"-strict", "-json", "-rounds", "1", "-time", "20ms", "-case", names}, &out, &progress))
 	var rows []row
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &rows))
-	require.Len(t, rows, 2*len(strings.Split(names, ","))+strings.Count(names, catchUpCase))
+	require.Len(t, rows, 2*len(strings.Split(names, ","))+strings.Count(names, "/used"))
 	for _, r := range rows {
 		require.True(t, r.CPUPerOp > 0 || r.Contender == official && strings.Contains(r.Error, errNotBuilt.Error()), "%+v", r)
 	}
@@ -166,7 +166,7 @@ func TestArguments(t *testing.T) {
 		"-server canned -case grpc":                     "grpc/long uses gRPC",
 		"-server tcp://127.0.0.1:1 -case grpc":          "grpc/long uses gRPC",
 		"-server kurrentdb://127.0.0.1:1 -case append1": "append1 uses TCP",
-		"-server kurrentdb://127.0.0.1:1 -case catchup": "catchup/stream/2ms adds latency",
+		"-server kurrentdb://127.0.0.1:1 -case catchup": "catchup/stream/2ms/new adds latency",
 		"-case growth":                                  "-strict does not apply to growth",
 	} {
 		var out, progress strings.Builder

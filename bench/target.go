@@ -75,7 +75,7 @@ func (on *target) checkCase(c *benchCase) error {
 	case !c.task.GRPC && on.isGRPC:
 		return fmt.Errorf("the case %s uses TCP, so -server must be canned, embedded or tcp://user:password@host:port", c.name)
 	case c.task.RoundTrip > 0:
-		return fmt.Errorf("the case %s adds latency, which needs the embedded server; choose the cases that end in /0ms", c.name)
+		return fmt.Errorf("the case %s adds latency, which needs the embedded server; choose the cases with /0ms", c.name)
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func TestTheHeadlinesOnASecureServer(t *testing.T) {
 	require.NotContains(t, progress.String()+out.String(), "changeit")
 	var rows []row
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &rows))
-	require.Len(t, rows, 3*2+3*3)
+	require.Len(t, rows, 3*2+3*2+3*3, "appends, and catch-ups on a new and on a used connection")
 	for _, r := range rows {
 		require.NotNil(t, r.RatioToPeer, "%+v", r)
 		require.Contains(t, r.Server, "kurrentdb://")

@@ -41,6 +41,9 @@ type Task struct {
 	Others    int           // for All: how many events of another stream are before each of Stream
 	RoundTrip time.Duration // the latency of the network
 
+	// NewConnection gives each step a new client. Otherwise the warm-up has already grown the windows of HTTP/2.
+	NewConnection bool
+
 	Warm, Run time.Duration // the time to warm up, and the time to measure
 	Count     int64         // if not 0: the number of appends, messages or reads of the stream, instead of a time
 	Most      int64         // if not 0: the highest number of operations within the time, a fifth of them to warm up

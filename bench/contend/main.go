@@ -18,7 +18,7 @@ func Main(connect func(*Task) (Load, error)) error {
 	if err := json.NewDecoder(os.Stdin).Decode(&task); err != nil {
 		return err
 	}
-	load, err := connect(&task)
+	load, err := task.open(connect)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
