@@ -138,9 +138,11 @@ func (h *hotel) serve(ctx context.Context, port net.Listener) error {
 		return err
 	})
 	<-stopping.Done()
-	err := web.Shutdown(jobs)
+	grace, cancel := context.WithTimeout(jobs, 20*time.Second) // so that a request that hangs does not keep the process
+	defer cancel()
+	err := web.Shutdown(grace)
 	stopJobs()
-	return errors.Join(err, group.Wait())
+	return errors.Join(err, web.Close(), group.Wait())
 }
 
 // handleCommand executes the body of a request. A client that retries sends the same Idempotency-Key again.
