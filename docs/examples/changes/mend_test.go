@@ -17,7 +17,8 @@ import (
 func mend(e eventstore.ResolvedEvent) eventstore.ResolvedEvent {
 	if e.Event != nil && e.Event.Stream == "order-7" && e.Event.Number == 1 {
 		fixed := *e.Event
-		fixed.Type, fixed.Data = "paid", []byte(`{"Cents":250}`)
+		fixed.Type = "paid"
+		fixed.Data = []byte(`{"Cents":250}`)
 		e.Event = &fixed
 	}
 	return e
