@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -49,21 +51,40 @@ func (c *tunnel) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// The reply to a probe would wait behind the events of the same read for longer than the timeout.
+// throughTunnel returns a gRPC client of a server that has n events.
+func (w *world) throughTunnel(t *testing.T, n int, settings string) *es.Client {
+	t.Helper()
+	w.write(t, stream, n, 400)
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // the client reads what the tunnel still has
+	return connect(t, w.grpc()+settings, es.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+		nc, err := w.network.Dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return newTunnel(nc), nil
+	}))
+}
+
+// The reply to a probe waits behind the events of the same read for longer than the default timeout. A forward read
+// does not need that reply. For the others, docs/reference/errors.md advises a longer timeout.
 func TestALongReadGetsThroughASlowTunnel(t *testing.T) {
 	const n = 1500
-	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
-		w.write(t, stream, n, 400)
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // the client reads what the tunnel still has
-		c := connect(t, w.grpc(), es.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-			nc, err := w.network.Dial(ctx, network, addr)
-			if err != nil {
-				return nil, err
-			}
-			return newTunnel(nc), nil
-		}))
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
-		take(t, c.ReadStream(ctx, stream, es.Start), n, nil)
-	})
+	for name, tt := range map[string]struct {
+		settings, source string
+		from             es.Checkpoint
+		opts             []es.ReadOption
+	}{
+		"forward":  {"", stream, es.Start, nil},
+		"backward": {"&timeout=30s", stream, es.End, []es.ReadOption{es.Backward()}},
+		"filtered": {"&timeout=30s", es.AllStreams, es.Start, []es.ReadOption{es.StreamPrefix(stream)}},
+	} {
+		inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
+			c := w.throughTunnel(t, n, tt.settings)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			got, err := textsOf(c.ReadStream(ctx, tt.source, tt.from, tt.opts...), func([]string) {})
+			require.NoError(t, err, name)
+			require.Len(t, got, n, name)
+		})
+	}
 }
