@@ -29,6 +29,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(replicaVariable) != "" {
 		replicaMain()
 	}
+	if os.Getenv(serverVariable) != "" {
+		serverMain()
+	}
 	// The parallel tests mostly wait for leases, so more of them can run than there are processors. The flag -parallel
 	// overrides this. Use -parallel=4 with the race detector, or the short leases expire faster than they are renewed.
 	if err := flag.Set("test.parallel", "8"); err != nil {
