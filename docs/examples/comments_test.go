@@ -22,7 +22,7 @@ func TestJSONCompactsAndEscapesARawMessage(t *testing.T) {
 	}
 	raw := json.RawMessage(`{"a": "<&>"}`)
 	const changed = `{"a":"\u003c\u0026\u003e"}`
-	require.Equal(t, changed, string(eventstore.JSONEvent("received", raw).Data))
+	require.Equal(t, changed, string(eventstore.JSONEvent("received", raw).Data)) //nolint:testifylint // the bytes matter
 
 	events := typed.NewRegistry[received](typed.JSON[received]("received"))
 	data := events.Encode(received{Raw: raw, Bytes: raw})[0]

@@ -2,7 +2,7 @@ package examples_test
 
 import (
 	"context"
-	"log/slog"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -43,7 +43,7 @@ func writeAndWait(
 	defer cancel()
 	err = l.WaitFor(ctx, "account-7", int64(written.Last))
 	if err != nil {
-		slog.Warn("a write is not in the read model", "err", err)
+		log.Printf("a write is not in the read model: %v", err)
 		w.WriteHeader(http.StatusAccepted) // stored, but queries may not show it yet
 		return
 	}

@@ -118,7 +118,7 @@ func (f *faultyLeader) createAndJoin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return worker.Close()
+	return worker.Close() //nolint:contextcheck // it has no message to answer
 }
 
 func TestExceptionAfterARefusalDoesNotFailAppendStreams(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
@@ -123,15 +122,17 @@ func TestAFurtherCallCostsOneRoundTrip(t *testing.T) {
 		} {
 			c := w.far(t, w.grpc())
 			begun := time.Now()
+			got := make([][]string, tt.readers)
+			errs := make([]error, tt.readers)
 			var running sync.WaitGroup
-			for range tt.readers {
-				running.Go(func() {
-					got, err := textsOf(c.ReadStream(t.Context(), tt.source, es.Start), func([]string) {})
-					assert.NoError(t, err)
-					assert.Len(t, got, n)
-				})
+			for i := range tt.readers {
+				running.Go(func() { got[i], errs[i] = textsOf(c.ReadStream(t.Context(), tt.source, es.Start), func([]string) {}) })
 			}
 			running.Wait()
+			for i := range tt.readers {
+				require.NoError(t, errs[i])
+				require.Len(t, got[i], n)
+			}
 			require.Equal(t, tt.trips, int(time.Since(begun)/roundTrip), "%d readers of %s", tt.readers, tt.source)
 		}
 	})

@@ -150,7 +150,7 @@ func (c *Credentials) Renew(ctx context.Context, rejected []byte) (hasOthers boo
 			return false, nil
 		}
 		if pause.Next(ctx, waits) != nil {
-			return false, nil // the caller returns the error of the server
+			return false, nil //nolint:nilerr // the caller returns the error of the server
 		}
 	}
 }
