@@ -13,7 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// isRefusal reports whether an error says that the handler has got the event and has refused it. Only then does the Policy apply.
+// isRefusal reports whether an error says that the handler has got the event and has refused it. Only then does the
+// Policy apply.
 func isRefusal(err error) bool {
 	switch {
 	case err == nil, errors.As(err, new(noRefusalError)):
@@ -32,7 +33,8 @@ func isRefusal(err error) bool {
 	}
 }
 
-// statusOf returns the gRPC status of a handler's error, or nil. Unlike status.FromError, it does not call a wrapped nil pointer.
+// statusOf returns the gRPC status of a handler's error, or nil. Unlike status.FromError, it does not call a wrapped
+// nil pointer.
 func statusOf(err error) *status.Status {
 	if _, ok := nilerror.As[interface{ GRPCStatus() *status.Status }](err); !ok {
 		return nil
@@ -56,8 +58,9 @@ var grpcTexts = []string{
 	"grpc: ", "transport: ", "stream terminated by RST_STREAM", "server closed the stream", "cardinality violation", "unexpected EOF",
 }
 
-// unlessFromHandler gives the error of a gRPC call the code UNAVAILABLE if no handler has sent it. UNKNOWN and INTERNAL are the
-// codes of an exception in a handler, but gRPC also has them for the error page of a proxy and for a broken reply.
+// unlessFromHandler gives the error of a gRPC call the code UNAVAILABLE if no handler has sent it. UNKNOWN and INTERNAL
+// are the codes of an exception in a handler, but gRPC also has them for the error page of a proxy and for a broken
+// reply.
 func unlessFromHandler(err error, hasReplied bool) error {
 	s := status.Convert(err)
 	if s.Code() != codes.Unknown && s.Code() != codes.Internal {

@@ -11,8 +11,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Harmless returns nil pointers that errors.Is passes without a panic, so an application can have them as the optional cause of an
-// error. Add each such type that the library looks for in the error of a handler.
+// Harmless returns nil pointers that errors.Is passes without a panic, so an application can have them as the optional
+// cause of an error. Add each such type that the library looks for in the error of a handler.
 func Harmless() []error {
 	return []error{
 		(*plainError)(nil),

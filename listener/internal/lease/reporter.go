@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// waitReporter collects the facts of one call of Acquire, and publishes the result of explainWait. It decides nothing and makes no
-// request.
+// waitReporter collects the facts of one call of Acquire, and publishes the result of explainWait. It decides nothing
+// and makes no request.
 type waitReporter struct {
 	cfg     *settings.Settings
 	tracker *progress.Tracker
@@ -81,8 +81,8 @@ func (w *waitReporter) facts(checkErr error) waitFacts {
 	}
 }
 
-// run publishes the reason when it changes, and after each check so that reminders are logged. It begins with the first check, and
-// returns when ctx is done.
+// run publishes the reason when it changes, and after each check so that reminders are logged. It begins with the first
+// check, and returns when ctx is done.
 func (w *waitReporter) run(ctx context.Context) {
 	var checkErr error
 	select {
