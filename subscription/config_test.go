@@ -38,3 +38,17 @@ func TestDeprecatedFields(t *testing.T) {
 		require.ErrorContains(t, err, "Where and Filter are both set")
 	})
 }
+
+func TestTheVariableOfFilterCanBeReused(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, "order-1", 0, 1)
+		write(t, c, "account-1", 0, 1)
+		filter := eventstore.StreamPrefix("account-")
+		s, err := subscription.Open(t.Context(), c, subscription.Config{Stream: eventstore.AllStreams, Filter: &filter})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, s.Close()) }()
+
+		filter = eventstore.StreamPrefix("order-")
+		require.Equal(t, []string{"0@account-1"}, take(t, s, 1))
+	})
+}
