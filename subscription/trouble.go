@@ -2,6 +2,7 @@ package subscription
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 
@@ -11,8 +12,9 @@ import (
 // retryLater waits and returns nil if the subscription is to try again after this error. Otherwise it returns the
 // error.
 func (s *Subscription) retryLater(ctx context.Context, err error) error {
+	isStop := ctx.Err() != nil && errors.Is(err, ctx.Err())
 	switch mayRetry := s.wasConfirmed || s.resumesIndex(err); {
-	case err == nil, ctx.Err() != nil, !mayRetry:
+	case err == nil, isStop, !mayRetry:
 		return err
 	case s.trouble.MayPass(err):
 	case resubscribe.IsNoIndex(err):
