@@ -122,13 +122,8 @@ func TestAcksOfARoomyWindowStayInBatches(t *testing.T) {
 	const events = 1000
 	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
 		w.fill(events, 1)
-		var frames, handled atomic.Int64
-		w.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-			if f.Command == messages.PersistentSubscriptionAckEvents {
-				frames.Add(1)
-			}
-			return eventstoretest.Pass
-		})
+		var handled atomic.Int64
+		frames := w.countAckFrames()
 		cfg := persistent.Config{Stream: stream, Group: group, Window: 256}
 		sub, err := persistent.CreateAndJoin(t.Context(), w.client, cfg, persistent.DefaultSettings())
 		require.NoError(t, err)
@@ -145,4 +140,71 @@ func TestAcksOfARoomyWindowStayInBatches(t *testing.T) {
 		require.Less(t, frames.Load(), int64(events/8))
 		require.NoError(t, sub.Close())
 	})
+}
+
+// The worker collects a window of messages, stores them and acks each. The acks after the last full batch waited until
+// Recv blocked, so the next messages arrived in two round trips.
+func TestABatchWorkerDoesNotWaitForItsLastAcks(t *testing.T) {
+	const roundTrip, storing = 10 * time.Millisecond, 3 * time.Millisecond
+	const batches, window = 10, 100
+	inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
+		w.fill(batches*window, 1)
+		frames := w.countAckFrames()
+		cfg := persistent.Config{Stream: stream, Group: group, Window: window}
+		sub, err := persistent.CreateAndJoin(t.Context(), w.far(roundTrip, nil), cfg, persistent.DefaultSettings())
+		require.NoError(t, err)
+
+		begun := time.Now()
+		batch := make([]*persistent.Message, window)
+		for range batches {
+			for i := range batch {
+				batch[i], err = sub.Recv(t.Context())
+				require.NoError(t, err)
+			}
+			time.Sleep(storing)
+			for _, m := range batch {
+				require.NoError(t, m.Ack(t.Context()))
+			}
+		}
+		took := time.Since(begun)
+		require.NoError(t, sub.Close())
+
+		require.LessOrEqual(t, took, batches*(roundTrip+storing))
+		require.LessOrEqual(t, frames.Load(), int64(4*batches))
+	})
+}
+
+// This worker never has a second message, so no ack is the rest of a batch.
+func TestAcksOfATrickleStayInBatches(t *testing.T) {
+	const events = 200
+	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
+		frames := w.countAckFrames()
+		cfg := persistent.Config{Stream: stream, Group: group, Window: 1000}
+		sub, err := persistent.CreateAndJoin(t.Context(), w.client, cfg, persistent.DefaultSettings())
+		require.NoError(t, err)
+
+		for range events {
+			time.Sleep(200 * time.Microsecond)
+			w.fill(1, 1)
+			m, err := sub.Recv(t.Context())
+			require.NoError(t, err)
+			require.NoError(t, m.Ack(t.Context()))
+		}
+		require.NoError(t, sub.Close())
+
+		require.Positive(t, frames.Load())
+		require.Less(t, frames.Load(), int64(events/20))
+	})
+}
+
+// countAckFrames counts the frames with acks that reach the server from now on.
+func (w *world) countAckFrames() *atomic.Int64 {
+	frames := new(atomic.Int64)
+	w.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		if f.Command == messages.PersistentSubscriptionAckEvents {
+			frames.Add(1)
+		}
+		return eventstoretest.Pass
+	})
+	return frames
 }
