@@ -142,3 +142,27 @@ func TestFailingHandlersAreLoggedAfterGrowingPauses(t *testing.T) {
 		require.Regexp(t, `a mistake" stack=".*interrupted_test.go`, log.String())
 	})
 }
+
+func TestAPanicAfterTheEndOfRunIsLogged(t *testing.T) {
+	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
+		w.fill(2, 1)
+		cfg := persistent.Config{Stream: stream, Group: group}
+		sub, err := persistent.CreateAndJoin(t.Context(), w.client, cfg, persistent.DefaultSettings())
+		require.NoError(t, err)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.NoError(t, sub.Run(ctx, 2, func(ctx context.Context, m *persistent.Message) error {
+			<-ctx.Done()
+			if m.Event.Number == 1 {
+				panic("a mistake")
+			}
+			return ctx.Err()
+		}))
+
+		require.Zero(t, sub.Stats().Nacked)
+		require.ElementsMatch(t, []string{"0@orders", "1@orders"}, w.drain(sub))
+		require.Regexp(t, `event=1@orders .*a mistake" stack=".*interrupted_test.go`, w.log.String())
+		require.Equal(t, 1, strings.Count(w.log.String(), "level="), "the error of the context is not logged")
+	})
+}
