@@ -302,6 +302,35 @@ func TestNoConfirmationIsReported(t *testing.T) {
 	})
 }
 
+// Each call of Recv started StallAfter anew. Neither an earlier outage nor the time between two calls may count.
+func TestAPollingWorkerReportsThatItIsNotJoined(t *testing.T) {
+	const stallAfter, poll = 10 * time.Second, 3 * time.Second
+	inWorlds(t, bothProtocols, func(t *testing.T, w *world) {
+		var reported notices
+		w.createWithOneEvent(func(s *persistent.Settings) { s.From = eventstore.End })
+		g := join(t, w.client, persistent.Config{OnNotice: reported.add, StallAfter: stallAfter})
+
+		for range 2 {
+			reported = nil
+			w.server.Refuse()
+			w.server.Cut()
+			for range stallAfter / poll {
+				silent(t, g, poll)
+				time.Sleep(stallAfter)
+			}
+			require.Equal(t, notices{"Lost"}, reported)
+
+			silent(t, g, poll)
+			require.Equal(t, notices{"Lost", "NotJoined"}, reported)
+
+			w.server.Accept()
+			silent(t, g, time.Minute)
+			require.Equal(t, notices{"Lost", "NotJoined", "Rejoined"}, reported)
+		}
+		closeTwice(t, g)
+	})
+}
+
 // When the server sends more messages than the window allows, the client drops them and joins again.
 func TestMoreThanTheWindow(t *testing.T) {
 	runScript(t, func(p *scripted.Peer) {
