@@ -5,11 +5,15 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/testkit/scripted"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -47,4 +51,40 @@ func TestOnNoticeMayClose(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The server drops the worker after each confirmation, so the backoff grows to seconds.
+func TestRecvDoesNotOutlastCloseAfterADrop(t *testing.T) {
+	runScript(t, func(p *scripted.Peer) {
+		for {
+			f, err := p.Reader.Next()
+			if err != nil {
+				return
+			}
+			if f.Command == messages.ConnectToPersistentSubscription {
+				confirm(p, f.ID)
+				drop(p, f.ID, 0)
+			}
+		}
+	}, func(t *testing.T, c *eventstore.Client) {
+		g := join(t, c, persistent.Config{})
+		begun := time.Now()
+		time.AfterFunc(time.Minute, func() { _ = g.Close() })
+
+		_, err := g.Recv(t.Context())
+		require.ErrorIs(t, err, eventstore.ErrClosed)
+		require.Equal(t, time.Minute, time.Since(begun))
+	})
+}
+
+func TestRunDoesNotOutlastCloseInALookup(t *testing.T) {
+	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
+		sub := w.joinWithRetries(2)
+		w.refuseReads(groupconfig.Stream)
+		begun := time.Now()
+		time.AfterFunc(time.Second, func() { _ = sub.Close() })
+
+		w.failFor(sub, time.Minute)
+		require.Equal(t, time.Second, time.Since(begun))
+	})
 }
