@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/persistent"
@@ -78,6 +79,28 @@ func TestAFailedLookupKeepsNoSettingsFromBeforeAnUpdate(t *testing.T) {
 
 		w.refuseReads(groupconfig.Stream)
 		require.GreaterOrEqual(t, w.failFor(sub, time.Minute), 1+more.MaxRetries)
+		require.NoError(t, sub.Close())
+	})
+}
+
+func TestAStoppedRunDoesNotCountAsAComparisonOfFilters(t *testing.T) {
+	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
+		require.NoError(t, persistent.Create(t.Context(), w.client, stream, group, persistent.DefaultSettings()))
+		require.NoError(t, join(t, w.client, persistent.Config{Where: eventstore.EventTypePrefix("job")}).Close())
+		w.fill(10, 1)
+		sub := join(t, w.client, persistent.Config{})
+		runFor := func(d time.Duration) {
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			defer cancel()
+			require.NoError(t, sub.Run(ctx, 1, func(context.Context, *persistent.Message) error { return nil }))
+		}
+
+		remove := w.refuseReads(both + groupconfig.WhereSuffix)
+		runFor(time.Second)
+		remove()
+		runFor(time.Minute)
+
+		require.Contains(t, w.log.String(), "workers of a group have different filters")
 		require.NoError(t, sub.Close())
 	})
 }
