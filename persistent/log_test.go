@@ -81,3 +81,11 @@ func TestTroubleIsLogged(t *testing.T) {
 		})
 	}
 }
+
+func TestStringDoesNotPanicForAnUnknownValue(t *testing.T) {
+	require.Equal(t, "NoStream", persistent.NoticeNoStream.String())
+	require.Equal(t, "Kind(7)", (persistent.NoticeNoStream + 1).String())
+	require.Equal(t, "Kind(-1)", persistent.Kind(-1).String())
+	require.NotEmpty(t, persistent.Action(-1).String())
+	require.NotEmpty(t, persistent.Action(99).String())
+}
