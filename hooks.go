@@ -125,6 +125,7 @@ type LateFrameInfo struct {
 // WithHooks adds hooks that observe the client's calls and connections. [Connect] rejects a value that implements none
 // of the interfaces listed at [Hook].
 func WithHooks(hooks ...Hook) Option {
+	hooks = slices.Clone(hooks)
 	return option(func(o *options) {
 		for _, h := range hooks {
 			o.hooks.add(h)
