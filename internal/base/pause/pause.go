@@ -10,6 +10,10 @@ import (
 	"github.com/cenkalti/backoff/v4"
 )
 
+// Longest stands for all longer durations of a configuration, such as math.MaxInt64. It means practically never, and
+// leaves room for sums, small multiples and jitter.
+const Longest = 10 * 365 * 24 * time.Hour
+
 // For sleeps for d and returns nil, or returns the context's error if ctx is done first.
 func For(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
@@ -53,6 +57,9 @@ func ContextError(ctx context.Context, last error) error {
 // Doubling returns an unlimited exponential backoff that starts at first and doubles up to longest. Each delay has up
 // to 50% jitter, so that many clients do not retry at the same moment.
 func Doubling(first, longest time.Duration) backoff.BackOff {
+	first = min(first, Longest)
+	longest = min(longest, Longest)
+
 	return backoff.NewExponentialBackOff(
 		backoff.WithInitialInterval(first),
 		backoff.WithMultiplier(2),

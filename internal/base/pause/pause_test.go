@@ -3,6 +3,7 @@ package pause_test
 import (
 	"context"
 	"errors"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -84,4 +85,11 @@ func TestRetries(t *testing.T) {
 		cancel(cause)
 		require.ErrorIs(t, r.Wait(ctx), cause)
 	})
+}
+
+func TestJitterDoesNotOverflowTheLongestDelay(t *testing.T) {
+	waits := pause.Doubling(math.MaxInt64, math.MaxInt64)
+	for range 100 {
+		require.Greater(t, waits.NextBackOff(), 365*24*time.Hour)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // key is a setting of a target. docs/reference/settings.md lists all keys, which a test compares.
@@ -91,7 +92,7 @@ func duration(field func(*Options) *time.Duration) func(*Options, string) error 
 		if err != nil || d <= 0 {
 			return errors.New(`want a duration such as "1.5s" or "750ms"`)
 		}
-		*field(o) = d
+		*field(o) = min(d, pause.Longest)
 		return nil
 	}
 }
