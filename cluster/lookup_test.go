@@ -49,3 +49,15 @@ func TestAnUnansweredQueryDelaysNothing(t *testing.T) {
 	require.Equal(t, "a:1", addr)
 	require.False(t, hasGivenUp.Load(), "Resolve has waited for the query")
 }
+
+func TestAnEmptyLookupHasAnErrorOfItsOwn(t *testing.T) {
+	g := gossip(t, Config{
+		DNS:    "cluster.example:2113",
+		Lookup: func(context.Context, string) ([]string, error) { return nil, nil },
+	})
+
+	_, err := g.Resolve(t.Context())
+
+	require.ErrorIs(t, err, ErrNoGossip)
+	require.EqualError(t, err, "no gossip from any node: no address was found for cluster.example")
+}
