@@ -17,7 +17,7 @@ import (
 // concurrent use.
 //
 // TraceCall, OnCallStart and OnCallEnd run on the goroutine that makes the call, and OnDial, OnConnect and OnDisconnect
-// on the goroutine that maintains the connection, so a slow method delays the call or the connection. The other hooks
+// on the goroutines that maintain the connection, so a slow method can delay the call or the connection. The other hooks
 // run on a separate goroutine with a queue of 1,024 notifications, and further notifications are dropped while that
 // queue is full.
 //
@@ -41,8 +41,9 @@ type (
 	OnDial interface{ OnDial(info DialInfo) }
 	// OnConnect is called when the client starts using a new connection.
 	OnConnect interface{ OnConnect(info ConnectInfo) }
-	// OnDisconnect is called when a connection ends for any reason other than the client being closed. The client
-	// reconnects only after it has returned, so it must not wait for a call of that client.
+	// OnDisconnect is called when a connection ends for any reason other than the client being closed. After a lost
+	// connection, the client reconnects only when it has returned, so it must not wait for a call of that client. In a
+	// move to another node, such as a new leader, it follows the OnConnect of the new connection.
 	OnDisconnect interface{ OnDisconnect(info DisconnectInfo) }
 	// OnCallStart is called when a call is in flight. One operation may make several calls.
 	OnCallStart interface{ OnCallStart(info CallStartInfo) }
@@ -50,7 +51,8 @@ type (
 	OnCallEnd interface{ OnCallEnd(info CallEndInfo) }
 	// OnHeartbeat is called when the server has replied to a heartbeat of the client.
 	OnHeartbeat interface{ OnHeartbeat(info HeartbeatInfo) }
-	// OnRetry is called each time a call is resent. It runs asynchronously, so the call may have ended by then.
+	// OnRetry is called when a call is resent after a timeout, a lost connection or a server's refusal to handle it, but
+	// not when it is resent with new credentials. It runs asynchronously, so the call may have ended by then.
 	OnRetry interface{ OnRetry(info RetryInfo) }
 	// OnLateFrame is called when a reply arrives after its call has ended.
 	OnLateFrame interface{ OnLateFrame(info LateFrameInfo) }
@@ -94,8 +96,10 @@ type CallEndInfo struct {
 	Sent     int // bytes of the request, counted once. For an append, only data, metadata and types count
 	Received int // bytes of the reply
 	Took     time.Duration
-	Err      error // not an OpError; nil if there was a reply, even one that rejects the request
-	_        struct{}
+	// Err is not an OpError. It is nil if the server has sent a result, even one such as a wrong expected version. The
+	// replies NotAuthenticated and BadRequest are errors.
+	Err error
+	_   struct{}
 }
 
 // HeartbeatInfo describes a heartbeat and its reply.

@@ -17,6 +17,9 @@ const (
 
 // Target is a parsed connection string, which names a server or cluster and holds the client's settings. You can change
 // its fields before you pass it to [ConnectTarget].
+//
+// Printing or logging a Target itself hides its password, but encoding it as JSON does not. So a JSON log shows the
+// password of a Target that is a field of another struct.
 type Target struct {
 	// Scheme is, for the TCP protocol, "tcp" for a single node, "discover" for a cluster that is found through DNS, or
 	// "gossip" for a cluster with seed nodes. ParseTarget turns tls:// into "tcp" with TLS set.
@@ -64,7 +67,8 @@ func (t Target) String() string { return target.Target(t).String() }
 // GoString implements [fmt.GoStringer], so that %#v does not print the password.
 func (t Target) GoString() string { return fmt.Sprintf("eventstore.Target(%q)", t.String()) }
 
-// LogValue implements [slog.LogValuer], so that a JSON handler does not log the password.
+// LogValue implements [slog.LogValuer], so that a JSON handler hides the password of a Target that is the value of an
+// attribute.
 func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
 // hideUnknownHost returns the error of connecting to the target of a connection string. It removes an address that was not found and
