@@ -331,8 +331,9 @@ func (c *Conn) queue(k Ticket, r messages.Request, credentials []byte) error {
 	return err
 }
 
-// Forget removes the waiter of a request and reports whether it was still registered. The waiter gets no further calls,
-// although one that has already begun may still be running.
+// Forget removes the waiter of a request and reports whether it was still registered. If it was, the waiter gets no
+// further calls, apart from one that the connection is already making. Otherwise Reply or End may still be called,
+// because the connection removes a waiter before its last call.
 func (c *Conn) Forget(k Ticket) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
