@@ -17,9 +17,9 @@ import (
 // concurrent use.
 //
 // TraceCall, OnCallStart and OnCallEnd run on the goroutine that makes the call, and OnDial, OnConnect and OnDisconnect
-// on the goroutines that maintain the connection, so a slow method can delay the call or the connection. The other hooks
-// run on a separate goroutine with a queue of 1,024 notifications, and further notifications are dropped while that
-// queue is full.
+// on the goroutines that maintain the connection, so a slow method can delay the call or the connection. The other
+// hooks run on a separate goroutine with a queue of 1,024 notifications, and further notifications are dropped while
+// that queue is full.
 //
 // A hook may call [Client.Close], which then does not wait for the goroutine that runs the hook.
 type Hook any
