@@ -48,3 +48,51 @@ func TestAStoppedGetDoesNotCallTheNewestSnapshotTheEarliest(t *testing.T) {
 	_, accounts = newAccounts(storage, accountConfig{Snapshots: stoppedSnapshots{snapshots, closed}})
 	require.ErrorIs(t, errorOf(accounts.Get(t.Context(), "7", eventsrc.StoredEarliest())), eventstore.ErrClosed)
 }
+
+// requireEachStopIsReported cancels a call before its first read of events, then before its second, and so on, until
+// it makes no further read and succeeds.
+func requireEachStopIsReported(t *testing.T, storage eventsrc.Storage, cfg accountConfig, call func(context.Context, accountView) error) {
+	t.Helper()
+	for stopAt := int64(1); ; stopAt++ {
+		ctx, cancel := context.WithCancel(t.Context())
+		watched := &spy{Storage: storage}
+		watched.beforeRead = func(context.Context, string) error {
+			if watched.reads.Load() == stopAt {
+				cancel()
+			}
+			return nil
+		}
+		_, accounts := newAccounts(watched, cfg)
+
+		err := call(ctx, accounts)
+		cancel()
+		if watched.reads.Load() < stopAt {
+			require.NoError(t, err)
+			return
+		}
+		require.ErrorIs(t, err, context.Canceled, "read %d", stopAt)
+		require.NotErrorIs(t, err, eventsrc.ErrTruncated, "read %d", stopAt)
+	}
+}
+
+func TestAStoppedHistoryDoesNotReportDeletedEvents(t *testing.T) {
+	storage, cfg := eventsrc.Memory(), accountConfig{Snapshots: eventsrc.MemorySnapshots()}
+	_, accounts := newAccounts(storage, cfg)
+	deposit(t, accounts, 3)
+	requireEpoch(t, 2, accounts)
+
+	requireEachStopIsReported(t, storage, cfg, func(ctx context.Context, accounts accountView) error {
+		return lastOf(accounts.History(ctx, "7", eventstore.At(2)))
+	})
+}
+
+func TestAStoppedRefreshDoesNotReportDeletedEvents(t *testing.T) {
+	storage, cfg := eventsrc.Memory(), accountConfig{AllowTruncated: true}
+	_, accounts := newAccounts(storage, cfg)
+	deposit(t, accounts, 3)
+	require.NoError(t, storage.TruncateBefore(t.Context(), "account-7", 3))
+
+	requireEachStopIsReported(t, storage, cfg, func(ctx context.Context, accounts accountView) error {
+		return errorOf(accounts.Refresh(ctx, "7"))
+	})
+}
