@@ -27,7 +27,7 @@ type Lister interface {
 // CopyStreams copies the streams of a category from an old storage to a new one, while your programs use both through
 // [Join]. It yields the name of each stream once that stream is copied, or with an error if it cannot be, and then
 // continues with the next. An error with an empty name ends the sequence, and means that the streams could not be
-// listed or that a server failed.
+// listed, that a server failed or that ctx is done. The error of ctx also ends it if it comes with a name.
 //
 // Events and metadata are copied as described for Join. If a stream already has events in both storages, CopyStreams
 // first compares all of them.
@@ -60,7 +60,8 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 				return
 			}
 			if ctx.Err() != nil {
-				if err == nil { // otherwise the sequence would look complete
+				hasEnded := stream == "" || errors.Is(err, ctx.Err())
+				if !hasEnded { // the sequence would look complete, also after an error of one stream
 					yield("", pause.ContextError(ctx, nil))
 				}
 				return

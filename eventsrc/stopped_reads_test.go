@@ -96,3 +96,23 @@ func TestAStoppedRefreshDoesNotReportDeletedEvents(t *testing.T) {
 		return errorOf(accounts.Refresh(ctx, "7"))
 	})
 }
+
+func TestACopyThatIsStoppedAfterAFailedStreamDoesNotLookComplete(t *testing.T) {
+	from := eventsrc.Memory()
+	_, accounts := newAccounts(from, accountConfig{})
+	mustDeposit(t, accounts, "1", 2)
+	mustDeposit(t, accounts, "2", 2)
+	require.NoError(t, from.TruncateBefore(t.Context(), "account-1", 1))
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var errs []error
+	for _, err := range eventsrc.CopyStreams(ctx, eventsrc.Memory(), from.(eventsrc.Lister), "account") {
+		errs = append(errs, err)
+		cancel()
+	}
+
+	require.Len(t, errs, 2)
+	require.ErrorIs(t, errs[0], eventsrc.ErrTruncated)
+	require.ErrorIs(t, errs[1], context.Canceled)
+}
