@@ -10,8 +10,8 @@ import (
 
 // ErrErased means that an event with personal data was not encoded, because it was derived from data that has been
 // erased since it was read. Nothing was stored, so read again and build the event from the new values. If a handler
-// returns this error, a listener calls it again without the erased data, regardless of its failure policy. See
-// [TrackKeys].
+// returns the error of such a write, a listener calls it again without the erased data, regardless of its failure
+// policy. The policy does apply to an error that your own code makes from ErrErased. See [TrackKeys].
 var ErrErased = erasure.ErrErased
 
 // TrackKeys returns a context that records the keys of all personal data that is read with it. If one of those keys is
