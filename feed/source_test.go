@@ -198,3 +198,26 @@ func TestDeletedStreams(t *testing.T) {
 		require.NoError(t, <-done)
 	})
 }
+
+// deletedKeys is a key store of a program, whose streams were hard-deleted.
+type deletedKeys struct{ typed.Keys }
+
+func (deletedKeys) Find(context.Context, string) (typed.Key, bool, error) {
+	return typed.Key{}, false, eventstore.ErrStreamDeleted
+}
+
+func TestADeletedStreamOfAKeyStoreDoesNotDeleteTheValue(t *testing.T) {
+	type named struct {
+		ID   string
+		Name string `personal:"ID"`
+	}
+	storage, events := eventsrc.Memory(), typed.NewRegistry[named](typed.JSON[named]("named"))
+	_, err := storage.Append(t.Context(), "user-7", eventstore.Any, events.Personal(typed.MemoryKeys()).Encode(named{"7", "Ann"}))
+	require.NoError(t, err)
+	view := eventsrc.NewView(eventsrc.NewStream(storage, "user", events.Personal(deletedKeys{})), eventsrc.ViewConfig[named, string]{
+		Evolve: func(_ string, e typed.Event[named]) string { return e.Value.Name },
+	})
+
+	_, err = feed.Values(view, nil)(t.Context(), []eventstore.ResolvedEvent{{Event: &eventstore.Event{Stream: "user-7"}}})
+	require.ErrorAs(t, err, new(*typed.KeysError))
+}
