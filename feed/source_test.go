@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -220,4 +221,26 @@ func TestADeletedStreamOfAKeyStoreDoesNotDeleteTheValue(t *testing.T) {
 
 	_, err = feed.Values(view, nil)(t.Context(), []eventstore.ResolvedEvent{{Event: &eventstore.Event{Stream: "user-7"}}})
 	require.ErrorAs(t, err, new(*typed.KeysError))
+}
+
+// misconfigured is a storage whose settings are wrong.
+type misconfigured struct{ eventsrc.Storage }
+
+func (misconfigured) ReadPage(context.Context, string, int64, int) (eventstore.Page, error) {
+	return eventstore.Page{Last: -1}, eventstore.ErrArgument
+}
+
+func TestAnInvalidKeyIsNoOutage(t *testing.T) {
+	_, view := sums(misconfigured{eventsrc.Memory()})
+	read := func(key string) error {
+		source := feed.Values(view, func(eventstore.ResolvedEvent) []string { return []string{key} })
+		_, err := source(t.Context(), []eventstore.ResolvedEvent{{Event: &eventstore.Event{Stream: "sum-1"}}})
+		return err
+	}
+
+	for _, key := range []string{"", "\xff", strings.Repeat("k", 1025)} {
+		require.ErrorIs(t, read(key), eventstore.ErrArgument)
+		require.NotErrorIs(t, read(key), listener.ErrStoreUnavailable)
+	}
+	require.ErrorIs(t, read("1"), listener.ErrStoreUnavailable, "other errors with ErrArgument can pass")
 }
