@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
@@ -368,5 +369,20 @@ func TestAFeedNoticesARestoreOfTheServer(t *testing.T) {
 		after(time.Second)
 		require.ErrorIs(t, stop(), eventstore.ErrHistoryChanged)
 		p.want(t, 1, 3)
+	})
+}
+
+func TestTheLongestSaveAfterDoesNotPreventTheSwitch(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
+		write(t, c, 100)
+		for _, generation := range []int{1, 2} {
+			cfg := p.config(generation)
+			cfg.Listener.SaveAfter = math.MaxInt64
+			_, stop := start(t, c, cfg, p)
+			after(time.Minute)
+			require.NoError(t, stop())
+			p.want(t, generation, 100)
+		}
 	})
 }
