@@ -475,3 +475,13 @@ func TestAnEventForATest(t *testing.T) {
 	}()
 	accountEvents.EventForTest("account-7", &deposited{})
 }
+
+func TestARegistryDoesNotKeepTheSliceOfItsTypes(t *testing.T) {
+	types := []typed.Type{typed.JSON[opened]("account-opened")}
+	events := typed.NewRegistry[accountEvent](types...)
+	types[0] = typed.JSON[withdrawn]("money-withdrawn")
+
+	e := events.EventForTest("account-7", opened{"Ann"})
+	require.Equal(t, "account-opened", e.Event.Type)
+	require.Equal(t, opened{"Ann"}, e.Value)
+}
