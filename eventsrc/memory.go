@@ -14,7 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Memory returns an in-memory storage, for tests and examples.
+// Memory returns an in-memory storage, for tests and examples. Do not modify the events that you read from it, because
+// they are the stored ones.
 func Memory() Storage { return &memory{streams: make(map[string]*memoryStream)} }
 
 type memory struct {
@@ -135,7 +136,9 @@ func (m *memory) ReadPage(ctx context.Context, name string, from int64, count in
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.page(name, from, count), nil
+	page := m.page(name, from, count)
+	page.Events = slices.Clone(page.Events) // the caller may sort or filter them
+	return page, nil
 }
 
 // page returns a page of a stream. The caller has the lock.
