@@ -148,7 +148,7 @@ func (m *memory) page(name string, from int64, count int) eventstore.Page {
 		return eventstore.Page{Stream: name, End: true, Last: -1}
 	}
 	begin := min(max(from-s.first, 0), int64(len(s.events)))
-	end := min(begin+int64(count), int64(len(s.events)))
+	end := begin + min(int64(count), int64(len(s.events))-begin)
 	return eventstore.Page{
 		Stream: name, Events: slices.Clip(s.events[begin:end]), Next: eventstore.At(s.first + end),
 		End: end == int64(len(s.events)), Last: s.last(),

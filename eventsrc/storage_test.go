@@ -1,6 +1,7 @@
 package eventsrc_test
 
 import (
+	"math"
 	"testing"
 
 	"github.com/google/uuid"
@@ -42,4 +43,10 @@ func TestKeysWithAnyCharacters(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestTheLargestCountReadsTheRestOfAStreamInMemory(t *testing.T) {
+	page, err := storageWith(t, newEvents(3)).ReadPage(t.Context(), "account-7", 1, math.MaxInt)
+	require.NoError(t, err)
+	require.Len(t, page.Events, 2)
 }
