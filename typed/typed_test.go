@@ -485,3 +485,7 @@ func TestARegistryDoesNotKeepTheSliceOfItsTypes(t *testing.T) {
 	require.Equal(t, "account-opened", e.Event.Type)
 	require.Equal(t, opened{"Ann"}, e.Value)
 }
+
+func TestADecodeErrorWithoutAnEventHasAText(t *testing.T) {
+	require.EqualError(t, &typed.DecodeError{Err: typed.ErrUnknownType}, "decode event: unknown event type")
+}
