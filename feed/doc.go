@@ -21,9 +21,9 @@
 // A generation is a complete, numbered copy of the index. The one that serves searches is the live generation. To
 // rebuild the index, restart the program with a different [Config.Generation]. [Feed.Run] then
 //
-//  1. keeps updating the live generation,
-//  2. creates the new generation and fills it from all events,
-//  3. switches searches to it once it has caught up with the live one,
+//  1. creates the new generation and fills it from all events, while it keeps updating the live one,
+//  2. pauses the live generation once the new one has caught up with it,
+//  3. switches searches to the new generation, or resumes the live one if [Index.Switch] fails,
 //  4. deletes the old generation.
 //
 // The program can be stopped or killed at any point, because the next run asks the index which generations exist and

@@ -16,7 +16,8 @@ type Index[D any] interface {
 	// exists, Write must fail rather than create it. If the index is unreachable, the error should wrap
 	// [listener.ErrStoreUnavailable], so that the feed retries instead of skipping documents.
 	Write(ctx context.Context, generation int, documents []D) error
-	// Switch directs searches to a generation. It does not delete the previous one.
+	// Switch directs searches to a generation. It does not delete the previous one. The live generation gets no
+	// documents until Switch returns, and ctx has no deadline for that, so give a call that can hang a timeout.
 	Switch(ctx context.Context, generation int) error
 	// Delete deletes a generation. It returns nil if the generation does not exist.
 	Delete(ctx context.Context, generation int) error
