@@ -112,7 +112,7 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 	}
 	page := eventstore.Page{Stream: stream, Last: last.last()}
 	next := addEvents(&page, it, max(from, 0), count)
-	for limit := count; err == nil && len(page.Events) < count && next <= page.Last; limit = min(2*limit, allItems) {
+	for limit := min(count, allItems); err == nil && len(page.Events) < count && next <= page.Last; limit = min(2*limit, allItems) {
 		var items []item
 		items, err = s.items(ctx, stream, next, math.MaxInt64, limit, false)
 		for _, it := range items {

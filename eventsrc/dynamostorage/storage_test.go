@@ -1,11 +1,13 @@
 package dynamostorage_test
 
 import (
+	"math"
 	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventsrc/dynamostorage"
 	"github.com/goeventstore/eventstore/eventsrc/storagetest"
@@ -60,4 +62,16 @@ func TestViews(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, Account{93}, after.Value)
 	require.Equal(t, int64(61), after.Sequence)
+}
+
+func TestTheLargestCountReadsAllItems(t *testing.T) {
+	storage := start(t).open(t)
+	for range 3 {
+		_, err := storage.Append(t.Context(), "account-7", eventstore.Any, newEvents(1))
+		require.NoError(t, err)
+	}
+
+	page, err := storage.ReadPage(t.Context(), "account-7", 0, math.MaxInt)
+	require.NoError(t, err)
+	require.Len(t, page.Events, 3)
 }
