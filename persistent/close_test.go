@@ -3,6 +3,7 @@ package persistent_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -74,6 +75,30 @@ func TestRecvDoesNotOutlastCloseAfterADrop(t *testing.T) {
 		_, err := g.Recv(t.Context())
 		require.ErrorIs(t, err, eventstore.ErrClosed)
 		require.Equal(t, time.Minute, time.Since(begun))
+	})
+}
+
+func TestShortDeadlinesDoNotShortenTheBackoff(t *testing.T) {
+	var joins atomic.Int64
+	runScript(t, func(p *scripted.Peer) {
+		for {
+			f, err := p.Reader.Next()
+			if err != nil {
+				return
+			}
+			if f.Command == messages.ConnectToPersistentSubscription {
+				joins.Add(1)
+				confirm(p, f.ID)
+				drop(p, f.ID, 0)
+			}
+		}
+	}, func(t *testing.T, c *eventstore.Client) {
+		g := join(t, c, persistent.Config{})
+		for range 100 {
+			silent(t, g, 100*time.Millisecond)
+		}
+		require.InDelta(t, 9, joins.Load(), 3, "the backoff doubles from about 50 ms")
+		closeTwice(t, g)
 	})
 }
 

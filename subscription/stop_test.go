@@ -435,6 +435,36 @@ func TestAStopDoesNotMakeATemporaryErrorPermanent(t *testing.T) {
 	})
 }
 
+func TestShortDeadlinesDoNotShortenTheBackoff(t *testing.T) {
+	failed := messages.StreamPage{Result: messages.ReadStreamError, Error: "the disk is slow"}
+
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, "s", 0, 3)
+		s, err := subscription.Open(t.Context(), c, subscription.Config{Stream: "s"})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, s.Close()) }()
+
+		var reads atomic.Int64
+		remove := srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command != messages.ReadStreamEventsForwardCompleted {
+				return eventstoretest.Pass
+			}
+			reads.Add(1)
+			return eventstoretest.Replace(f.Command, failed.AppendTo(nil))
+		})
+		for range 10 * time.Second / pollDeadline {
+			ctx, cancel := context.WithTimeout(t.Context(), pollDeadline)
+			_, err := s.Recv(ctx)
+			cancel()
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}
+		require.InDelta(t, 9, reads.Load(), 3, "the backoff doubles from about 50 ms")
+
+		remove()
+		want(t, s, 0, 3)
+	})
+}
+
 // cancelAtCallEnd is a hook that cancels a context when the reply to a read has arrived.
 type cancelAtCallEnd context.CancelFunc
 

@@ -40,6 +40,17 @@ func (s *Subscription) retryLater(ctx context.Context, err error) error {
 	return s.retries.Wait(ctx)
 }
 
+// finishBackoff waits for the rest of a backoff that the context of an earlier Recv has interrupted.
+func (s *Subscription) finishBackoff(ctx context.Context) error {
+	ctx, cancel, err := s.makeCancelable(ctx)
+	if err != nil {
+		return err
+	}
+	defer cancel()
+
+	return s.retries.Finish(ctx)
+}
+
 // endTrouble is called when the server has done what it was asked for.
 func (s *Subscription) endTrouble() {
 	if !s.retrying {

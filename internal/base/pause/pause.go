@@ -82,6 +82,7 @@ type Retries struct {
 	waits     backoff.BackOff
 	waited    bool      // since the last return to the first wait
 	confirmed time.Time // when the server confirmed the subscription
+	due       time.Time // when the present wait is over; zero once it has been served
 }
 
 // NewRetries returns Retries that begin at the first wait.
@@ -90,9 +91,21 @@ func NewRetries() Retries { return Retries{waits: Doubling(firstRetry, longestRe
 // Wait sleeps before the next attempt. It returns ContextError if ctx is done first.
 func (r *Retries) Wait(ctx context.Context) error {
 	r.waited = true
-	if For(ctx, r.waits.NextBackOff()) != nil {
+	r.due = time.Now().Add(r.waits.NextBackOff())
+	return r.Finish(ctx)
+}
+
+// IsInterrupted reports whether a context has ended the last wait early. Call Finish before the next attempt then, so
+// that a caller with short deadlines makes no more attempts than any other.
+func (r *Retries) IsInterrupted() bool { return !r.due.IsZero() }
+
+// Finish sleeps for the rest of an interrupted wait. It returns ContextError if ctx is done first.
+func (r *Retries) Finish(ctx context.Context) error {
+	if For(ctx, time.Until(r.due)) != nil {
 		return ContextError(ctx, nil)
 	}
+
+	r.due = time.Time{}
 	return nil
 }
 
