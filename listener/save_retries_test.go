@@ -1,0 +1,97 @@
+package listener_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// failingFrom returns a handler that fails for an event and all later ones.
+func failingFrom(number int64, err error) listener.Handler {
+	return func(_ context.Context, e eventstore.ResolvedEvent) error {
+		if e.Event.Number >= number {
+			return err
+		}
+		return nil
+	}
+}
+
+// hourly is a backoff that is much longer than Config.SaveAfter.
+func hourly() backoff.BackOff { return backoff.NewConstantBackOff(time.Hour) }
+
+func TestHandledEventsAreSavedWhileALaterOneIsRetried(t *testing.T) {
+	errs := map[string]error{"bug": errors.New("a bug"), "outage": listener.ErrStoreUnavailable}
+	backoffs := map[string]func() backoff.BackOff{"default": nil, "hourly": hourly}
+	for _, kind := range []string{"plain", "parallel", "batch"} {
+		for errName, failure := range errs {
+			for backoffName, newBackoff := range backoffs {
+				if kind == "batch" && errName == "outage" {
+					continue // the whole batch is retried, so no event is handled
+				}
+
+				t.Run(kind+"/"+errName+"/"+backoffName, func(t *testing.T) {
+					bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+						write(t, c, 0, 5)
+						store := &counting{Store: listener.MemoryStore()}
+						cfg := listener.Config{Stream: "s", Store: store, Backoff: newBackoff}
+						keepRunning(t, newOfKind(t, kind, c, cfg, failingFrom(3, failure)))
+						want := []eventstore.Checkpoint{eventstore.After(2)}
+
+						time.Sleep(time.Second + time.Millisecond)
+						require.Equal(t, want, store.savedCheckpoints())
+
+						time.Sleep(10 * time.Minute)
+						require.Equal(t, want, store.savedCheckpoints())
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestAFailedSaveDoesNotHideTheErrorOfARetriedEvent(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 5)
+		bug := errors.New("a bug")
+		store := &counting{Store: listener.MemoryStore()}
+		store.failWith(errors.New("disk full"))
+		l := newRunning(t, c, listener.Config{Stream: "s", Store: store}, failingFrom(3, bug))
+
+		time.Sleep(time.Minute)
+		status := l.Status()
+		store.failWith(nil)
+		require.Equal(t, "the handler fails", status.Problem)
+		require.ErrorIs(t, status.LastError, bug)
+
+		time.Sleep(time.Minute)
+		require.Equal(t, []eventstore.Checkpoint{eventstore.After(2)}, store.savedCheckpoints())
+	})
+}
+
+func TestAPatchSavesItsProgressWhileAnEventIsRetried(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 5)
+		store := listener.MemoryStore()
+		l := newRunning(t, c, listener.Config{Stream: "s", Store: store}, succeed)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var saved eventstore.Checkpoint
+		time.AfterFunc(2*time.Second, func() {
+			saved, _ = store.Load(ctx, "s/patch/fix")
+			cancel()
+		})
+
+		_, err := l.RunPatch(ctx, listener.PatchConfig{Name: "fix"}, failingFrom(3, errors.New("a bug")))
+		require.ErrorIs(t, err, context.Canceled)
+		require.Equal(t, eventstore.After(2), saved)
+	})
+}
