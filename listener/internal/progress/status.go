@@ -1,6 +1,7 @@
 package progress
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -24,7 +25,11 @@ const (
 
 // String implements listener.State.String.
 func (s State) String() string {
-	return [...]string{"idle", "following", "retrying", "paused", "stopped", "waiting"}[s]
+	names := [...]string{"idle", "following", "retrying", "paused", "stopped", "waiting"}
+	if s < 0 || int(s) >= len(names) {
+		return fmt.Sprintf("State(%d)", int(s))
+	}
+	return names[s]
 }
 
 // Status is listener.Status, which documents its fields.
