@@ -65,6 +65,10 @@
 // If a deadline of the handler itself has passed, the store first repeats the transaction without waiting for locks, to
 // see whether a migration was the cause. It also repeats one whose prepared statements may be outdated.
 //
+// SQLite's errors are recognized by their text. So on any database, an error without a SQLSTATE counts as an outage if
+// it has SQLite's words for a lock or a failed disk, such as "database is locked" or "disk is full". That includes an
+// error of your own that quotes these words from an event.
+//
 // A row that a security policy refuses has the code of a denied permission. It counts against its event only under
 // [listener.RetryThenHold], because a wrong policy refuses every row.
 //
@@ -149,8 +153,8 @@ func CreateTable(ctx context.Context, db *sql.DB, d Dialect, table string) error
 }
 
 // New returns a store that uses an existing table of db; see [CreateTable]. The table name may contain letters, digits
-// and underscores, and may be qualified with a schema. It is quoted and therefore case-sensitive. Close the database
-// only after Run has returned.
+// and underscores, and may be qualified with a schema. Neither part may begin with a digit. The name is quoted and
+// therefore case-sensitive. Close the database only after Run has returned.
 func New(ctx context.Context, db *sql.DB, d Dialect, table string) (*Store, error) {
 	driver, err := newDatabase(db, d)
 	if err != nil {

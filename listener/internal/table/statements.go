@@ -115,7 +115,8 @@ var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Z
 
 func quote(table string) (string, error) {
 	if !tableName.MatchString(table) {
-		return "", fmt.Errorf("%w: table %q: the name must consist of 1 to 63 letters, digits and underscores, optionally qualified with a schema",
+		return "", fmt.Errorf("%w: table %q: the name must consist of 1 to 63 letters, digits and underscores, "+
+			"optionally qualified with a schema, and neither part may begin with a digit",
 			eventstore.ErrArgument, table)
 	}
 	return `"` + strings.ReplaceAll(table, ".", `"."`) + `"`, nil
