@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"io"
 	"os"
@@ -37,34 +36,3 @@ func untilParentEnds(ctx context.Context, in io.Reader, withStdin bool) (_ conte
 
 // logPatience is how long a shutdown waits for a reader of the log.
 const logPatience = time.Second
-
-// abandonAfter returns a writer that discards its text from shortly after the end of ctx on, also in a write that blocks.
-func abandonAfter(ctx context.Context, w io.Writer) io.Writer {
-	abandoned := make(chan struct{})
-	context.AfterFunc(ctx, func() { time.AfterFunc(logPatience, func() { close(abandoned) }) })
-	return abandonableWriter{w, abandoned}
-}
-
-type abandonableWriter struct {
-	w         io.Writer
-	abandoned <-chan struct{}
-}
-
-// Write implements io.Writer. It never fails, because the server does not depend on its log.
-func (a abandonableWriter) Write(b []byte) (int, error) {
-	select {
-	case <-a.abandoned:
-		return len(b), nil
-	default:
-	}
-	text, written := bytes.Clone(b), make(chan struct{})
-	go func() {
-		defer close(written)
-		_, _ = a.w.Write(text)
-	}()
-	select {
-	case <-written:
-	case <-a.abandoned:
-	}
-	return len(b), nil
-}

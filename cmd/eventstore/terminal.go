@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"golang.org/x/term"
+
+	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
 // standardStreams returns the streams of the process.
@@ -22,8 +24,8 @@ func standardStreams() streams {
 // width returns the number of columns of the standard output, or 0 if it is not a terminal.
 func (std streams) width() (columns int) {
 	w, _ := std.out.(pipeWriter)
-	if f, isFile := w.to.(*os.File); isFile && std.outTerminal {
-		columns, _, _ = term.GetSize(int(f.Fd()))
+	if w.file != nil && std.outTerminal {
+		columns, _, _ = term.GetSize(int(w.file.Fd()))
 	}
 	return max(columns, 0)
 }
@@ -33,7 +35,16 @@ var errClosedPipe = errors.New("standard output is closed")
 
 // pipeWriter returns errClosedPipe for a closed pipe. A closed network connection has the same system error, and must
 // be reported.
-type pipeWriter struct{ to io.Writer }
+type pipeWriter struct {
+	to   io.Writer
+	file *os.File // the standard output, or nil if it is not a file
+}
+
+// newPipeWriter wraps the standard output. Once ctx is done, the writer gives up on a reader that takes too long.
+func newPipeWriter(ctx context.Context, out io.Writer) pipeWriter {
+	file, _ := out.(*os.File)
+	return pipeWriter{to: program.AbandonAfter(ctx, out, program.OutputTimeout), file: file}
+}
 
 // Write implements io.Writer.
 func (w pipeWriter) Write(b []byte) (int, error) {
