@@ -33,6 +33,7 @@ type faultyLeader struct {
 
 	mu         sync.Mutex
 	victim     string // the start of the method
+	details    string // what a node with --dev appends to the text of the exception
 	isBroken   bool   // it fails each call of the victim
 	appends    []*grpcproxy.Call
 	exceptions int
@@ -82,7 +83,7 @@ func (f *faultyLeader) onCall(c *grpcproxy.Call) {
 	}
 	if refused >= 0 || f.isBroken {
 		f.exceptions++
-		c.Refuse(int(rpc.Unknown), unhandledException)
+		c.Refuse(int(rpc.Unknown), unhandledException+f.details)
 	}
 }
 
@@ -143,6 +144,19 @@ func TestExceptionAfterARefusalDoesNotFailAppendStreams(t *testing.T) {
 
 func TestExceptionAfterARefusalDoesNotFailCreateAndJoin(t *testing.T) {
 	withFaultyLeader(t, "PersistentSubscriptions/Create", func(t *testing.T, f *faultyLeader) {
+		placed := f.resign(t)
+		require.NoError(t, f.createAndJoin(t.Context()))
+		require.NoError(t, <-placed)
+		require.Equal(t, 1, f.countExceptions())
+	})
+}
+
+func TestExceptionWithTheDetailsOfDevModeIsRecognized(t *testing.T) {
+	withFaultyLeader(t, "PersistentSubscriptions/Create", func(t *testing.T, f *faultyLeader) {
+		f.mu.Lock()
+		f.details = " InvalidOperationException: Reading is already in progress."
+		f.mu.Unlock()
+
 		placed := f.resign(t)
 		require.NoError(t, f.createAndJoin(t.Context()))
 		require.NoError(t, <-placed)
