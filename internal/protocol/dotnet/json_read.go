@@ -2,7 +2,6 @@ package dotnet
 
 import (
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
@@ -228,8 +227,8 @@ func endsToken(s string) bool {
 }
 
 var (
-	jsonInt   = regexp.MustCompile(`^-?[0-9]+$`)
-	jsonFloat = regexp.MustCompile(`^-?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?$`)
+	jsonInt   = lazyPattern(`^-?[0-9]+$`)
+	jsonFloat = lazyPattern(`^-?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?$`)
 )
 
 func (r *JSONReader) number(c byte) bool {
@@ -252,12 +251,12 @@ func (r *JSONReader) number(c byte) bool {
 		var bits uint64
 		bits, err = strconv.ParseUint(digits, base, 64)
 		r.integer = int64(bits)
-	case jsonInt.MatchString(digits):
+	case jsonInt().MatchString(digits):
 		if r.integer, err = strconv.ParseInt(digits, 10, 64); err != nil {
 			r.Kind = Number
 			return true
 		}
-	case jsonFloat.MatchString(digits):
+	case jsonFloat().MatchString(digits):
 		var f float64
 		f, err = strconv.ParseFloat(digits, 64)
 		r.Kind = Number

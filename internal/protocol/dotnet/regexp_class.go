@@ -2,7 +2,6 @@ package dotnet
 
 import (
 	"cmp"
-	"regexp"
 	"regexp/syntax"
 	"slices"
 	"strings"
@@ -76,7 +75,7 @@ var (
 		delete(sets, "LC")
 		return sets
 	})
-	setName = regexp.MustCompile(`^(?:([wdsWDS])|[pP]\{([\w-]+)\})`)
+	setName = lazyPattern(`^(?:([wdsWDS])|[pP]\{([\w-]+)\})`)
 )
 
 // continuesWord reports whether a character is part of a word for \b. Unlike \w, this includes the joiners.
@@ -86,7 +85,7 @@ func continuesWord(c rune) bool {
 
 // namedSet reads a set such as \w or \p{Lu} after its backslash, if there is one.
 func (p *regexpParser) namedSet() (s charSet, found bool) {
-	m := p.take(setName)
+	m := p.take(setName())
 	if m == nil {
 		return nil, false
 	}

@@ -2,7 +2,6 @@ package dotnet
 
 import (
 	"fmt"
-	"regexp"
 	"regexp/syntax"
 	"slices"
 	"strings"
@@ -10,17 +9,17 @@ import (
 )
 
 // token matches the parts of a pattern that rewrite needs to tell apart.
-var token = regexp.MustCompile(`(?s)^(?:\\[pP]\{[\w-]+\}|\\u[[:xdigit:]]{4}|\\c.|\\?.)`)
+var token = lazyPattern(`(?s)^(?:\\[pP]\{[\w-]+\}|\\u[[:xdigit:]]{4}|\\c.|\\?.)`)
 
-var posixClass = regexp.MustCompile(`^\[:\^?[a-z]+:\]`)
+var posixClass = lazyPattern(`^\[:\^?[a-z]+:\]`)
 
 // rewrite replaces each character, escape and POSIX class of a pattern by the result of a function.
 func rewrite(pattern string, replace func(part string, inClass bool) string) string {
 	var b strings.Builder
 	depth, members, previous := 0, 0, "" // of classes; of the innermost class
 	for pattern != "" {
-		part := token.FindString(pattern)
-		if name := posixClass.FindString(pattern); name != "" && depth > 0 && replace(name, true) != name {
+		part := token().FindString(pattern)
+		if name := posixClass().FindString(pattern); name != "" && depth > 0 && replace(name, true) != name {
 			part = name
 		}
 		switch {
@@ -88,7 +87,7 @@ func ExpandUnicode(pattern string) string {
 	})
 }
 
-var surrogate = regexp.MustCompile(`^\\u[dD][89a-fA-F]`)
+var surrogate = lazyPattern(`^\\u[dD][89a-fA-F]`)
 
 // ForRegexp2 is ExpandUnicode for the engine regexp2. That searches and compares literals and classes as strings of Go, in
 // which all halves of characters become U+FFFD. So each half joins a large range of its own, which no text in UTF-16 has.
@@ -98,7 +97,7 @@ func ForRegexp2(pattern string) string {
 	return rewrite(ExpandUnicode(pattern), func(part string, inClass bool) string {
 		endsRange := inClass && previous == "-"
 		previous = part
-		if endsRange || !surrogate.MatchString(part) {
+		if endsRange || !surrogate().MatchString(part) {
 			return part
 		}
 		last++
