@@ -46,6 +46,7 @@ func serverOf(addr string) []attribute.KeyValue {
 	if addr == "" {
 		return nil
 	}
+	addr = validText(addr)
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return []attribute.KeyValue{semconv.ServerAddress(addr)}
@@ -100,5 +101,5 @@ func errorType(err error) attribute.KeyValue {
 			return semconv.ErrorTypeKey.String(t.name)
 		}
 	}
-	return semconv.ErrorType(err)
+	return validAttribute(semconv.ErrorType(err)) // an error can name its type with a method ErrorType
 }

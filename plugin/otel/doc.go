@@ -11,7 +11,8 @@
 // your handlers with [Telemetry.Handler] or [Telemetry.MessageHandler]. [Telemetry.Observe] and
 // [Telemetry.ObserveListener] export the statistics of a client and a listener.
 //
-// The metrics are listed in docs/how-to/observability.md in the repository.
+// The metrics are listed in docs/how-to/observability.md in the repository. In names, attributes and the texts of
+// errors, a question mark replaces bytes that are not UTF-8, because OTLP cannot carry them.
 //
 // # Spans of calls
 //
