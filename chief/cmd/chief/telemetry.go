@@ -68,7 +68,7 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 	if err != nil {
 		return t, errors.Join(err, spans.Shutdown(ctx))
 	}
-	traces := trace.NewTracerProvider(trace.WithBatcher(spans))
+	traces := trace.NewTracerProvider(trace.WithBatcher(validTextExporter{spans}))
 	metrics := metric.NewMeterProvider(metric.WithReader(metric.NewPeriodicReader(figures)))
 	t.tracer = traces.Tracer("github.com/goeventstore/eventstore/chief/cmd/chief")
 	options := []otelgrpc.Option{
