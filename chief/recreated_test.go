@@ -91,3 +91,23 @@ func TestDeletedEntitiesHoldUpNoQueryWhileTheLeaderAnswersNoWrites(t *testing.T)
 		writers.Wait()
 	})
 }
+
+func TestAQueryThatTimesOutDoesNotCallARecreatedEntityMissing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := eventstoretest.Run(t, eventstoretest.InMemory())
+		n := start(t, srv.Client(t), chief.Config{Timeout: 50 * time.Millisecond})
+		slowleader.Deleted(t, srv.Client(t), "bank-7")
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.WriteEvents { // the question whether the stream is being recreated
+				return eventstoretest.Drop
+			}
+			return eventstoretest.Pass
+		})
+
+		_, err := n.state("7")
+		require.Equal(t, codes.DeadlineExceeded, status.Code(err), err)
+
+		_, err = n.history.ListRevisions(t.Context(), &chiefpb.ListRevisionsRequest{EntityId: "7"})
+		require.Equal(t, codes.DeadlineExceeded, status.Code(err), err)
+	})
+}
