@@ -3,6 +3,7 @@ package chieftyped
 import (
 	"context"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
@@ -32,6 +33,8 @@ type Revision[S proto.Message] struct {
 // Unless the service sets chief.Config.Subscriptions, the code is UNIMPLEMENTED. Chief of State does not
 // support this method.
 func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts ...grpc.CallOption) iter.Seq2[Revision[S], error] {
+	opts = slices.Clone(opts) // they are used after Subscribe has returned
+
 	return func(yield func(Revision[S], error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel() // ends the call

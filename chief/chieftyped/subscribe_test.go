@@ -132,3 +132,26 @@ func codesOf[T any](elements iter.Seq2[T, error]) (all []codes.Code) {
 	}
 	return all
 }
+
+// optionRecorder is a connection that keeps the options of its last stream, and refuses the stream.
+type optionRecorder struct {
+	chieftest.Fake
+	opts []grpc.CallOption
+}
+
+func (r *optionRecorder) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	r.opts = opts
+	return r.Fake.NewStream(ctx, desc, method, opts...)
+}
+
+func TestSubscribeDoesNotUseTheOptionsOfALaterCall(t *testing.T) {
+	conn := new(optionRecorder)
+	opts := []grpc.CallOption{grpc.MaxCallRecvMsgSize(1)}
+	revisions := chieftyped.NewClient[*wrapperspb.Int64Value](conn).Subscribe(t.Context(), "7", 1, opts...)
+	opts[0] = grpc.MaxCallRecvMsgSize(2)
+
+	for _, err := range revisions {
+		require.Equal(t, codes.Unimplemented, status.Code(err))
+	}
+	require.Contains(t, conn.opts, grpc.MaxCallRecvMsgSize(1))
+}
