@@ -23,10 +23,12 @@ type Reply struct {
 	Body    []byte
 }
 
-// Of returns a request whose body is a generated protobuf message, such as one of package [pb].
+// Of returns a request whose body is a generated protobuf message, such as one of package [pb]. The request keeps m
+// and encodes it for each attempt, so do not modify m until the call has ended.
 func Of(c Command, m proto.Message) Request { return protoRequest{c, m} }
 
-// Raw returns a request whose body is already encoded or is not protobuf, like that of Ping.
+// Raw returns a request whose body is already encoded or is not protobuf, like that of Ping. The body is not copied,
+// so do not modify it until the call has ended.
 func Raw(c Command, body []byte) Request { return rawRequest{c, body} }
 
 // Unmarshal decodes the body into a generated message. Missing required fields are zero.
