@@ -25,8 +25,9 @@ type processes struct {
 	isExclusive bool // all other processes are dead, see Config.Exclusive
 
 	// Only refresh and say use these fields:
-	next int64     // the number of the next event to read
-	said time.Time // the time before this process has appended its last event
+	next      int64     // the number of the next event to read
+	unapplied []process // from the events before next that are not in alive yet, because their read has failed halfway
+	said      time.Time // the time before this process has appended its last event
 
 	mu      sync.Mutex // guards the fields below
 	alive   map[string]process
@@ -115,8 +116,6 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		p.aliveBy = now.Add(p.ttl)
 		p.mu.Unlock()
 	}
-	var heard []process
-	var newest time.Time
 	for e, err := range p.client.ReadStream(ctx, p.stream, eventstore.At(p.next), eventstore.RawLinks(), eventstore.RequireLeader(true)) {
 		if err != nil {
 			return false, err
@@ -124,17 +123,22 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		p.next = e.Event.Number + 1
 		var other process
 		if json.Unmarshal(e.Event.Data, &other) == nil && other.Name != "" { // somebody else may write to the stream
-			other.heard, newest = e.Event.Created, e.Event.Created
+			other.heard = e.Event.Created
 			other.Ended = other.Ended || p.isExclusive && other.Name != p.self.Name
-			heard = append(heard, other)
+			p.unapplied = append(p.unapplied, other)
 		}
 	}
+
+	heard := p.unapplied
+	p.unapplied = nil
+
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.rounds++
 	for _, other := range heard {
 		// The clock of the server says how much older an event is than the newest one. At the start, most events are old.
+		newest := heard[len(heard)-1].heard
 		other.heard = now.Add(min(0, other.heard.Sub(newest)))
 		_, isKnown := p.alive[other.Name]
 		changed = changed || isKnown == other.Ended
