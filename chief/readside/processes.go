@@ -75,7 +75,7 @@ func (p *processes) logWaits(ctx context.Context) {
 	p.mu.Lock()
 	isFirst := p.rounds == 1
 	for name, other := range p.alive {
-		isLate := time.Since(other.heard) > p.ttl*2/3
+		isLate := time.Since(other.heard) > p.ttl/3*2
 		if name != p.self.Name && !other.isLogged && (isFirst || isLate) {
 			other.isLogged = isLate
 			p.alive[name] = other

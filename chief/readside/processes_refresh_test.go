@@ -1,14 +1,18 @@
 package readside
 
 import (
+	"log/slog"
+	"math"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -45,5 +49,26 @@ func TestAFailedReadForgetsNoProcess(t *testing.T) {
 		require.NoError(t, err)
 		isAlive, _, _ := r.processes.find("early")
 		require.True(t, isAlive)
+	})
+}
+
+func TestTheLongestLeaseTTLMakesNoProcessLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log locked.Text
+		srv := eventstoretest.Run(t, eventstoretest.InMemory())
+		c := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		r, err := New(c, Config{Service: "bank", Process: "self", LeaseTTL: math.MaxInt64})
+		require.NoError(t, err)
+		_, err = c.AppendOne(t.Context(), r.processes.stream, eventstore.Any, aliveEvent("other"))
+		require.NoError(t, err)
+
+		_, err = r.processes.refresh(t.Context())
+		require.NoError(t, err)
+		time.Sleep(time.Second)
+		r.processes.logWaits(t.Context())
+
+		require.NotZero(t, r.processes.life())
+		require.Contains(t, log.String(), "process=other")
+		require.NotContains(t, log.String(), "level=WARN")
 	})
 }
