@@ -151,19 +151,6 @@ func TestExceptionAfterARefusalDoesNotFailCreateAndJoin(t *testing.T) {
 	})
 }
 
-func TestExceptionWithTheDetailsOfDevModeIsRecognized(t *testing.T) {
-	withFaultyLeader(t, "PersistentSubscriptions/Create", func(t *testing.T, f *faultyLeader) {
-		f.mu.Lock()
-		f.details = " InvalidOperationException: Reading is already in progress."
-		f.mu.Unlock()
-
-		placed := f.resign(t)
-		require.NoError(t, f.createAndJoin(t.Context()))
-		require.NoError(t, <-placed)
-		require.Equal(t, 1, f.countExceptions())
-	})
-}
-
 func TestExceptionAfterARefusalLeavesAChangeOfAGroupUndecided(t *testing.T) {
 	for method, change := range map[string]func(context.Context, *eventstore.Client) error{
 		"Create": func(ctx context.Context, c *eventstore.Client) error {
@@ -202,5 +189,20 @@ func TestExceptionThatLastsIsRepeatedOnceForEachRefusal(t *testing.T) {
 		f.breakVictim()
 		require.ErrorContains(t, f.createAndJoin(t.Context()), unhandledException)
 		require.Equal(t, 2, f.countExceptions())
+	})
+}
+
+// An exception that the client does not recognize looks like the failure of a proxy, which it would repeat.
+func TestExceptionWithTheDetailsOfDevModeIsReportedAtOnce(t *testing.T) {
+	withFaultyLeader(t, "PersistentSubscriptions/Create", func(t *testing.T, f *faultyLeader) {
+		f.mu.Lock()
+		f.details = " ArgumentException: The buffer is too small."
+		f.mu.Unlock()
+		f.breakVictim()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorContains(t, f.createAndJoin(ctx), "The buffer is too small.")
+		require.Equal(t, 1, f.countExceptions())
 	})
 }
