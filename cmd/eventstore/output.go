@@ -23,6 +23,10 @@ func (o output) isTable(std streams) bool {
 	return o.Output == "table" || o.Output != "json" && std.outTerminal
 }
 
+// outputBuffer is the size of the buffer of commands that print much. Each write to the standard output starts a
+// goroutine (see program.AbandonAfter), which with 4 KiB would make read 15% slower.
+const outputBuffer = 16 << 10
+
 // tableRows is how many rows a table keeps in memory to align them.
 const tableRows = 1000
 
