@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -17,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
@@ -57,10 +57,10 @@ func checkProjectionName(name string) error {
 }
 
 // misread finds the names that all servers take for another one, because they clean a path and unescape it twice.
-var misread = regexp.MustCompile(`%[[:xdigit:]]{2}|(^|/)\.\.?(/|$)`)
+var misread = lazy.Regexp(`%[[:xdigit:]]{2}|(^|/)\.\.?(/|$)`)
 
 // isPlain reports whether all servers understand the name of a projection in a path.
-func isPlain(name string) bool { return fitsInPath(name) && !misread.MatchString(name) }
+func isPlain(name string) bool { return fitsInPath(name) && !misread().MatchString(name) }
 
 // doProjection sends a request with the protocol that can express it.
 func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
@@ -87,7 +87,7 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return a.do(ctx, r.request)
 	case info.IsAtLeast(22, 10, 0):
 		return a.callLeader(ctx, r, info)
-	case r.rpcMethod == "Create", misread.MatchString(r.name), !info.IsAtLeast(20, 0, 0) && strings.ContainsAny(r.name, `?#\`):
+	case r.rpcMethod == "Create", misread().MatchString(r.name), !info.IsAtLeast(20, 0, 0) && strings.ContainsAny(r.name, `?#\`):
 		return unsupported(`a name with / \ ? # or %`, "22.10")
 	}
 	return a.do(ctx, r.request) // the server does not take the name for that of another projection

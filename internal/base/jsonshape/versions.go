@@ -4,8 +4,9 @@ import (
 	"encoding"
 	"encoding/json"
 	"reflect"
-	"regexp"
 	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
 // This file knows which methods and tags encoding/json honors. From Go 1.27 on, that package is built on encoding/json/v2,
@@ -78,24 +79,24 @@ func hasMethodsBeforeV2(t reflect.Type) bool {
 	return marshalsBeforeV2(pointer) || pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) || unmarshalsText(pointer)
 }
 
-var plainTag = regexp.MustCompile(`^[\w$@.-]*(,omitempty|,omitzero|,string)*$`)
+var plainTag = lazy.Regexp(`^[\w$@.-]*(,omitempty|,omitzero|,string)*$`)
 
 // HasOwnKey reports whether a field is certain to be stored as one value, under the name in its tag or else its Go name.
 // Any option that we do not know makes this false, because a later Go may give it a meaning, as 1.27 did for embed.
 func HasOwnKey(f reflect.StructField) bool {
-	return !f.Anonymous && plainTag.MatchString(f.Tag.Get("json"))
+	return !f.Anonymous && plainTag().MatchString(f.Tag.Get("json"))
 }
 
 var (
-	nameBeforeV2 = regexp.MustCompile(`^[\pL\p{Nd}!#$%&()*+./:;<=>?@\[\]^_{|}~ -]*(,|$)`)
-	embedOption  = regexp.MustCompile(`,embed\b`)
+	nameBeforeV2 = lazy.Regexp(`^[\pL\p{Nd}!#$%&()*+./:;<=>?@\[\]^_{|}~ -]*(,|$)`)
+	embedOption  = lazy.Regexp(`,embed\b`)
 )
 
 // isMovedByV2 reports whether this program may store a field under other keys than Go 1.26, which ignores the option embed
 // and names such as "€". Each would read the field in the other's snapshot as zero, so their checksums must differ.
 func isMovedByV2(f reflect.StructField) bool {
 	tag := f.Tag.Get("json")
-	isNew := embedOption.MatchString(tag) || !nameBeforeV2.MatchString(tag)
+	isNew := embedOption().MatchString(tag) || !nameBeforeV2().MatchString(tag)
 	return isV2 && isNew
 }
 
@@ -108,7 +109,7 @@ func tagVersion(f reflect.StructField) string {
 }
 
 // rawMessageInV2 matches the name of json.RawMessage, which has the whole path of its package if it is a type argument.
-var rawMessageInV2 = regexp.MustCompile(`\b(?:(encoding/)json/)?jsontext\.Value\b`)
+var rawMessageInV2 = lazy.Regexp(`\b(?:(encoding/)json/)?jsontext\.Value\b`)
 
 // Name returns the name of a type for a checksum. Go 1.27 has made json.RawMessage an alias of jsontext.Value. Name keeps the
 // old name, because otherwise an upgrade of Go would invalidate the snapshots and epochs of all types that contain one.
@@ -126,7 +127,7 @@ func withoutV2Names(name string) string {
 	if !isV2 {
 		return name
 	}
-	return rawMessageInV2.ReplaceAllString(name, "${1}json.RawMessage")
+	return rawMessageInV2().ReplaceAllString(name, "${1}json.RawMessage")
 }
 
 // WithV2Names converts the description of a type into the one that releases without Name computed on Go 1.27. A snapshot with

@@ -1,21 +1,22 @@
 package secure
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
 var (
 	// afterKey matches the value of a key for a password. It takes all the rest, because a password can have the
 	// character that separates keys.
-	afterKey = regexp.MustCompile(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
+	afterKey = lazy.Regexp(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
 	// beforeLogin matches a string up to where a login can begin: after a scheme, also a mistyped one. Without a scheme, only
 	// the users that each server has tell a login from other strings with a colon.
-	beforeLogin = regexp.MustCompile(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
+	beforeLogin = lazy.Regexp(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
 	// address matches a host with a port that is clearly not a user with a password of digits.
-	address = regexp.MustCompile(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)
+	address = lazy.Regexp(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)
 	// hosts matches the text after an @ if it is clearly not the rest of a password.
-	hosts = regexp.MustCompile(`^[\w.-]+:(?:\d113|5432)(?:$|[/?,;"'])`)
+	hosts = lazy.Regexp(`^[\w.-]+:(?:\d113|5432)(?:$|[/?,;"'])`)
 )
 
 // FindPassword returns the part of a string that may be a password, or "". The string is a single value, such as an
@@ -36,7 +37,7 @@ func HidePassword(text string) string {
 
 func passwordRange(text string) (start, end int) {
 	start, end = loginRange(text)
-	if found := afterKey.FindStringSubmatchIndex(text); found != nil {
+	if found := afterKey().FindStringSubmatchIndex(text); found != nil {
 		return min(start, found[2]), len(text)
 	}
 	return start, end
@@ -48,14 +49,14 @@ func loginRange(text string) (start, end int) {
 		start = i + len("://")
 	}
 	if colon, at := strings.IndexByte(text[start:], ':'), strings.LastIndexByte(text, '@'); colon >= 0 && at > start+colon {
-		if hosts.MatchString(text[at+1:]) {
+		if hosts().MatchString(text[at+1:]) {
 			return start + colon + 1, at
 		}
 		return start + colon + 1, len(text)
 	}
-	if found := beforeLogin.FindStringSubmatch(text); found != nil {
+	if found := beforeLogin().FindStringSubmatch(text); found != nil {
 		before := found[1] + found[2]
-		rest := address.ReplaceAllStringFunc(text[len(before):], func(s string) string { return strings.ReplaceAll(s, ":", " ") })
+		rest := address().ReplaceAllStringFunc(text[len(before):], func(s string) string { return strings.ReplaceAll(s, ":", " ") })
 		if colon := strings.IndexByte(rest, ':'); colon >= 0 {
 			return len(before) + colon + 1, len(text)
 		}

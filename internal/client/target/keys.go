@@ -128,7 +128,7 @@ func parseBool(v string) (bool, error) {
 // parsePreference is cluster.ParsePreference with an error that quotes only a short value.
 func parsePreference(v string) (cluster.Preference, error) {
 	p, err := cluster.ParsePreference(v)
-	if err != nil && !shortValue.MatchString(v) {
+	if err != nil && !shortValue().MatchString(v) {
 		err = errors.New("want leader, follower, readOnlyReplica or random")
 	}
 	return p, err

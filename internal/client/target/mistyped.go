@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
 
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
@@ -26,12 +26,12 @@ func trim(s string) string {
 func isAround(r rune) bool { return unicode.IsSpace(r) || r == '\uFEFF' }
 
 // credentials matches a target, or ConnectTo in a connection string, up to the end of a valid login and password.
-var credentials = regexp.MustCompile(`(?i)(?:^|connect\s?to\s*=\s*)[\w+]+://(?:[\w.:~!$&'()*+,=-]|%[0-9a-f]{2})*@`)
+var credentials = lazy.Regexp(`(?i)(?:^|connect\s?to\s*=\s*)[\w+]+://(?:[\w.:~!$&'()*+,=-]|%[0-9a-f]{2})*@`)
 
 // hide returns the error of a target that could not be parsed. If an @ is not after a valid login, the cause is probably
 // a character in the password, and hide says how to write that.
 func hide(s string, err error) error {
-	if rest := credentials.ReplaceAllString(s, ""); !strings.Contains(rest, "@") {
+	if rest := credentials().ReplaceAllString(s, ""); !strings.Contains(rest, "@") {
 		return err
 	}
 	return transport.Argument("invalid connection string; want %s. Percent-encode special characters in the user name and password, using "+
@@ -66,23 +66,23 @@ func urlProblem(err error) error {
 func exampleHost(s string, port int) string {
 	addr, _ := hostPort(s, port) // an invalid address has no host
 	host, _, _ := net.SplitHostPort(addr)
-	if host == "localhost" || isAddress(host) || host != "" && usualPort.MatchString(s) {
+	if host == "localhost" || isAddress(host) || host != "" && usualPort().MatchString(s) {
 		return addr
 	}
 	return net.JoinHostPort("host", strconv.Itoa(port))
 }
 
 var (
-	usualPort  = regexp.MustCompile(fmt.Sprintf(`:(%d|%d)$`, DefaultPort, DefaultHTTPPort))
-	shortValue = regexp.MustCompile(`^[\w.-]{0,4}$`)
-	likeName   = regexp.MustCompile(`^[A-Za-z _+-]*$`)
-	loginKey   = regexp.MustCompile(`(?i)^(password|passwd|pass|pwd|user ?(name|id)?|login)$`)
+	usualPort  = lazy.Regexp(fmt.Sprintf(`:(%d|%d)$`, DefaultPort, DefaultHTTPPort))
+	shortValue = lazy.Regexp(`^[\w.-]{0,4}$`)
+	likeName   = lazy.Regexp(`^[A-Za-z _+-]*$`)
+	loginKey   = lazy.Regexp(`(?i)^(password|passwd|pass|pwd|user ?(name|id)?|login)$`)
 )
 
 // invalidValue returns the error for the value of a key. It quotes only a short value, because a longer one may have
 // a password behind a wrong separator.
 func invalidValue(key, value string, err error) error {
-	if shortValue.MatchString(value) {
+	if shortValue().MatchString(value) {
 		return fmt.Errorf("key %s=%s: %w", key, value, err)
 	}
 	return fmt.Errorf("key %s: %w", key, err)
@@ -93,9 +93,9 @@ func invalidValue(key, value string, err error) error {
 func unknownKey(name string, names []string) error {
 	near := nearest(removeSpaces(name), names)
 	switch {
-	case loginKey.MatchString(name):
+	case loginKey().MatchString(name):
 		return fmt.Errorf("unknown key %q: put the credentials before the host, as in user:password@host", name)
-	case likeName.MatchString(name) && 3*distance(strings.ToLower(removeSpaces(name)), strings.ToLower(near)) <= len(near):
+	case likeName().MatchString(name) && 3*distance(strings.ToLower(removeSpaces(name)), strings.ToLower(near)) <= len(near):
 		return fmt.Errorf("unknown key %q, did you mean %q?", name, near)
 	}
 	return fmt.Errorf("unknown key (not shown because it may be part of a password); did you mean %q?", near)

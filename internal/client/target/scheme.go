@@ -33,7 +33,7 @@ func schemeNamed(name string) (scheme, error) {
 		return scheme{name: grpcCluster, port: DefaultHTTPPort, several: true}, nil
 	}
 	const want = "want tcp, tls, discover, gossip, kurrentdb or kurrentdb+discover"
-	if !likeName.MatchString(name) { // a program may have put a whole target there
+	if !likeName().MatchString(name) { // a program may have put a whole target there
 		return scheme{}, errors.New("unknown scheme, " + want)
 	}
 	return scheme{}, fmt.Errorf("unknown scheme %q, %s", name, want)

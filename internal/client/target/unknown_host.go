@@ -3,13 +3,14 @@ package target
 import (
 	"fmt"
 	"net"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
 // failedLookup matches the text of a *net.DNSError. The errors of gossip have only this text.
-var failedLookup = regexp.MustCompile(`\blookup ([^\s:]+)(?: on \S+)?: `)
+var failedLookup = lazy.Regexp(`\blookup ([^\s:]+)(?: on \S+)?: `)
 
 // UnknownHost returns a replacement for a "host not found" error whose address may be part of a password, and nil for
 // any other error. text is the connection string.
@@ -17,7 +18,7 @@ var failedLookup = regexp.MustCompile(`\blookup ([^\s:]+)(?: on \S+)?: `)
 // Some connection strings are valid even though their host is missing: in tcp://admin:1234 the password has become the
 // port, and in tcp://admin:p@ssword part of it has become the host. Only the failed lookup reveals that.
 func UnknownHost(text string, err error) error {
-	lookup := failedLookup.FindStringSubmatch(err.Error())
+	lookup := failedLookup().FindStringSubmatch(err.Error())
 	if lookup == nil {
 		return nil
 	}

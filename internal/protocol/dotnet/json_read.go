@@ -7,6 +7,8 @@ import (
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
 // JSONReader reads JSON token by token, like the library that a real server uses. It also accepts names without quotes,
@@ -227,8 +229,8 @@ func endsToken(s string) bool {
 }
 
 var (
-	jsonInt   = lazyPattern(`^-?[0-9]+$`)
-	jsonFloat = lazyPattern(`^-?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?$`)
+	jsonInt   = lazy.Regexp(`^-?[0-9]+$`)
+	jsonFloat = lazy.Regexp(`^-?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?$`)
 )
 
 func (r *JSONReader) number(c byte) bool {

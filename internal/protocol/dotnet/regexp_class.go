@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"unicode"
+
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
 // maxChar is the largest character of .NET, whose strings are in UTF-16.
@@ -75,7 +77,7 @@ var (
 		delete(sets, "LC")
 		return sets
 	})
-	setName = lazyPattern(`^(?:([wdsWDS])|[pP]\{([\w-]+)\})`)
+	setName = lazy.Regexp(`^(?:([wdsWDS])|[pP]\{([\w-]+)\})`)
 )
 
 // continuesWord reports whether a character is part of a word for \b. Unlike \w, this includes the joiners.

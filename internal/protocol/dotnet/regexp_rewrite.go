@@ -6,12 +6,14 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
 // token matches the parts of a pattern that rewrite needs to tell apart.
-var token = lazyPattern(`(?s)^(?:\\[pP]\{[\w-]+\}|\\u[[:xdigit:]]{4}|\\c.|\\?.)`)
+var token = lazy.Regexp(`(?s)^(?:\\[pP]\{[\w-]+\}|\\u[[:xdigit:]]{4}|\\c.|\\?.)`)
 
-var posixClass = lazyPattern(`^\[:\^?[a-z]+:\]`)
+var posixClass = lazy.Regexp(`^\[:\^?[a-z]+:\]`)
 
 // rewrite replaces each character, escape and POSIX class of a pattern by the result of a function.
 func rewrite(pattern string, replace func(part string, inClass bool) string) string {
@@ -87,7 +89,7 @@ func ExpandUnicode(pattern string) string {
 	})
 }
 
-var surrogate = lazyPattern(`^\\u[dD][89a-fA-F]`)
+var surrogate = lazy.Regexp(`^\\u[dD][89a-fA-F]`)
 
 // ForRegexp2 is ExpandUnicode for the engine regexp2. That searches and compares literals and classes as strings of Go, in
 // which all halves of characters become U+FFFD. So each half joins a large range of its own, which no text in UTF-16 has.

@@ -2,11 +2,11 @@ package table
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
 // statements are the SQL statements for one table.
@@ -111,10 +111,10 @@ func newStatements(quoted string, isSQLite bool) statements {
 
 // tableName matches names that are safe to quote. PostgreSQL cuts longer names, so that two of them could be the same
 // table.
-var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})?$`)
+var tableName = lazy.Regexp(`^[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})?$`)
 
 func quote(table string) (string, error) {
-	if !tableName.MatchString(table) {
+	if !tableName().MatchString(table) {
 		return "", fmt.Errorf("%w: table %q: the name must consist of 1 to 63 letters, digits and underscores, "+
 			"optionally qualified with a schema, and neither part may begin with a digit",
 			eventstore.ErrArgument, table)

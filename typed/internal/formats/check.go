@@ -99,7 +99,7 @@ func (d difference) hasLostName(events Events) bool {
 	for name := range events {
 		isRegistered[quote(name)] = true
 	}
-	return slices.ContainsFunc(d.lost, func(l line) bool { return isEventPath(l.path) && !isRegistered[l.path] })
+	return slices.ContainsFunc(d.lost, func(l line) bool { return eventPath().MatchString(l.path) && !isRegistered[l.path] })
 }
 
 func (d difference) lostError(events Events) error {

@@ -7,9 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
 const (
@@ -42,9 +43,9 @@ const (
 )
 
 var (
-	isEventPath = regexp.MustCompile(`^` + quotedPattern + `$`).MatchString
-	rowOfText   = regexp.MustCompile(`[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+`)
-	rowOfLine   = regexp.MustCompile(`^(dropped\s+)?(` + pathPattern + `)\s+(` + kindPattern + `)(?:\s+#.*)?$`)
+	eventPath = lazy.Regexp(`^` + quotedPattern + `$`)
+	rowOfText = lazy.Regexp(`[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+`)
+	rowOfLine = lazy.Regexp(`^(dropped\s+)?(` + pathPattern + `)\s+(` + kindPattern + `)(?:\s+#.*)?$`)
 )
 
 // read returns a file with only the header if there is none yet.
@@ -80,7 +81,7 @@ func parse(content string) (file, error) {
 	if strings.HasPrefix(content, byteOrderMark) {
 		f.start = byteOrderMark
 	}
-	for i, text := range rowOfText.FindAllString(content[len(f.start):], -1) {
+	for i, text := range rowOfText().FindAllString(content[len(f.start):], -1) {
 		r, err := parseRow(text)
 		if err != nil {
 			return file{}, fmt.Errorf("line %d %w", i+1, err)
@@ -96,7 +97,7 @@ func parseRow(text string) (row, error) {
 	if trimmed == "" || trimmed[0] == '#' {
 		return row{text: text, isComment: trimmed != ""}, nil
 	}
-	parts := rowOfLine.FindStringSubmatch(trimmed)
+	parts := rowOfLine().FindStringSubmatch(trimmed)
 	if parts == nil {
 		return row{}, fmt.Errorf("is neither a format nor a # comment: %.200q. "+
 			"Correct it, or after a merge conflict, remove the markers and keep the lines of both sides", trimmed)

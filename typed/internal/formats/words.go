@@ -2,20 +2,20 @@ package formats
 
 import (
 	"reflect"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
+	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
-var plainWord = regexp.MustCompile(`^[\w$@-]+$`)
+var plainWord = lazy.Regexp(`^[\w$@-]+$`)
 
 // word quotes s, unless it cannot be mistaken for the syntax of a line.
 func word(s string) string {
-	if plainWord.MatchString(s) {
+	if plainWord().MatchString(s) {
 		return s
 	}
 	return quote(s)
@@ -50,10 +50,10 @@ func lowerCase(key string) string {
 }
 
 // qualifier matches the package of a type argument, and the number that the compiler gives to a type inside a function.
-var qualifier = regexp.MustCompile(`[^][*, ]*\.|·\d+`)
+var qualifier = lazy.Regexp(`[^][*, ]*\.|·\d+`)
 
 // bareName returns a name that stays the same when a type or one of its arguments moves to another package.
 func bareName(t reflect.Type) string {
 	_, name := jsonshape.DeclaredAs(t)
-	return qualifier.ReplaceAllString(name, "")
+	return qualifier().ReplaceAllString(name, "")
 }
