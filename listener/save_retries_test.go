@@ -95,3 +95,32 @@ func TestAPatchSavesItsProgressWhileAnEventIsRetried(t *testing.T) {
 		require.Equal(t, eventstore.After(2), saved)
 	})
 }
+
+// slowSaves is a store whose saves take 3 s.
+type slowSaves struct{ listener.Store }
+
+func (s slowSaves) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
+	time.Sleep(3 * time.Second)
+	return s.Store.Save(ctx, name, at)
+}
+
+func TestASaveDoesNotLengthenTheBackoffOfAnEvent(t *testing.T) {
+	for _, failure := range []error{errors.New("a bug"), listener.ErrStoreUnavailable} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			write(t, c, 0, 5)
+			attempts := make(chan time.Time, 2)
+			cfg := listener.Config{Stream: "s", Store: slowSaves{listener.MemoryStore()}, Backoff: hourly}
+			newRunning(t, c, cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
+				if e.Event.Number < 3 {
+					return nil
+				}
+				attempts <- time.Now()
+				return failure
+			})
+
+			first := <-attempts
+			second := <-attempts
+			require.Equal(t, time.Hour, second.Sub(first))
+		})
+	}
+}
