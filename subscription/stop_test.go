@@ -101,9 +101,9 @@ type stopTrial struct {
 	written   []int64 // the numbers of the events that must be delivered
 	delivered []int64
 
-	cancel     context.CancelFunc
-	isPolling  atomic.Bool
-	closedAt   atomic.Pointer[time.Time]
+	cancel    context.CancelFunc
+	isPolling atomic.Bool
+	closedAt  atomic.Pointer[time.Time]
 }
 
 // stopAndResume makes one trial, and reports whether its run has reached the point.
@@ -265,11 +265,11 @@ func (r *stopTrial) receive(first context.Context, atPoint func()) {
 		if r.isPolling.Load() {
 			timeout = pollDeadline
 		}
-		next, cancel := context.WithTimeout(r.t.Context(), timeout)
-		ctx := first
+		parent := first
 		if first.Err() != nil {
-			ctx = next
+			parent = context.WithoutCancel(first)
 		}
+		ctx, cancel := context.WithTimeout(parent, timeout)
 
 		e, err := r.sub.Recv(ctx)
 		isStopped := ctx.Err() != nil && errors.Is(err, ctx.Err())

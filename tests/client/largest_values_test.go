@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"strings"
 	"testing"
@@ -17,10 +18,7 @@ import (
 
 func TestTheLongestDurationsDoNotOverflow(t *testing.T) {
 	const longest = time.Duration(math.MaxInt64)
-	var keys string
-	for _, key := range []string{"timeout", "heartbeatInterval", "heartbeatTimeout", "gossipTimeout"} {
-		keys += "&" + key + "=" + longest.String()
-	}
+	keys := fmt.Sprintf("&timeout=%[1]v&heartbeatInterval=%[1]v&heartbeatTimeout=%[1]v&gossipTimeout=%[1]v", longest)
 	options := []eventstore.Option{
 		eventstore.WithTimeout(longest),
 		eventstore.WithHeartbeat(longest, longest),
