@@ -1,0 +1,206 @@
+package persistent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/resubscribe"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// This file has the state joining. Its methods run with recvLock, or in join before the subscription is shared.
+
+// membership stands for the time from one confirmation of the server until the subscription leaves the group. Each join
+// allocates a new one, so that the pointer in a Message tells whether the message can still be answered.
+type membership struct {
+	sub *Subscription
+	id  string // "stream::group", as the server spells it
+
+	// hasSentAnswers says that an ack or nack was sent, so Close must wait until the server has it. mu guards it.
+	hasSentAnswers bool
+}
+
+// tryJoin makes one attempt to join the group. If it returns nil and the state is still joining, the caller tries
+// again.
+func (s *Subscription) tryJoin(ctx context.Context) error {
+	ctx, cancel := s.untilClosed(ctx)
+	defer cancel()
+
+	start := time.Now()
+	defer func() { s.joiner.recordAttempt(time.Since(start)) }()
+
+	if s.joiner.retries.IsInterrupted() { // an earlier call returned in the middle of the backoff
+		return s.joiner.retries.Finish(ctx)
+	}
+
+	attempt := ctx
+	if timeout, ok := s.joiner.attemptTimeout(s.cfg.StallAfter); ok {
+		var cancelAttempt context.CancelFunc
+		attempt, cancelAttempt = context.WithTimeout(ctx, timeout)
+		defer cancelAttempt()
+	}
+
+	exchange, err := s.sendJoin(attempt)
+	if err != nil {
+		return s.handleJoinError(ctx, attempt, joinFailure{err: err})
+	}
+
+	confirmation, err := receiveConfirmation(attempt, exchange)
+	if err != nil {
+		_ = exchange.Close()
+		return s.handleJoinError(ctx, attempt, joinFailure{err: err, wasSent: true})
+	}
+
+	s.startMembership(exchange, confirmation, time.Since(start))
+	return nil
+}
+
+// sendJoin opens an exchange with the request to join.
+func (s *Subscription) sendJoin(ctx context.Context) (*transport.Exchange, error) {
+	request := messages.Of(messages.ConnectToPersistentSubscription, &pb.ConnectToPersistentSubscription{
+		SubscriptionId:          &s.cfg.Group,
+		EventStreamId:           &s.cfg.Stream,
+		AllowedInFlightMessages: proto.Int32(int32(s.sizing.size)),
+	})
+
+	// The server sends no more than the window, but sends messages again when their timeout has passed. The exchange
+	// can hold one such repeat. When more arrive, they are dropped, and the subscription joins again.
+	capacity := transport.Window{
+		Frames: 2*s.sizing.size + 16,
+		Bytes:  math.MaxInt, // the number of frames limits the bytes
+	}
+
+	return s.client.Transport(s.cfg.CallOptions...).Open(ctx, request, capacity)
+}
+
+// receiveConfirmation receives the first reply of an exchange, which must be the confirmation.
+func receiveConfirmation(
+	ctx context.Context, exchange *transport.Exchange,
+) (*pb.PersistentSubscriptionConfirmation, error) {
+	reply, err := exchange.Recv(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	switch reply.Command {
+	case messages.PersistentSubscriptionConfirmation:
+		var confirmation pb.PersistentSubscriptionConfirmation
+		if err := reply.Unmarshal(&confirmation); err != nil {
+			return nil, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
+		}
+		return &confirmation, nil
+	case messages.SubscriptionDropped:
+		return nil, dropReason(reply)
+	}
+	return nil, fmt.Errorf("%w: the reply to ConnectToPersistentSubscription is %s",
+		eventstore.ErrProtocol, reply.Command)
+}
+
+// joinFailure describes a failed attempt to join.
+type joinFailure struct {
+	err     error
+	wasSent bool // the exchange was opened, and the error came in place of the confirmation
+}
+
+// handleJoinError returns nil if the caller should try again, after any backoff, and otherwise the error that stops it.
+// attempt is the context of the failed attempt, which may have expired before ctx.
+func (s *Subscription) handleJoinError(ctx, attempt context.Context, failure joinFailure) error {
+	err := failure.err
+	isRejoin := s.joiner.wasJoined
+	isInterrupted := errors.Is(err, eventstore.ErrConnectionLost) || errors.Is(err, errDropped)
+
+	switch {
+	case errors.Is(err, ctx.Err()):
+		return err
+	case ctx.Err() != nil: // ctx ended just after the attempt had failed for another reason
+		return pause.ContextError(ctx, err)
+	case attempt.Err() != nil: // Config.StallAfter has passed
+		s.reportNotJoined(err)
+		return nil
+	case isRejoin && errors.Is(err, ErrTooManySubscribers): // the server may still count the old connection
+		s.reportNotJoined(err)
+		return s.joiner.retries.Wait(ctx)
+	case failure.wasSent && isInterrupted:
+		return s.joiner.retries.Wait(ctx)
+	case isRejoin && s.joiner.policy.MayPass(err):
+		s.reportNotJoined(err)
+		resubscribe.RenewCredentials(ctx, s.client, err, s.cfg.CallOptions...)
+		return s.joiner.retries.Wait(ctx)
+	}
+	return err
+}
+
+// startMembership changes the state to joined, unless the subscription was closed during the attempt.
+func (s *Subscription) startMembership(
+	exchange *transport.Exchange, confirmation *pb.PersistentSubscriptionConfirmation, took time.Duration,
+) {
+	id := confirmation.GetSubscriptionId()
+	if id == "" {
+		id = s.cfg.Stream + "::" + s.cfg.Group
+	}
+
+	s.mu.Lock()
+	if s.err != nil {
+		s.mu.Unlock()
+		_ = exchange.Close()
+		return
+	}
+
+	isFirst := !s.joiner.wasJoined
+	isResize := s.sizing.hasLeftToResize()
+	if isResize {
+		s.stats.Resizes++
+	} else if !isFirst {
+		s.stats.Rejoins++
+	}
+
+	s.exchange = exchange
+	s.membership = &membership{sub: s, id: id}
+	s.stall.restart(time.Now())
+	s.sizing.recordJoin(s.now())
+	if isFirst || took < s.sizing.roundTrip {
+		s.sizing.roundTrip = took
+	}
+	s.mu.Unlock()
+
+	lastEvent := confirmation.GetLastEventNumber()
+	s.decoder.discardPending()
+	s.joiner.recordConfirmation(time.Now(), lastEvent)
+
+	if isFirst {
+		s.notify(Notice{Kind: NoticeJoined})
+	} else if !isResize {
+		s.notify(Notice{Kind: NoticeRejoined})
+	}
+
+	isNewlyMissing := s.joiner.recordStream(lastEvent)
+	if isNewlyMissing {
+		s.reportNoStream()
+	}
+}
+
+// reportNotJoined sends NoticeNotJoined, at most once between two confirmations.
+func (s *Subscription) reportNotJoined(err error) {
+	isNew := s.joiner.recordNotJoined()
+	if isNew {
+		s.notify(Notice{Kind: NoticeNotJoined, Err: err})
+	}
+}
+
+func (s *Subscription) reportNoStream() {
+	notice := Notice{Kind: NoticeNoStream}
+	if strings.HasPrefix(s.cfg.Stream, "$") { // the text of the error says which projection writes the stream
+		notice.Err = &eventstore.OpError{Op: "receive", Stream: s.cfg.Stream, Err: eventstore.ErrStreamNotFound}
+	}
+	s.notify(notice)
+}

@@ -1,0 +1,290 @@
+package persistent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// This file has the state joined. receive moves messages from the exchange to Subscription.ready, with recvLock.
+// nextReady moves them from there into the window, and needs no recvLock.
+
+// receive takes one step in the state joined: it handles the frames that have arrived, or waits for some. After a nil
+// result, Recv looks again for a ready message and at the state.
+func (s *Subscription) receive(ctx context.Context, exchange *transport.Exchange) error {
+	if err := exchange.Err(); err != nil {
+		return s.handleLoss(err) // the server has taken back what the exchange still holds
+	}
+	if len(s.decoder.pending) > 0 {
+		return s.handlePending(ctx, exchange)
+	}
+	if exchange.Held() > 0 {
+		return s.receiveFrames(ctx, ctx, exchange)
+	}
+
+	s.decoder.release()
+	timeout, hasTimeout := s.startWaiting() //nolint:contextcheck // see send
+	if !hasTimeout {
+		return s.receiveFrames(ctx, ctx, exchange)
+	}
+
+	wait, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer s.reportStall()
+	return s.receiveFrames(ctx, wait, exchange)
+}
+
+// startWaiting prepares for Recv to wait for the server. It returns a timeout if NoticeWindowFull may become due, or if
+// Recv must look at the ready messages again.
+func (s *Subscription) startWaiting() (timeout time.Duration, ok bool) {
+	s.mu.Lock()
+	defer s.unlock()
+
+	if s.exchange == nil {
+		return 0, false
+	}
+
+	s.waiting = true
+	if s.acksBlockRecv() {
+		_ = s.sendAcks() // an error of the connection ends the wait
+	}
+
+	switch {
+	case len(s.ready) > 0: // a resize or a retry delay holds them back
+		return measurementTime, true
+	case s.isWindowFull():
+		return s.stall.nextCheck(time.Now(), s.cfg.StallAfter), true
+	default:
+		return 0, false
+	}
+}
+
+// receiveFrames waits for a batch of frames and starts to handle it. wait limits the waiting, and is ctx or a context
+// that ends earlier.
+func (s *Subscription) receiveFrames(ctx, wait context.Context, exchange *transport.Exchange) error {
+	count, err := exchange.RecvMany(wait, s.decoder.buffer(s.sizing.size))
+
+	s.mu.Lock()
+	s.waiting = false
+	s.mu.Unlock()
+
+	if err != nil {
+		// wait or the exchange has ended, maybe both.
+		return nil //nolint:nilerr // Recv checks ctx, and receive checks the exchange
+	}
+
+	s.decoder.setPending(count)
+	return s.handlePending(ctx, exchange)
+}
+
+// handlePending handles the next pending frame. If that is a message, it also handles the messages directly after it.
+func (s *Subscription) handlePending(ctx context.Context, exchange *transport.Exchange) error {
+	frame := s.decoder.pending[0]
+	switch frame.Command {
+	case messages.PersistentSubscriptionStreamEventAppeared:
+		return s.handleMessages(ctx, exchange)
+	case messages.PersistentSubscriptionConfirmation:
+		s.decoder.skip() // a second confirmation changes nothing
+		return nil
+	case messages.SubscriptionDropped:
+		return s.handleDrop(ctx, dropReason(frame))
+	}
+	return fmt.Errorf("%w: the server sent %s to a persistent subscription", eventstore.ErrProtocol, frame.Command)
+}
+
+// handleMessages decodes the messages at the start of the pending frames. A message that matches Config.Where becomes
+// ready, and any other is acked.
+func (s *Subscription) handleMessages(ctx context.Context, exchange *transport.Exchange) error {
+	format := frameFormat{
+		hasPositions: s.client.Transport().Protocol().GroupPositions,
+		isAll:        s.isAll(),
+	}
+	held := exchange.Held()
+	filtered := s.decoder.filteredIDs[:0]
+	var slab []Message
+	var count, bytes int
+
+	for s.decoder.hasMessage() {
+		m, size, err := s.decoder.next(format)
+		if err != nil && count == 0 {
+			return err
+		}
+		if err != nil {
+			break // Recv first returns the messages before this frame, and then the error
+		}
+		count++
+		bytes += size
+
+		if !s.matchesWhere(ctx, &m.ResolvedEvent) {
+			filtered = append(filtered, m.id)
+			continue
+		}
+
+		following := len(s.decoder.pending)
+		filters.Unresolve(&s.cfg.Where, &m.ResolvedEvent)
+		m.membership = s.membership
+		m.receivedAt = transport.Arrival(exchange, following+1).Sub(s.createdAt)
+
+		if slab == nil {
+			slab = make([]Message, 0, following+1)
+		}
+		slab = append(slab, m)
+		s.decoder.cloner.Clone(&slab[len(slab)-1].ResolvedEvent, following+held)
+	}
+
+	s.joiner.recordMessage()
+	s.warnOfExtraRetries(ctx, slab)
+
+	s.mu.Lock()
+	defer s.unlock()
+
+	if len(s.ready) > 0 { // from returnToRecv, or held back by a resize
+		slab = slices.Concat(s.ready, slab)
+	}
+	s.ready = slab
+	s.recordArrivals(count, bytes)
+	s.ackFiltered(filtered) //nolint:contextcheck // see send
+	return nil
+}
+
+// handleDrop handles a SubscriptionDropped frame. It returns to joining, after any backoff, if the server gave no
+// reason and the group still works.
+func (s *Subscription) handleDrop(ctx context.Context, reason error) error {
+	if !errors.Is(reason, errDropped) {
+		return reason
+	}
+
+	isGroupDead := s.joiner.recordDrop(time.Now())
+	if isGroupDead {
+		return eventstore.ErrStreamDeleted
+	}
+
+	if err := s.handleLoss(reason); err != nil {
+		return err
+	}
+
+	ctx, cancel := s.untilClosed(ctx)
+	defer cancel()
+	return s.joiner.retries.Dropped(ctx)
+}
+
+// handleLoss changes the state from joined to joining. If cause is permanent or the subscription has ended, it changes
+// nothing and returns cause.
+func (s *Subscription) handleLoss(cause error) error {
+	isTemporary := errors.Is(cause, eventstore.ErrOverflow) ||
+		errors.Is(cause, eventstore.ErrConnectionLost) ||
+		errors.Is(cause, errDropped)
+
+	s.mu.Lock()
+	isResize := s.sizing.hasLeftToResize()
+	canRejoin := isResize || isTemporary
+	if s.err != nil || !canRejoin {
+		s.mu.Unlock()
+		return cause // fail ends the subscription
+	}
+
+	notice := Notice{
+		Kind:     NoticeLost,
+		Err:      cause,
+		InFlight: s.window.count,
+		Unsent:   len(s.acks.ids),
+	}
+	s.joiner.recordLoss()
+	s.leave()
+	s.prepareNextWindow()
+	s.unlock()
+
+	if !isResize {
+		s.notify(notice)
+	}
+	return nil
+}
+
+// leave closes the exchange, and drops its messages and its unsent acks and nacks. The caller holds mu.
+func (s *Subscription) leave() {
+	if s.exchange != nil {
+		_ = s.exchange.Close()
+		s.exchange = nil
+	}
+
+	s.ready = nil
+	s.window.clear()
+
+	s.stats.Stale += int64(len(s.acks.ids))
+	s.acks.ids = s.acks.ids[:0]
+	s.stopAckTimer()
+	for nack := range s.delayed {
+		s.cancelDelayed(nack)
+	}
+}
+
+// nextReady returns the next message for the program, or nil if none can be delivered now. Once the exchange has ended
+// it delivers nothing, because the server has taken back the ready messages.
+func (s *Subscription) nextReady() *Message {
+	s.mu.Lock()
+	defer s.unlock()
+
+	for s.exchange != nil && s.exchange.Err() == nil {
+		now := s.now()
+		next := slices.IndexFunc(s.ready, func(m Message) bool { return !s.isHeldBack(&m, now) })
+		if next < 0 {
+			return nil
+		}
+		s.ready[0], s.ready[next] = s.ready[next], s.ready[0]
+		m := &s.ready[0]
+
+		// If the message has waited too long, the window shrinks instead. Nothing is delivered during a resize.
+		failed := s.redeliveries.failedBeforeResize[m.id]
+		s.sizing.checkWait(now-max(m.receivedAt, failed.due), s.messageTimeout())
+		s.continueResize()
+		if s.sizing.resize != nil {
+			return nil
+		}
+
+		m.takenAt = now
+		s.ready = s.ready[1:]
+		if len(s.ready) == 0 {
+			s.ready = nil // an empty slice would keep the messages in memory
+		}
+
+		shouldDeliver := s.admit(m, failed)
+		if shouldDeliver {
+			s.sizing.mostTaken = max(s.sizing.mostTaken, s.window.count-len(s.delayed))
+			s.stats.Delivered++
+			s.recordProgress()
+			return m
+		}
+	}
+	return nil
+}
+
+// returnToRecv puts an unanswered message back, so that the next Recv returns it again.
+func (s *Subscription) returnToRecv(m *Message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if m.answered || m.membership != s.membership || s.exchange == nil {
+		return // the server delivers it again
+	}
+
+	s.window.remove(m)
+	again := *m
+	m.answered = true
+	s.ready = slices.Insert(slices.Clip(s.ready), 0, again)
+	s.stats.Delivered--
+}
+
+// buffered returns how many messages wait for Recv. The caller holds mu, and the state is joined.
+func (s *Subscription) buffered() int { return len(s.ready) + s.exchange.Held() }
+
+// isWindowFull reports whether the server can send nothing, as far as the client knows. The caller holds mu.
+func (s *Subscription) isWindowFull() bool {
+	return s.exchange != nil && s.window.count+len(s.acks.ids)+s.buffered() >= s.sizing.size
+}
