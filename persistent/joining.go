@@ -126,7 +126,7 @@ func (s *Subscription) handleJoinError(ctx, attempt context.Context, failure joi
 		return pause.ContextError(ctx, err)
 	case attempt.Err() != nil: // Config.StallAfter has passed
 		s.reportNotJoined(err)
-		return nil
+		return nil //nolint:nilerr // the next attempt has no timeout
 	case isRejoin && errors.Is(err, ErrTooManySubscribers): // the server may still count the old connection
 		s.reportNotJoined(err)
 		return s.joiner.retries.Wait(ctx)

@@ -6,10 +6,10 @@ import (
 )
 
 // A message uses up its retries from the moment that a worker takes it. So when the service that the handlers call is
-// down or refuses calls, the number of good messages that get parked is proportional to the window. This file tells
+// down or rejects calls, the number of good messages that get parked is proportional to the window. This file tells
 // such an outage from a few bad messages, for which the window should grow.
 
-// quietTime is how long a window does not grow after many failures. A rate limit accepts some calls and then refuses
+// quietTime is how long a window does not grow after many failures. A rate limit accepts some calls and then rejects
 // all others, and a window that followed each of these phases would use up retries with its changes.
 const quietTime = 30 * time.Second
 

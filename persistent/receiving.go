@@ -242,7 +242,10 @@ func (s *Subscription) nextReady() *Message {
 
 		// If the message has waited too long, the window shrinks instead. Nothing is delivered during a resize.
 		failed := s.redeliveries.failedBeforeResize[m.id]
-		s.sizing.checkWait(now-max(m.receivedAt, failed.due), s.messageTimeout())
+		waited := now - max(m.receivedAt, failed.due)
+		if shrink := s.sizing.resizeForWait(waited, s.messageTimeout()); shrink != nil {
+			s.sizing.resize = shrink
+		}
 		s.continueResize()
 		if s.sizing.resize != nil {
 			return nil

@@ -48,7 +48,9 @@ func (b *ackBuffer) removeSent() {
 }
 
 // nackRequest returns a request that nacks up to maxIDs messages. It shortens the reason, and keeps it valid UTF-8.
-func (b *ackBuffer) nackRequest(subscriptionID string, a Action, reason string, all []*Message) *messages.PersistentNak {
+func (b *ackBuffer) nackRequest(
+	subscriptionID string, a Action, reason string, all []*Message,
+) *messages.PersistentNak {
 	b.nack.Subscription = subscriptionID
 	b.nack.Action = messages.NakAction(a)
 	b.nack.Message = strings.ToValidUTF8(reason[:min(len(reason), longestReason)], "")
@@ -164,7 +166,7 @@ func (s *Subscription) delayNack(due time.Duration, reason string, all ...*Messa
 	nack.timer = time.AfterFunc(due-s.now(), func() { s.nackTimerFired(nack) })
 
 	if len(s.delayed) >= s.sizing.size { // no other message may end the measurement for a long time
-		s.sizing.decideSize(s.sizingInput(s.now()), s.messageTimeout())
+		s.sizing.evaluate(s.sizingInput(s.now()), s.messageTimeout())
 	}
 }
 

@@ -93,7 +93,8 @@ func (s *Subscription) reportStall() {
 	err := fmt.Errorf("no message was acked or nacked for %v, because handlers are blocked or Ack is not being called",
 		status.idle.Round(time.Second))
 	if !usesRun {
-		err = fmt.Errorf("%w; if you collect a batch before you ack, set Config.Window, which is %d, to at least its size",
+		err = fmt.Errorf("%w; if you collect a batch before you ack, "+
+			"set Config.Window, which is %d, to at least its size",
 			err, size)
 	}
 	if hasOverflowed {
