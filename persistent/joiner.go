@@ -22,7 +22,7 @@ const (
 // the program, and when joining again is pointless.
 type joiner struct {
 	retries pause.Retries       // the backoff between attempts
-	policy  resubscribe.Trouble // which server errors are temporary
+	policy  resubscribe.Policy // which server errors are temporary
 
 	// Since the last membership was lost:
 	joiningFor        time.Duration // the total time of all attempts, over all calls of Recv
@@ -65,7 +65,7 @@ func (j *joiner) recordConfirmation(now time.Time, lastEvent int64) {
 	j.reportedNotJoined = false
 
 	j.retries.Confirmed()
-	j.policy.Over()
+	j.policy.Reset()
 }
 
 // recordStream records whether a confirmation says that the stream has never had an event. It reports whether the

@@ -132,7 +132,7 @@ func (s *Subscription) handleJoinError(ctx, attempt context.Context, failure joi
 		return s.joiner.retries.Wait(ctx)
 	case failure.wasSent && isInterrupted:
 		return s.joiner.retries.Wait(ctx)
-	case isRejoin && s.joiner.policy.MayPass(err):
+	case isRejoin && s.joiner.policy.ShouldRetry(err):
 		s.reportNotJoined(err)
 		resubscribe.RenewCredentials(ctx, s.client, err, s.cfg.CallOptions...)
 		return s.joiner.retries.Wait(ctx)

@@ -1,0 +1,43 @@
+package subscription
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+)
+
+func TestReportedNotices(t *testing.T) {
+	type observation = func(*reportedNotices) bool
+	noStream := (*reportedNotices).recordNoStream
+	deleted := (*reportedNotices).recordSoftDeleted
+	event := (*reportedNotices).recordEvent
+	pastEnd := func(r *reportedNotices) bool { return r.recordPastEnd(true) }
+	notPastEnd := func(r *reportedNotices) bool { return r.recordPastEnd(false) }
+	changedAt := func(number int64) observation {
+		return func(r *reportedNotices) bool { return r.recordChangedHistory(history.Mark{At: eventstore.At(number)}) }
+	}
+
+	tests := []struct {
+		name         string
+		observations []observation
+		want         []bool
+	}{
+		{"no stream", []observation{noStream, noStream, event, noStream}, []bool{true, false, false, true}},
+		{"recreated", []observation{deleted, deleted, event, event, deleted}, []bool{true, false, true, false, true}},
+		{"in turns", []observation{deleted, noStream, deleted, noStream, event}, []bool{true, true, true, true, false}},
+		{"past the end", []observation{pastEnd, pastEnd, notPastEnd, pastEnd}, []bool{true, false, false, true}},
+		{"an event reaches the checkpoint", []observation{pastEnd, event, pastEnd}, []bool{true, false, true}},
+		{"changed history", []observation{changedAt(1), changedAt(1), changedAt(2)}, []bool{true, false, true}},
+	}
+	for _, tt := range tests {
+		var r reportedNotices
+		var got []bool
+		for _, observe := range tt.observations {
+			got = append(got, observe(&r))
+		}
+		require.Equal(t, tt.want, got, tt.name)
+	}
+}
