@@ -21,7 +21,7 @@ const (
 // joiner remembers the attempts to join a group. It decides how long an attempt may take, which problems are news to
 // the program, and when joining again is pointless.
 type joiner struct {
-	retries pause.Retries       // the backoff between attempts
+	retries pause.Retries      // the backoff between attempts
 	policy  resubscribe.Policy // which server errors are temporary
 
 	// Since the last membership was lost:
@@ -64,7 +64,7 @@ func (j *joiner) recordConfirmation(now time.Time, lastEvent int64) {
 	j.streamDeleted = lastEvent == lastOfDeletedStream
 	j.reportedNotJoined = false
 
-	j.retries.Confirmed()
+	j.retries.RecordConfirmation()
 	j.policy.Reset()
 }
 
@@ -79,7 +79,7 @@ func (j *joiner) recordStream(lastEvent int64) (isNewlyMissing bool) {
 // recordMessage records that the group has delivered a message, which proves that it works.
 func (j *joiner) recordMessage() {
 	j.deadJoins = 0
-	j.retries.Received()
+	j.retries.Reset()
 }
 
 // recordLoss restarts the time toward NoticeNotJoined, because the membership was lost.

@@ -172,7 +172,7 @@ func (s *Subscription) handleDrop(ctx context.Context, reason error) error {
 
 	ctx, cancel := s.untilClosed(ctx)
 	defer cancel()
-	return s.joiner.retries.Dropped(ctx)
+	return s.joiner.retries.WaitAfterDrop(ctx)
 }
 
 // handleLoss changes the state from joined to joining. If cause is permanent or the subscription has ended, it changes

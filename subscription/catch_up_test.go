@@ -15,10 +15,10 @@ func TestCatchUpTarget(t *testing.T) {
 	before, past := eventstore.At(15), eventstore.At(21)
 
 	tests := []struct {
-		name                   string
-		target, next           eventstore.Checkpoint
-		roundTrip, age         time.Duration
-		isReached, needsTarget bool
+		name               string
+		target, next       eventstore.Checkpoint
+		roundTrip, age     time.Duration
+		isReached, isStale bool
 	}{
 		{"not passed", target, before, fast, 0, false, false},
 		{"passed in time", target, past, fast, time.Second - 1, true, false},
@@ -34,8 +34,8 @@ func TestCatchUpTarget(t *testing.T) {
 			c := newCatchUp(tt.next, eventstore.After(10), now)
 			c.setTarget(tt.target, now, tt.roundTrip)
 
-			require.Equal(t, tt.isReached, c.checkTarget(now.Add(tt.age)))
-			require.Equal(t, tt.needsTarget, c.needsTarget)
+			require.Equal(t, tt.isReached, c.hasReachedTarget(now.Add(tt.age)))
+			require.Equal(t, tt.isStale, c.isTargetStale(now.Add(tt.age)))
 		})
 	}
 }
@@ -44,12 +44,12 @@ func TestANewCatchUpHasNoTargetAndMayRecheck(t *testing.T) {
 	now := time.Now()
 	c := newCatchUp(eventstore.At(11), eventstore.After(10), now)
 	require.True(t, c.hasReachedConfirmedEnd())
-	require.False(t, c.checkTarget(now))
-	require.True(t, c.needsTarget)
+	require.False(t, c.hasReachedTarget(now))
+	require.True(t, c.isTargetStale(now))
 
-	require.False(t, c.hasRechecked())
+	require.False(t, c.hasUsedRecheck())
 	c.scheduleRecheck(now)
-	require.True(t, c.hasRechecked())
+	require.True(t, c.hasUsedRecheck())
 	require.Equal(t, now.Add(recheckDelay), c.recheckAt)
 }
 

@@ -80,17 +80,17 @@ func TestTheCheckpointDoesNotMoveAfterTheEnd(t *testing.T) {
 	s := &Subscription{progress: progress{checkpoint: eventstore.After(2)}}
 	require.NoError(t, s.Close())
 
-	require.ErrorIs(t, s.moveCheckpoint(s.progress.advance(eventstore.After(3))), eventstore.ErrClosed)
+	require.ErrorIs(t, s.commitProgress(s.progress.advance(eventstore.After(3))), eventstore.ErrClosed)
 	require.Equal(t, eventstore.After(2), s.Checkpoint())
 }
 
 func TestStatsDoNotCountDroppedEvents(t *testing.T) {
 	s := &Subscription{}
 	s.queue.setPage(make([]eventstore.ResolvedEvent, 3), eventstore.Start)
-	require.NoError(t, s.moveCheckpoint(s.progress.extendEnd(eventstore.After(2))))
+	require.NoError(t, s.commitProgress(s.progress.extendEnd(eventstore.After(2))))
 	require.Equal(t, 3, s.Stats().Buffered)
 
 	s.queue.dropEvents()
-	require.NoError(t, s.moveCheckpoint(s.progress.confirm(eventstore.After(2))))
+	require.NoError(t, s.commitProgress(s.progress.confirm(eventstore.After(2))))
 	require.Zero(t, s.Stats().Buffered)
 }

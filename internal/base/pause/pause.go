@@ -109,19 +109,21 @@ func (r *Retries) Finish(ctx context.Context) error {
 	return nil
 }
 
-// Confirmed notes that the server has confirmed the subscription.
-func (r *Retries) Confirmed() { r.confirmed = time.Now() }
+// RecordConfirmation records that the server has confirmed the subscription. That does not reset the backoff, because
+// a server can confirm and drop a subscription again and again.
+func (r *Retries) RecordConfirmation() { r.confirmed = time.Now() }
 
-// Received notes that an event has arrived.
-func (r *Retries) Received() {
+// Reset returns to the shortest delay. It is cheap enough to be called for each event.
+func (r *Retries) Reset() {
 	if r.waited {
 		r.waited = false
 		r.waits.Reset()
 	}
 }
 
-// Dropped notes that the server has ended the subscription, and waits before the next attempt.
-func (r *Retries) Dropped(ctx context.Context) error {
+// WaitAfterDrop is Wait after the server has dropped the subscription. If that had lasted for stableAfter, the backoff
+// starts over.
+func (r *Retries) WaitAfterDrop(ctx context.Context) error {
 	if time.Since(r.confirmed) >= stableAfter {
 		r.waits.Reset()
 	}

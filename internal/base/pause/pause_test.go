@@ -67,18 +67,18 @@ func TestRetries(t *testing.T) {
 		}
 		require.GreaterOrEqual(t, took(t, r.Wait), long)
 
-		r.Received()
+		r.Reset()
 		require.LessOrEqual(t, took(t, r.Wait), short, "an event has arrived")
 		for range 10 {
 			_ = took(t, r.Wait)
 		}
 
-		r.Confirmed()
+		r.RecordConfirmation()
 		time.Sleep(9 * time.Second)
-		require.GreaterOrEqual(t, took(t, r.Dropped), long, "the subscription has lasted for less than 10 s")
-		r.Confirmed()
+		require.GreaterOrEqual(t, took(t, r.WaitAfterDrop), long, "the subscription has lasted for less than 10 s")
+		r.RecordConfirmation()
 		time.Sleep(10 * time.Second)
-		require.LessOrEqual(t, took(t, r.Dropped), short, "the subscription has lasted for 10 s")
+		require.LessOrEqual(t, took(t, r.WaitAfterDrop), short, "the subscription has lasted for 10 s")
 
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cause := errors.New("the program ends")

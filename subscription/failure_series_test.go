@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-func TestRetrierGivesUp(t *testing.T) {
+func TestFailureSeriesGivesUp(t *testing.T) {
 	tests := []struct {
 		name        string
 		err         error
@@ -26,33 +26,31 @@ func TestRetrierGivesUp(t *testing.T) {
 	}
 	for _, tt := range tests {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRetrier(slog.New(slog.DiscardHandler), "s")
-			require.Equal(t, tt.first, r.isTemporary(tt.err), tt.name)
-			r.recordFailure(t.Context(), tt.err)
+			f := failureSeries{logger: slog.New(slog.DiscardHandler), stream: "s"}
+			require.Equal(t, tt.first, f.policy.ShouldRetry(tt.err), tt.name)
+			f.add(t.Context(), tt.err)
 
 			time.Sleep(time.Hour)
-			require.Equal(t, tt.late, r.isTemporary(tt.err), tt.name)
+			require.Equal(t, tt.late, f.policy.ShouldRetry(tt.err), tt.name)
 
-			r.recordSuccess()
-			require.Equal(t, tt.first, r.isTemporary(tt.err), "%s: a success begins a new series", tt.name)
+			f.finish()
+			require.Equal(t, tt.first, f.policy.ShouldRetry(tt.err), "%s: a success begins a new series", tt.name)
 		})
 	}
 }
 
-func TestRetrierLogsASeriesOnce(t *testing.T) {
+func TestFailureSeriesIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		r := newRetrier(slog.New(slog.NewTextHandler(&log, nil)), "s")
-		r.recordSuccess()
-		require.Empty(t, log.String())
+		f := failureSeries{logger: slog.New(slog.NewTextHandler(&log, nil)), stream: "s"}
 
-		require.True(t, r.recordFailure(t.Context(), eventstore.ErrNotAuthenticated))
-		require.False(t, r.recordFailure(t.Context(), eventstore.ErrNotAuthenticated))
+		require.True(t, f.add(t.Context(), eventstore.ErrNotAuthenticated))
+		require.False(t, f.add(t.Context(), eventstore.ErrNotAuthenticated))
 		time.Sleep(time.Minute) // the end of a shorter series is not logged
-		r.recordSuccess()
+		f.finish()
 		require.Equal(t, 1, strings.Count(log.String(), "subscription failed, retrying"))
 		require.Equal(t, 1, strings.Count(log.String(), "subscription recovered"))
 
-		require.True(t, r.recordFailure(t.Context(), eventstore.ErrNotAuthenticated))
+		require.True(t, f.add(t.Context(), eventstore.ErrNotAuthenticated))
 	})
 }
