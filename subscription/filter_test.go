@@ -39,7 +39,7 @@ func TestFilterPlan(t *testing.T) {
 			require.Equal(t, tt.canUseServer, plan.canUseServer())
 
 			if plan.canUseServer() {
-				plan.useServer(tt.serverFilters)
+				plan.setServerFilters(tt.serverFilters)
 			}
 			require.Equal(t, tt.isClientOnly, plan.isClientOnly())
 			require.Equal(t, tt.deliversOther, plan.matches(&other))

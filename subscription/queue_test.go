@@ -21,10 +21,10 @@ func TestEventQueue(t *testing.T) {
 	}
 
 	tests := []struct {
-		name               string
-		steps              []func(*eventQueue)
-		want               []int64
-		isLive, hasPageEnd bool
+		name                  string
+		steps                 []func(*eventQueue)
+		want                  []int64
+		fromFrame, hasPageEnd bool
 	}{
 		{"empty", nil, nil, false, false},
 		{"a page", []func(*eventQueue){setPage}, []int64{1, 2}, false, true},
@@ -46,7 +46,7 @@ func TestEventQueue(t *testing.T) {
 				got = append(got, q.pop().Event.Number)
 			}
 			require.Equal(t, tt.want, got)
-			require.Equal(t, tt.isLive, q.isLive)
+			require.Equal(t, tt.fromFrame, q.fromFrame)
 			require.Equal(t, tt.hasPageEnd, q.hasPageEnd())
 
 			require.Nil(t, q.events, "the queue must not pin the page")
