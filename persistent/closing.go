@@ -27,7 +27,7 @@ func (s *Subscription) Close() error {
 	s.mu.Lock()
 	if s.err == nil {
 		s.err = s.wrap("receive", eventstore.ErrClosed)
-		s.closing = true
+		s.endedByClose = true
 	}
 
 	// Unlike leave, send the answers that still wait.
@@ -41,11 +41,11 @@ func (s *Subscription) Close() error {
 
 	s.exchange = nil
 	s.sizing.resize = nil
-	s.window.clear()
+	s.taken.clear()
 	s.stats.Stale += int64(len(s.acks.ids))
 	s.acks.ids = nil
 	s.endLifetime()
-	s.unlock()
+	s.advanceUnlockFlush()
 	s.timers.Wait()
 
 	switch {

@@ -28,7 +28,7 @@ type settingsCache struct {
 	rejoins      atomic.Int64
 	isUnreadable atomic.Bool // the last attempt to read the settings has left them unknown
 
-	// wanted tells Run to read the settings. askForSettings sends, and one value stands for any number of requests.
+	// wanted tells Run to read the settings. One value stands for any number of requests.
 	wanted chan struct{}
 
 	lock    chan struct{} // holds a value while the settings are read, and guards expires
@@ -50,10 +50,10 @@ func (c *settingsCache) readAt(rejoins int64) *groupconfig.Group {
 	return c.last.Load()
 }
 
-// groupSettings returns the settings of the group, or nil if they are not known. It reads them again after a second,
-// and after a rejoin. If that fails, the earlier settings hold until the next rejoin, because an Update drops all
-// workers. The caller must not hold mu.
-func (s *Subscription) groupSettings(ctx context.Context) *groupconfig.Group {
+// fetchSettings returns the settings of the group, or nil if they are not known. It asks the server again after a
+// second, and after a rejoin. If that fails, the earlier settings hold until the next rejoin, because an Update drops
+// all workers. The caller must not hold mu.
+func (s *Subscription) fetchSettings(ctx context.Context) *groupconfig.Group {
 	ctx, release := s.untilClosed(ctx)
 	defer release()
 	lookup, cancel := lookupContext(ctx)
@@ -92,25 +92,24 @@ func (s *Subscription) groupSettings(ctx context.Context) *groupconfig.Group {
 	return settings
 }
 
-// currentSettings returns the settings that were read since the last rejoin, or nil. The caller holds mu.
-func (s *Subscription) currentSettings() *groupconfig.Group {
+// cachedSettings returns the settings that were read since the last rejoin, or nil. The caller holds mu.
+func (s *Subscription) cachedSettings() *groupconfig.Group {
 	return s.settings.readAt(s.stats.Rejoins)
 }
 
-// needSettings reads the settings unless they were read since the last rejoin. The caller must not hold mu.
-func (s *Subscription) needSettings(ctx context.Context) {
+// fetchSettingsIfUnknown reads the settings unless they were read since the last rejoin. The caller must not hold mu.
+func (s *Subscription) fetchSettingsIfUnknown(ctx context.Context) {
 	s.mu.Lock()
-	isKnown := s.currentSettings() != nil
+	isKnown := s.cachedSettings() != nil
 	s.mu.Unlock()
 
 	if !isKnown {
-		s.groupSettings(ctx)
+		s.fetchSettings(ctx)
 	}
 }
 
-// askForSettings tells Run to read the settings, if enough messages have arrived for the size of the window to matter.
-// The caller holds mu.
-func (s *Subscription) askForSettings() {
+// signalSettingsWanted tells Run to read the settings, if they matter for the size of the window. The caller holds mu.
+func (s *Subscription) signalSettingsWanted() {
 	if s.sizing.arrived < defaultWindow {
 		return
 	}

@@ -24,7 +24,7 @@ type joiner struct {
 	retries pause.Retries      // the backoff between attempts
 	policy  resubscribe.Policy // which server errors are temporary
 
-	// Since the last membership was lost:
+	// Since the last membership ended:
 	joiningFor        time.Duration // the total time of all attempts, over all calls of Recv
 	reportedNotJoined bool
 
@@ -68,9 +68,9 @@ func (j *joiner) recordConfirmation(now time.Time, lastEvent int64) {
 	j.policy.Reset()
 }
 
-// recordStream records whether a confirmation says that the stream has never had an event. It reports whether the
-// stream is missing and the confirmation before did not say so.
-func (j *joiner) recordStream(lastEvent int64) (isNewlyMissing bool) {
+// checkForMissingStream reports whether a confirmation says that the stream has never had an event, and the
+// confirmation before did not say so. It remembers the answer, so call it once for each confirmation.
+func (j *joiner) checkForMissingStream(lastEvent int64) (isNewlyMissing bool) {
 	wasMissing := j.streamMissing
 	j.streamMissing = lastEvent < 0
 	return j.streamMissing && !wasMissing
@@ -82,16 +82,16 @@ func (j *joiner) recordMessage() {
 	j.retries.Reset()
 }
 
-// recordLoss restarts the time toward NoticeNotJoined, because the membership was lost.
-func (j *joiner) recordLoss() { j.joiningFor = 0 }
+// restartTimeout restarts the time toward NoticeNotJoined, because a membership has ended.
+func (j *joiner) restartTimeout() { j.joiningFor = 0 }
 
-// recordDrop records that the server has dropped the subscription without a reason, and reports whether the group will
-// never deliver a message again.
+// checkForDeadGroup counts a drop for which the server gave no reason, and reports whether the group will never deliver
+// a message again.
 //
 // Servers from 21.6 on stop a group when they cannot read its stream because it is hard-deleted. They still confirm
 // each attempt to join, and drop the client right afterwards. Other drops look the same, such as after an update of the
 // group, so a single drop proves nothing.
-func (j *joiner) recordDrop(now time.Time) (isGroupDead bool) {
+func (j *joiner) checkForDeadGroup(now time.Time) (isGroupDead bool) {
 	if !j.streamDeleted || now.Sub(j.joinedAt) > deadJoinTime {
 		j.deadJoins = 0
 		return false

@@ -36,7 +36,7 @@ func TestJoinerFindsADeadGroup(t *testing.T) {
 					j.recordMessage()
 				}
 				now = now.Add(after)
-				isDead = j.recordDrop(now)
+				isDead = j.checkForDeadGroup(now)
 			}
 			require.Equal(t, test.want, isDead)
 		})
@@ -54,7 +54,7 @@ func TestJoinerLimitsARejoinUntilItIsReported(t *testing.T) {
 	}{
 		{"first join", func() { j.recordAttempt(time.Second) }, 0},
 		{"confirmed", confirm, 59 * time.Second},
-		{"lost", j.recordLoss, time.Minute},
+		{"lost", j.restartTimeout, time.Minute},
 		{"failed attempt", func() { j.recordAttempt(20 * time.Second) }, 40 * time.Second},
 		{"reported", func() { require.True(t, j.recordNotJoined()) }, 0},
 		{"not reported twice", func() { require.False(t, j.recordNotJoined()) }, 0},
@@ -73,6 +73,6 @@ func TestJoinerReportsAMissingStreamOnce(t *testing.T) {
 		lastEvent int64
 		want      bool
 	}{{-1, true}, {-1, false}, {0, false}, {-1, true}} {
-		require.Equal(t, step.want, j.recordStream(step.lastEvent), "confirmation %d", i)
+		require.Equal(t, step.want, j.checkForMissingStream(step.lastEvent), "confirmation %d", i)
 	}
 }

@@ -30,9 +30,9 @@ type membership struct {
 	hasSentAnswers bool
 }
 
-// tryJoin makes one attempt to join the group. If it returns nil and the state is still joining, the caller tries
+// stepJoin makes one attempt to join the group. If it returns nil and the state is still joining, the caller tries
 // again.
-func (s *Subscription) tryJoin(ctx context.Context) error {
+func (s *Subscription) stepJoin(ctx context.Context) error {
 	ctx, cancel := s.untilClosed(ctx)
 	defer cancel()
 
@@ -52,13 +52,13 @@ func (s *Subscription) tryJoin(ctx context.Context) error {
 
 	exchange, err := s.sendJoin(attempt)
 	if err != nil {
-		return s.handleJoinError(ctx, attempt, joinFailure{err: err})
+		return s.prepareRetry(ctx, attempt, joinFailure{err: err})
 	}
 
 	confirmation, err := receiveConfirmation(attempt, exchange)
 	if err != nil {
 		_ = exchange.Close()
-		return s.handleJoinError(ctx, attempt, joinFailure{err: err, wasSent: true})
+		return s.prepareRetry(ctx, attempt, joinFailure{err: err, wasSent: true})
 	}
 
 	s.startMembership(exchange, confirmation, time.Since(start))
@@ -112,9 +112,9 @@ type joinFailure struct {
 	wasSent bool // the exchange was opened, and the error came in place of the confirmation
 }
 
-// handleJoinError returns nil if the caller should try again, after any backoff, and otherwise the error that stops it.
+// prepareRetry returns nil if the caller should try again, after any backoff, and otherwise the error that stops it.
 // attempt is the context of the failed attempt, which may have expired before ctx.
-func (s *Subscription) handleJoinError(ctx, attempt context.Context, failure joinFailure) error {
+func (s *Subscription) prepareRetry(ctx, attempt context.Context, failure joinFailure) error {
 	err := failure.err
 	isRejoin := s.joiner.wasJoined
 	isInterrupted := errors.Is(err, eventstore.ErrConnectionLost) || errors.Is(err, errDropped)
@@ -183,7 +183,7 @@ func (s *Subscription) startMembership(
 		s.notify(Notice{Kind: NoticeRejoined})
 	}
 
-	isNewlyMissing := s.joiner.recordStream(lastEvent)
+	isNewlyMissing := s.joiner.checkForMissingStream(lastEvent)
 	if isNewlyMissing {
 		s.reportNoStream()
 	}

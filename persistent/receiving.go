@@ -14,7 +14,7 @@ import (
 )
 
 // This file has the state joined. receive moves messages from the exchange to Subscription.ready, with recvLock.
-// nextReady moves them from there into the window, and needs no recvLock.
+// deliverNext moves them from there into the window, and needs no recvLock.
 
 // receive takes one step in the state joined: it handles the frames that have arrived, or waits for some. After a nil
 // result, Recv looks again for a ready message and at the state.
@@ -45,7 +45,7 @@ func (s *Subscription) receive(ctx context.Context, exchange *transport.Exchange
 // Recv must look at the ready messages again.
 func (s *Subscription) startWaiting() (timeout time.Duration, ok bool) {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceUnlockFlush()
 
 	if s.exchange == nil {
 		return 0, false
@@ -143,7 +143,7 @@ func (s *Subscription) handleMessages(ctx context.Context, exchange *transport.E
 	s.warnOfExtraRetries(ctx, slab)
 
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceUnlockFlush()
 
 	if len(s.ready) > 0 { // from returnToRecv, or held back by a resize
 		slab = slices.Concat(s.ready, slab)
@@ -161,7 +161,7 @@ func (s *Subscription) handleDrop(ctx context.Context, reason error) error {
 		return reason
 	}
 
-	isGroupDead := s.joiner.recordDrop(time.Now())
+	isGroupDead := s.joiner.checkForDeadGroup(time.Now())
 	if isGroupDead {
 		return eventstore.ErrStreamDeleted
 	}
@@ -193,13 +193,13 @@ func (s *Subscription) handleLoss(cause error) error {
 	notice := Notice{
 		Kind:     NoticeLost,
 		Err:      cause,
-		InFlight: s.window.count,
+		InFlight: s.taken.count,
 		Unsent:   len(s.acks.ids),
 	}
-	s.joiner.recordLoss()
+	s.joiner.restartTimeout()
 	s.leave()
 	s.prepareNextWindow()
-	s.unlock()
+	s.advanceUnlockFlush()
 
 	if !isResize {
 		s.notify(notice)
@@ -215,7 +215,7 @@ func (s *Subscription) leave() {
 	}
 
 	s.ready = nil
-	s.window.clear()
+	s.taken.clear()
 
 	s.stats.Stale += int64(len(s.acks.ids))
 	s.acks.ids = s.acks.ids[:0]
@@ -225,11 +225,11 @@ func (s *Subscription) leave() {
 	}
 }
 
-// nextReady returns the next message for the program, or nil if none can be delivered now. Once the exchange has ended
+// deliverNext returns the next message for the program, or nil if none can be delivered now. Once the exchange has ended
 // it delivers nothing, because the server has taken back the ready messages.
-func (s *Subscription) nextReady() *Message {
+func (s *Subscription) deliverNext() *Message {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceUnlockFlush()
 
 	for s.exchange != nil && s.exchange.Err() == nil {
 		now := s.now()
@@ -246,7 +246,7 @@ func (s *Subscription) nextReady() *Message {
 		if shrink := s.sizing.resizeForWait(waited, s.messageTimeout()); shrink != nil {
 			s.sizing.resize = shrink
 		}
-		s.continueResize()
+		s.advanceResize()
 		if s.sizing.resize != nil {
 			return nil
 		}
@@ -259,7 +259,7 @@ func (s *Subscription) nextReady() *Message {
 
 		shouldDeliver := s.admit(m, failed)
 		if shouldDeliver {
-			s.sizing.mostTaken = max(s.sizing.mostTaken, s.window.count-len(s.delayed))
+			s.sizing.mostTaken = max(s.sizing.mostTaken, s.taken.count-len(s.delayed))
 			s.stats.Delivered++
 			s.recordProgress()
 			return m
@@ -277,7 +277,7 @@ func (s *Subscription) returnToRecv(m *Message) {
 		return // the server delivers it again
 	}
 
-	s.window.remove(m)
+	s.taken.remove(m)
 	again := *m
 	m.answered = true
 	s.ready = slices.Insert(slices.Clip(s.ready), 0, again)
@@ -289,5 +289,5 @@ func (s *Subscription) buffered() int { return len(s.ready) + s.exchange.Held() 
 
 // isWindowFull reports whether the server can send nothing, as far as the client knows. The caller holds mu.
 func (s *Subscription) isWindowFull() bool {
-	return s.exchange != nil && s.window.count+len(s.acks.ids)+s.buffered() >= s.sizing.size
+	return s.exchange != nil && s.taken.count+len(s.acks.ids)+s.buffered() >= s.sizing.size
 }

@@ -121,7 +121,7 @@ func (s *Subscription) admit(m *Message, failed failure) (shouldDeliver bool) {
 		m.Retries = max(m.Retries, s.redeliveries.failed[m.id].retries)
 	}
 
-	s.window.add(m, s.sizing.size)
+	s.taken.add(m, s.sizing.size)
 
 	isEarly := m.takenAt < failed.due
 	m.answered = isEarly

@@ -62,7 +62,7 @@ func (b *ackBuffer) nackRequest(
 	return &b.nack
 }
 
-// send queues a request, which unlock flushes. It has no context, because it does not wait, and because the request
+// send queues a request, which advanceUnlockFlush flushes. It has no context, because it does not wait, and because the request
 // must be sent even when the context of the caller has ended.
 func (s *Subscription) send(request messages.Request) error {
 	if err := s.exchange.Queue(context.Background(), request); err != nil {
@@ -79,7 +79,7 @@ func (s *Subscription) isAckBatchFull() bool { return len(s.acks.ids) >= s.sizin
 // acksBlockRecv reports whether Recv waits for messages that the server will not send before it has the buffered acks.
 func (s *Subscription) acksBlockRecv() bool {
 	unsent := len(s.acks.ids)
-	return s.waiting && unsent > 0 && s.window.count+unsent >= s.sizing.size
+	return s.waiting && unsent > 0 && s.taken.count+unsent >= s.sizing.size
 }
 
 // sendAcks sends all buffered acks.
@@ -114,7 +114,7 @@ func (s *Subscription) ackTimerFired() {
 	defer s.timers.Done()
 
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceUnlockFlush()
 
 	s.acks.isTimerSet = false
 	_ = s.sendAcks() // Recv returns an error of the connection, too
@@ -132,11 +132,11 @@ func (s *Subscription) stopAckTimer() {
 	}
 }
 
-// sendNack nacks messages that are marked as answered, and removes them from the window.
+// sendNack nacks messages that are marked as answered, and removes them from the taken messages.
 func (s *Subscription) sendNack(a Action, reason string, all []*Message) error {
 	for part := range slices.Chunk(all, maxIDs) {
 		for _, m := range part {
-			s.window.remove(m)
+			s.taken.remove(m)
 		}
 
 		if err := s.send(s.acks.nackRequest(s.membership.id, a, reason, part)); err != nil {
@@ -175,7 +175,7 @@ func (s *Subscription) nackTimerFired(nack *delayedNack) {
 	defer s.timers.Done()
 
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.advanceUnlockFlush()
 
 	if _, isPending := s.delayed[nack]; !isPending {
 		return

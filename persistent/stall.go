@@ -81,7 +81,7 @@ func (s *Subscription) reportStall() {
 	s.mu.Lock()
 	hasOverflowed := s.exchange != nil && errors.Is(s.exchange.Err(), eventstore.ErrOverflow)
 	status := s.stall.check(time.Now(), s.cfg.StallAfter, hasOverflowed || s.isWindowFull())
-	inFlight := s.window.count
+	inFlight := s.taken.count
 	usesRun := s.sizing.usesRun()
 	size := s.sizing.size
 	s.mu.Unlock()
