@@ -37,10 +37,10 @@ func (s *Subscription) Close() error {
 
 	exchange := s.exchange
 	hasSentAnswers := exchange != nil && s.membership.hasSentAnswers
-	hasLeftToResize := s.sizing.hasLeftToResize()
+	hasLeftToResize := s.sizing.phase() == resizeLeft
 
 	s.exchange = nil
-	s.sizing.resize = nil
+	s.sizing.enterPhase(resizeNone)
 	s.taken.clear()
 	s.stats.Stale += int64(len(s.acks.ids))
 	s.acks.ids = nil

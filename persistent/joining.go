@@ -157,7 +157,7 @@ func (s *Subscription) startMembership(
 	}
 
 	isFirst := !s.joiner.wasJoined
-	isResize := s.sizing.hasLeftToResize()
+	isResize := s.sizing.phase() == resizeLeft
 	if isResize {
 		s.stats.Resizes++
 	} else if !isFirst {

@@ -20,7 +20,11 @@ import (
 // result, Recv looks again for a ready message and at the state.
 func (s *Subscription) receive(ctx context.Context, exchange *transport.Exchange) error {
 	if err := exchange.Err(); err != nil {
-		return s.handleLoss(err) // the server has taken back what the exchange still holds
+		// The server has taken back what the exchange still holds.
+		if willRejoin := s.recoverFrom(err); !willRejoin {
+			return err
+		}
+		return nil
 	}
 	if len(s.decoder.pending) > 0 {
 		return s.handlePending(ctx, exchange)
@@ -166,8 +170,8 @@ func (s *Subscription) handleDrop(ctx context.Context, reason error) error {
 		return eventstore.ErrStreamDeleted
 	}
 
-	if err := s.handleLoss(reason); err != nil {
-		return err
+	if willRejoin := s.recoverFrom(reason); !willRejoin {
+		return reason
 	}
 
 	ctx, cancel := s.untilClosed(ctx)
@@ -175,19 +179,19 @@ func (s *Subscription) handleDrop(ctx context.Context, reason error) error {
 	return s.joiner.retries.WaitAfterDrop(ctx)
 }
 
-// handleLoss changes the state from joined to joining. If cause is permanent or the subscription has ended, it changes
-// nothing and returns cause.
-func (s *Subscription) handleLoss(cause error) error {
+// recoverFrom changes the state to joining after the membership was lost, and reports whether it did. It changes
+// nothing if cause is permanent or the subscription has ended.
+func (s *Subscription) recoverFrom(cause error) (willRejoin bool) {
 	isTemporary := errors.Is(cause, eventstore.ErrOverflow) ||
 		errors.Is(cause, eventstore.ErrConnectionLost) ||
 		errors.Is(cause, errDropped)
 
 	s.mu.Lock()
-	isResize := s.sizing.hasLeftToResize()
-	canRejoin := isResize || isTemporary
+	hasLeft := s.sizing.phase() == resizeLeft // a resize has closed the exchange since Recv looked at the state
+	canRejoin := hasLeft || isTemporary
 	if s.err != nil || !canRejoin {
 		s.mu.Unlock()
-		return cause // fail ends the subscription
+		return false
 	}
 
 	notice := Notice{
@@ -196,15 +200,28 @@ func (s *Subscription) handleLoss(cause error) error {
 		InFlight: s.taken.count,
 		Unsent:   len(s.acks.ids),
 	}
-	s.joiner.restartTimeout()
-	s.leave()
-	s.prepareNextWindow()
+	s.returnToJoining()
 	s.advanceUnlockFlush()
 
-	if !isResize {
+	if !hasLeft {
 		s.notify(notice)
 	}
-	return nil
+	return true
+}
+
+// returnToJoining leaves the group, and sets the size for the next join. What is known about answered messages survives
+// only a resize. The caller holds recvLock and mu.
+func (s *Subscription) returnToJoining() {
+	s.joiner.restartTimeout()
+	s.leave()
+
+	if s.sizing.phase() == resizeLeft {
+		s.redeliveries.recordResize()
+		s.sizing.applyResize(s.sizingInput(s.now()))
+		return
+	}
+	s.redeliveries = newRedeliveries()
+	s.sizing.resetAfterLoss(&s.cfg)
 }
 
 // leave closes the exchange, and drops its messages and its unsent acks and nacks. The caller holds mu.
@@ -247,7 +264,7 @@ func (s *Subscription) deliverNext() *Message {
 			s.sizing.resize = shrink
 		}
 		s.advanceResize()
-		if s.sizing.resize != nil {
+		if s.sizing.phase() != resizeNone {
 			return nil
 		}
 
@@ -284,7 +301,7 @@ func (s *Subscription) returnToRecv(m *Message) {
 	s.stats.Delivered--
 }
 
-// buffered returns how many messages wait for Recv. The caller holds mu, and the state is joined.
+// buffered returns how many messages wait for Recv. The caller holds mu, and there is an exchange.
 func (s *Subscription) buffered() int { return len(s.ready) + s.exchange.Held() }
 
 // isWindowFull reports whether the server can send nothing, as far as the client knows. The caller holds mu.

@@ -135,9 +135,9 @@ func TestSizingSetsTheNextSize(t *testing.T) {
 	}{
 		{"lost", 0, resize{size: 200}, defaultWindow, 10 * time.Millisecond, false},
 		{"lost with a fixed window", 100, resize{size: 4}, 100, 10 * time.Millisecond, false},
-		{"grown", 0, resize{size: 200, hasLeft: true}, 200, 10 * time.Millisecond, false},
-		{"late", 0, resize{size: 4, hasLeft: true, isLate: true}, 4, time.Second, false},
-		{"late with a fixed window", 100, resize{size: 4, hasLeft: true, isLate: true}, 4, time.Second, true},
+		{"grown", 0, resize{size: 200, phase: resizeLeft}, 200, 10 * time.Millisecond, false},
+		{"late", 0, resize{size: 4, phase: resizeLeft, isLate: true}, 4, time.Second, false},
+		{"late with a fixed window", 100, resize{size: 4, phase: resizeLeft, isLate: true}, 4, time.Second, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s, in := starvedSizing()
@@ -145,7 +145,7 @@ func TestSizingSetsTheNextSize(t *testing.T) {
 			s.resize = &test.resize
 			in.cfg.Window = test.window
 
-			if s.hasLeftToResize() {
+			if s.phase() == resizeLeft {
 				s.applyResize(in)
 			} else {
 				s.resetAfterLoss(in.cfg)
