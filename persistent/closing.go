@@ -42,8 +42,7 @@ func (s *Subscription) Close() error {
 	s.exchange = nil
 	s.sizing.enterPhase(resizeNone)
 	s.taken.clear()
-	s.stats.Stale += int64(len(s.acks.ids))
-	s.acks.ids = nil
+	s.stats.Stale += int64(s.acks.discard())
 	s.endLifetime()
 	s.advanceUnlockFlush()
 	s.timers.Wait()
@@ -90,12 +89,11 @@ func (s *Subscription) waitForServer() error {
 	return err
 }
 
-// fail ends the subscription with err, unless err only says that ctx is done, and returns the error for the caller of
-// Recv. It logs the end, because programs often call Run in a goroutine and drop its result.
-func (s *Subscription) fail(ctx context.Context, err error) error {
+// end ends the subscription with err, unless it has ended already, and returns why it has ended. It logs the end,
+// because programs often call Run in a goroutine and drop its result.
+func (s *Subscription) end(ctx context.Context, err error) error {
 	s.mu.Lock()
-	isContextError := ctx.Err() != nil && errors.Is(err, ctx.Err())
-	endsNow := s.err == nil && !isContextError
+	endsNow := s.err == nil
 	if endsNow {
 		s.err = s.wrap("receive", err)
 		s.leave()
@@ -103,13 +101,15 @@ func (s *Subscription) fail(ctx context.Context, err error) error {
 	endErr := s.err
 	s.mu.Unlock()
 
-	if endErr == nil {
-		return s.wrap("receive", err)
-	}
 	if endsNow && !errors.Is(err, eventstore.ErrClosed) {
 		s.logger().ErrorContext(ctx, "a persistent subscription has ended", slog.Any("err", err))
 	}
 	return endErr
+}
+
+// isContextError reports whether err only says that ctx is done, which does not end a subscription.
+func isContextError(ctx context.Context, err error) bool {
+	return ctx.Err() != nil && errors.Is(err, ctx.Err())
 }
 
 // endError returns why the subscription has ended, or nil if it has not.

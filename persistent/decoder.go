@@ -43,9 +43,6 @@ func (d *frameDecoder) buffer(limit int) []messages.Reply { return d.frames[:min
 // setPending makes the first count frames of the buffer the pending frames.
 func (d *frameDecoder) setPending(count int) { d.pending = d.frames[:count] }
 
-// discardPending drops the frames that are left from an earlier membership.
-func (d *frameDecoder) discardPending() { d.pending = nil }
-
 // skip drops the next pending frame.
 func (d *frameDecoder) skip() { d.pending = d.pending[1:] }
 

@@ -110,7 +110,7 @@ func (s *Subscription) fetchSettingsIfUnknown(ctx context.Context) {
 
 // signalSettingsWanted tells Run to read the settings, if they matter for the size of the window. The caller holds mu.
 func (s *Subscription) signalSettingsWanted() {
-	if s.sizing.arrived < defaultWindow {
+	if !s.sizing.needsSettings() {
 		return
 	}
 

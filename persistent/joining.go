@@ -30,8 +30,8 @@ type membership struct {
 	hasSentAnswers bool
 }
 
-// stepJoin makes one attempt to join the group. If it returns nil and the state is still joining, the caller tries
-// again.
+// stepJoin takes one step in the state joining: it finishes an interrupted backoff, or makes an attempt and waits for
+// any backoff after it. An error stops the caller. Whether the step has joined the group shows only in the state.
 func (s *Subscription) stepJoin(ctx context.Context) error {
 	ctx, cancel := s.untilClosed(ctx)
 	defer cancel()
@@ -52,13 +52,13 @@ func (s *Subscription) stepJoin(ctx context.Context) error {
 
 	exchange, err := s.sendJoin(attempt)
 	if err != nil {
-		return s.prepareRetry(ctx, attempt, joinFailure{err: err})
+		return s.prepareRetry(ctx, attempt, err, requestNotSent)
 	}
 
 	confirmation, err := receiveConfirmation(attempt, exchange)
 	if err != nil {
 		_ = exchange.Close()
-		return s.prepareRetry(ctx, attempt, joinFailure{err: err, wasSent: true})
+		return s.prepareRetry(ctx, attempt, err, requestSent)
 	}
 
 	s.startMembership(exchange, confirmation, time.Since(start))
@@ -106,16 +106,12 @@ func receiveConfirmation(
 		eventstore.ErrProtocol, reply.Command)
 }
 
-// joinFailure describes a failed attempt to join.
-type joinFailure struct {
-	err     error
-	wasSent bool // the exchange was opened, and the error came in place of the confirmation
-}
+// Whether a failed attempt has opened its exchange, so that the error came in place of the confirmation.
+const requestSent, requestNotSent = true, false
 
-// prepareRetry returns nil if the caller should try again, after any backoff, and otherwise the error that stops it.
-// attempt is the context of the failed attempt, which may have expired before ctx.
-func (s *Subscription) prepareRetry(ctx, attempt context.Context, failure joinFailure) error {
-	err := failure.err
+// prepareRetry waits until the next attempt may start, or returns the error that forbids one. attempt is the context of
+// the failed attempt, which may have expired before ctx.
+func (s *Subscription) prepareRetry(ctx, attempt context.Context, err error, wasSent bool) error {
 	isRejoin := s.joiner.wasJoined
 	isInterrupted := errors.Is(err, eventstore.ErrConnectionLost) || errors.Is(err, errDropped)
 
@@ -130,7 +126,7 @@ func (s *Subscription) prepareRetry(ctx, attempt context.Context, failure joinFa
 	case isRejoin && errors.Is(err, ErrTooManySubscribers): // the server may still count the old connection
 		s.reportNotJoined(err)
 		return s.joiner.retries.Wait(ctx)
-	case failure.wasSent && isInterrupted:
+	case wasSent && isInterrupted:
 		return s.joiner.retries.Wait(ctx)
 	case isRejoin && s.joiner.policy.ShouldRetry(err):
 		s.reportNotJoined(err)
@@ -167,14 +163,11 @@ func (s *Subscription) startMembership(
 	s.exchange = exchange
 	s.membership = &membership{sub: s, id: id}
 	s.stall.restart(time.Now())
-	s.sizing.recordJoin(s.now())
-	if isFirst || took < s.sizing.roundTrip {
-		s.sizing.roundTrip = took
-	}
+	s.sizing.recordJoin(s.now(), took, isFirst)
 	s.mu.Unlock()
 
 	lastEvent := confirmation.GetLastEventNumber()
-	s.decoder.discardPending()
+	s.decoder.setPending(0) // drop the frames of an earlier membership
 	s.joiner.recordConfirmation(time.Now(), lastEvent)
 
 	if isFirst {

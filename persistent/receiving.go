@@ -14,7 +14,7 @@ import (
 )
 
 // This file has the state joined. receive moves messages from the exchange to Subscription.ready, with recvLock.
-// deliverNext moves them from there into the window, and needs no recvLock.
+// deliverNext moves them from there to the program, and needs no recvLock.
 
 // receive takes one step in the state joined: it handles the frames that have arrived, or waits for some. After a nil
 // result, Recv looks again for a ready message and at the state.
@@ -29,20 +29,22 @@ func (s *Subscription) receive(ctx context.Context, exchange *transport.Exchange
 	if len(s.decoder.pending) > 0 {
 		return s.handlePending(ctx, exchange)
 	}
-	if exchange.Held() > 0 {
-		return s.receiveFrames(ctx, ctx, exchange)
+
+	wait := ctx
+	if exchange.Held() == 0 {
+		s.decoder.release()
+		if timeout, ok := s.startWaiting(); ok { //nolint:contextcheck // see send
+			var cancel context.CancelFunc
+			wait, cancel = context.WithTimeout(ctx, timeout)
+			defer cancel()
+			defer s.reportStall()
+		}
 	}
 
-	s.decoder.release()
-	timeout, hasTimeout := s.startWaiting() //nolint:contextcheck // see send
-	if !hasTimeout {
-		return s.receiveFrames(ctx, ctx, exchange)
+	if hasFrames := s.waitForFrames(wait, exchange); !hasFrames {
+		return nil // Recv checks ctx, and the next step checks the exchange
 	}
-
-	wait, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	defer s.reportStall()
-	return s.receiveFrames(ctx, wait, exchange)
+	return s.handlePending(ctx, exchange)
 }
 
 // startWaiting prepares for Recv to wait for the server. It returns a timeout if NoticeWindowFull may become due, or if
@@ -70,22 +72,19 @@ func (s *Subscription) startWaiting() (timeout time.Duration, ok bool) {
 	}
 }
 
-// receiveFrames waits for a batch of frames and starts to handle it. wait limits the waiting, and is ctx or a context
-// that ends earlier.
-func (s *Subscription) receiveFrames(ctx, wait context.Context, exchange *transport.Exchange) error {
-	count, err := exchange.RecvMany(wait, s.decoder.buffer(s.sizing.size))
+// waitForFrames makes the next batch of frames pending. It returns false if ctx or the exchange ends first.
+func (s *Subscription) waitForFrames(ctx context.Context, exchange *transport.Exchange) bool {
+	count, err := exchange.RecvMany(ctx, s.decoder.buffer(s.sizing.size))
 
 	s.mu.Lock()
 	s.waiting = false
 	s.mu.Unlock()
 
 	if err != nil {
-		// wait or the exchange has ended, maybe both.
-		return nil //nolint:nilerr // Recv checks ctx, and receive checks the exchange
+		return false
 	}
-
 	s.decoder.setPending(count)
-	return s.handlePending(ctx, exchange)
+	return true
 }
 
 // handlePending handles the next pending frame. If that is a message, it also handles the messages directly after it.
@@ -153,7 +152,13 @@ func (s *Subscription) handleMessages(ctx context.Context, exchange *transport.E
 		slab = slices.Concat(s.ready, slab)
 	}
 	s.ready = slab
-	s.recordArrivals(count, bytes)
+
+	wasSignaled := s.sizing.needsSettings()
+	s.sizing.recordArrivals(count, bytes)
+	if !wasSignaled {
+		s.signalSettingsWanted()
+	}
+
 	s.ackFiltered(filtered) //nolint:contextcheck // see send
 	return nil
 }
@@ -234,55 +239,72 @@ func (s *Subscription) leave() {
 	s.ready = nil
 	s.taken.clear()
 
-	s.stats.Stale += int64(len(s.acks.ids))
-	s.acks.ids = s.acks.ids[:0]
+	s.stats.Stale += int64(s.acks.discard())
 	s.stopAckTimer()
 	for nack := range s.delayed {
 		s.cancelDelayed(nack)
 	}
 }
 
-// deliverNext returns the next message for the program, or nil if none can be delivered now. Once the exchange has ended
-// it delivers nothing, because the server has taken back the ready messages.
+// deliverNext takes ready messages until one is for the program, and returns it, or nil if none can be delivered now.
+// Once the exchange has ended it delivers nothing, because the server has taken back the ready messages.
 func (s *Subscription) deliverNext() *Message {
 	s.mu.Lock()
 	defer s.advanceUnlockFlush()
 
 	for s.exchange != nil && s.exchange.Err() == nil {
-		now := s.now()
-		next := slices.IndexFunc(s.ready, func(m Message) bool { return !s.isHeldBack(&m, now) })
-		if next < 0 {
-			return nil
-		}
-		s.ready[0], s.ready[next] = s.ready[next], s.ready[0]
-		m := &s.ready[0]
-
-		// If the message has waited too long, the window shrinks instead. Nothing is delivered during a resize.
-		failed := s.redeliveries.failedBeforeResize[m.id]
-		waited := now - max(m.receivedAt, failed.due)
-		if shrink := s.sizing.resizeForWait(waited, s.messageTimeout()); shrink != nil {
-			s.sizing.resize = shrink
-		}
-		s.advanceResize()
-		if s.sizing.phase() != resizeNone {
+		m, due := s.takeReady()
+		if m == nil {
 			return nil
 		}
 
-		m.takenAt = now
-		s.ready = s.ready[1:]
-		if len(s.ready) == 0 {
-			s.ready = nil // an empty slice would keep the messages in memory
+		m.fingerprint = fingerprintOf(m)
+		if s.redeliveries.wasAcked(m) { // ack it again, without handling it twice
+			s.acks.add(m.id)
+			s.startAckTimer()
+			continue
 		}
 
-		shouldDeliver := s.admit(m, failed)
-		if shouldDeliver {
-			s.sizing.mostTaken = max(s.sizing.mostTaken, s.taken.count-len(s.delayed))
-			s.stats.Delivered++
-			s.recordProgress()
-			return m
+		s.redeliveries.restoreRetries(m)
+		s.taken.add(m, s.sizing.size)
+		if m.takenAt < due { // a resize has brought it back before its retry delay has ended
+			m.answered = true
+			s.delayNack(due, "", m)
+			continue
 		}
+
+		s.sizing.recordUnanswered(s.unanswered())
+		s.stats.Delivered++
+		s.recordProgress()
+		return m
 	}
 	return nil
+}
+
+// takeReady removes the first message from ready that is not held back, and returns it with its retryDue. It returns
+// nil if there is none, and during a resize, which it starts if the message has waited too long. The caller holds mu.
+func (s *Subscription) takeReady() (m *Message, due time.Duration) {
+	now := s.now()
+	next := slices.IndexFunc(s.ready, func(m Message) bool { return !s.isHeldBack(&m, now) })
+	if next < 0 {
+		return nil, 0
+	}
+	s.ready[0], s.ready[next] = s.ready[next], s.ready[0]
+	m = &s.ready[0]
+
+	due = s.redeliveries.retryDue(m)
+	s.sizing.shrinkIfLate(now-max(m.receivedAt, due), s.messageTimeout())
+	s.advanceResize()
+	if s.sizing.phase() != resizeNone {
+		return nil, 0
+	}
+
+	m.takenAt = now
+	s.ready = s.ready[1:]
+	if len(s.ready) == 0 {
+		s.ready = nil // an empty slice would keep the messages in memory
+	}
+	return m, due
 }
 
 // returnToRecv puts an unanswered message back, so that the next Recv returns it again.
@@ -300,6 +322,10 @@ func (s *Subscription) returnToRecv(m *Message) {
 	s.ready = slices.Insert(slices.Clip(s.ready), 0, again)
 	s.stats.Delivered--
 }
+
+// unanswered returns how many taken messages the program still has. It counts a delayed nack as one message, however
+// many it has. The caller holds mu.
+func (s *Subscription) unanswered() int { return s.taken.count - len(s.delayed) }
 
 // buffered returns how many messages wait for Recv. The caller holds mu, and there is an exchange.
 func (s *Subscription) buffered() int { return len(s.ready) + s.exchange.Held() }

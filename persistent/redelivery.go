@@ -44,8 +44,20 @@ func fingerprintOf(m *Message) uint32 {
 	return hash<<1 | 1
 }
 
+// wasAcked reports whether m is the redelivery of a message that this worker has acked.
 func (r *redeliveries) wasAcked(m *Message) bool {
-	return r.acked[m.id] == m.fingerprint || r.ackedBefore[m.id] == m.fingerprint
+	return m.Retries > 0 && (r.acked[m.id] == m.fingerprint || r.ackedBefore[m.id] == m.fingerprint)
+}
+
+// retryDue returns when the retry delay ends that m had at the last resize, or 0.
+func (r *redeliveries) retryDue(m *Message) time.Duration { return r.failedBeforeResize[m.id].due }
+
+// restoreRetries raises m.Retries to the worker's own count, if m is a redelivery that failed before the last resize.
+// An old server has counted from 1 again since then, so its count stays too low for all later attempts.
+func (r *redeliveries) restoreRetries(m *Message) {
+	if m.Retries > 0 && r.failedBeforeResize[m.id].retries > 0 {
+		m.Retries = max(m.Retries, r.failed[m.id].retries)
+	}
 }
 
 func (r *redeliveries) hasFailed(m *Message) bool {
@@ -63,6 +75,11 @@ func (r *redeliveries) recordAck(m *Message, windowSize int) {
 
 	r.acked[m.id] = m.fingerprint
 	delete(r.failed, m.id)
+}
+
+// recordFailure remembers a message that is nacked for a retry at the time due.
+func (r *redeliveries) recordFailure(m *Message, due time.Duration) {
+	r.failed[m.id] = failure{retries: m.Retries + 1, due: due}
 }
 
 // recordResize keeps the current failures for the messages that the resize brings back.
@@ -87,46 +104,19 @@ func (s *Subscription) recordFailures(all []*Message, due time.Duration) {
 		if !s.redeliveries.hasFailed(m) {
 			s.sizing.outcomes.addFailure(now)
 		}
-		s.redeliveries.failed[m.id] = failure{retries: m.Retries + 1, due: due}
+		s.redeliveries.recordFailure(m, due)
 	}
 }
 
 // isHeldBack reports whether a message that a resize has brought back must stay in ready until its retry delay ends.
-// After a long wait its handler could miss the timeout. So admit delays such a message with another nack instead,
-// unless that would park it.
+// After a long wait its handler could miss the timeout. So deliverNext delays such a message with another nack
+// instead, unless that would park it.
 func (s *Subscription) isHeldBack(m *Message, now time.Duration) bool {
-	due := s.redeliveries.failedBeforeResize[m.id].due
+	due := s.redeliveries.retryDue(m)
 	if now >= due {
 		return false
 	}
 
 	isShortWait := due-m.receivedAt <= s.messageTimeout()/8
 	return isShortWait || s.cfg.isLastRetry(m.Retries, s.settings.last.Load())
-}
-
-// admit adds a message to the window, and reports whether Recv delivers it. There are two exceptions. A message that
-// was acked before is only acked again, and a message whose retry delay has not ended gets a delayed nack. failed is
-// the message's failure from before the last resize, or zero.
-func (s *Subscription) admit(m *Message, failed failure) (shouldDeliver bool) {
-	m.fingerprint = fingerprintOf(m)
-
-	isRedelivery := m.Retries > 0
-	if isRedelivery && s.redeliveries.wasAcked(m) {
-		s.acks.add(m.id)
-		s.startAckTimer()
-		return false
-	}
-	if isRedelivery && failed.retries > 0 {
-		// An old server has counted from 1 again since the resize, so its count stays too low for all later attempts.
-		m.Retries = max(m.Retries, s.redeliveries.failed[m.id].retries)
-	}
-
-	s.taken.add(m, s.sizing.size)
-
-	isEarly := m.takenAt < failed.due
-	m.answered = isEarly
-	if isEarly {
-		s.delayNack(failed.due, "", m)
-	}
-	return !isEarly
 }

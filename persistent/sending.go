@@ -25,14 +25,33 @@ type ackBuffer struct {
 	ids         []uuid.UUID // the acks that are not sent yet, oldest first
 	restFollows bool        // Ack sent its last batch while the program still had other messages
 
-	timer      *time.Timer // sends an incomplete batch after Config.AckAfter
-	isTimerSet bool
-
 	ack  messages.PersistentAck
 	nack messages.PersistentNak
 }
 
 func (b *ackBuffer) add(ids ...uuid.UUID) { b.ids = append(b.ids, ids...) }
+
+// discard drops the unsent acks, and returns their number.
+func (b *ackBuffer) discard() int {
+	count := len(b.ids)
+	b.ids = b.ids[:0]
+	return count
+}
+
+// closeBatchIfDue reports whether Ack must send the acks now. isUrgent says that the batch is full or blocks Recv, and
+// awaitsMore that the program has other messages.
+//
+// If a batch has left other messages behind, their acks follow as soon as all are there. Otherwise a caller that
+// collects messages before it acks them would need two round trips to get the next ones.
+func (b *ackBuffer) closeBatchIfDue(cfg *Config, isUrgent, awaitsMore bool) (isDue bool) {
+	isRestComplete := b.restFollows && !awaitsMore
+	if !isUrgent && !isRestComplete {
+		return false
+	}
+
+	b.restFollows = awaitsMore && cfg.AckEvery == 0
+	return true
+}
 
 // ackRequest returns a request with the oldest acks. They stay in the buffer until removeSent is called.
 func (b *ackBuffer) ackRequest(subscriptionID string) *messages.PersistentAck {
@@ -96,16 +115,16 @@ func (s *Subscription) sendAcks() error {
 // startAckTimer makes sure that the buffered acks are sent after Config.AckAfter. A timer that is already set is not
 // changed, even if its acks were sent since: it then fires early for the next acks.
 func (s *Subscription) startAckTimer() {
-	if s.acks.isTimerSet {
+	if s.isAckTimerSet {
 		return
 	}
 
-	s.acks.isTimerSet = true
+	s.isAckTimerSet = true
 	s.timers.Add(1)
-	if s.acks.timer == nil {
-		s.acks.timer = time.AfterFunc(s.cfg.AckAfter, s.ackTimerFired)
+	if s.ackTimer == nil {
+		s.ackTimer = time.AfterFunc(s.cfg.AckAfter, s.ackTimerFired)
 	} else {
-		s.acks.timer.Reset(s.cfg.AckAfter)
+		s.ackTimer.Reset(s.cfg.AckAfter)
 	}
 }
 
@@ -116,18 +135,18 @@ func (s *Subscription) ackTimerFired() {
 	s.mu.Lock()
 	defer s.advanceUnlockFlush()
 
-	s.acks.isTimerSet = false
+	s.isAckTimerSet = false
 	_ = s.sendAcks() // Recv returns an error of the connection, too
 }
 
 func (s *Subscription) stopAckTimer() {
-	if !s.acks.isTimerSet {
+	if !s.isAckTimerSet {
 		return
 	}
 
-	stopped := s.acks.timer.Stop()
+	stopped := s.ackTimer.Stop()
 	if stopped { // otherwise ackTimerFired is about to do this
-		s.acks.isTimerSet = false
+		s.isAckTimerSet = false
 		s.timers.Done()
 	}
 }
