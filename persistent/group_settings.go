@@ -35,13 +35,6 @@ type settingsCache struct {
 	expires time.Time
 }
 
-func newSettingsCache() settingsCache {
-	return settingsCache{
-		wanted: make(chan struct{}, 1),
-		lock:   make(chan struct{}, 1),
-	}
-}
-
 // readAt returns the settings if they were read when Stats.Rejoins had this value, and otherwise nil.
 func (c *settingsCache) readAt(rejoins int64) *groupconfig.Group {
 	if c.rejoins.Load() != rejoins {
@@ -92,15 +85,10 @@ func (s *Subscription) fetchSettings(ctx context.Context) *groupconfig.Group {
 	return settings
 }
 
-// cachedSettings returns the settings that were read since the last rejoin, or nil. The caller holds mu.
-func (s *Subscription) cachedSettings() *groupconfig.Group {
-	return s.settings.readAt(s.stats.Rejoins)
-}
-
 // fetchSettingsIfUnknown reads the settings unless they were read since the last rejoin. The caller must not hold mu.
 func (s *Subscription) fetchSettingsIfUnknown(ctx context.Context) {
 	s.mu.Lock()
-	isKnown := s.cachedSettings() != nil
+	isKnown := s.settings.readAt(s.stats.Rejoins) != nil
 	s.mu.Unlock()
 
 	if !isKnown {

@@ -19,8 +19,7 @@ import (
 // receive takes one step in the state joined: it handles the frames that have arrived, or waits for some. After a nil
 // result, Recv looks again for a ready message and at the state.
 func (s *Subscription) receive(ctx context.Context, exchange *transport.Exchange) error {
-	if err := exchange.Err(); err != nil {
-		// The server has taken back what the exchange still holds.
+	if err := exchange.Err(); err != nil { // the server has taken back what the exchange still holds
 		if willRejoin := s.recoverFrom(err); !willRejoin {
 			return err
 		}
@@ -80,11 +79,8 @@ func (s *Subscription) waitForFrames(ctx context.Context, exchange *transport.Ex
 	s.waiting = false
 	s.mu.Unlock()
 
-	if err != nil {
-		return false
-	}
-	s.decoder.setPending(count)
-	return true
+	s.decoder.setPending(count) // 0 after an error
+	return err == nil
 }
 
 // handlePending handles the next pending frame. If that is a message, it also handles the messages directly after it.

@@ -81,8 +81,8 @@ func (b *ackBuffer) nackRequest(
 	return &b.nack
 }
 
-// send queues a request, which advanceUnlockFlush flushes. It has no context, because it does not wait, and because the request
-// must be sent even when the context of the caller has ended.
+// send queues a request, which advanceUnlockFlush flushes. It has no context, because it does not wait, and because the
+// request must be sent even when the context of the caller has ended.
 func (s *Subscription) send(request messages.Request) error {
 	if err := s.exchange.Queue(context.Background(), request); err != nil {
 		return err

@@ -1,8 +1,6 @@
 package persistent
 
-import (
-	"github.com/goeventstore/eventstore/internal/base/linked"
-)
+import "github.com/goeventstore/eventstore/internal/base/linked"
 
 // takenList lists the messages that Recv has taken, oldest first, until their ack is buffered or their nack is sent. So
 // it includes those with a delayed nack. Ready messages and unsent acks also occupy the window, but are not listed.
