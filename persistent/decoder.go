@@ -15,8 +15,8 @@ import (
 // slabSize is the largest number of messages that are allocated and decoded together. They take 4.5 KiB.
 const slabSize = 36
 
-// frameDecoder turns a batch of frames into messages, one at a time and without allocating. Its arrays are inline for
-// that reason.
+// frameDecoder turns a batch of frames into messages, one at a time. It reuses its memory, and its arrays are inline to
+// save allocations.
 type frameDecoder struct {
 	frames  [slabSize]messages.Reply // the last batch that the exchange has returned
 	pending []messages.Reply         // the rest of the batch, which is not handled yet

@@ -85,7 +85,7 @@ func (s *Subscription) fetchSettings(ctx context.Context) *groupconfig.Group {
 	return settings
 }
 
-// fetchSettingsIfUnknown reads the settings unless they were read since the last rejoin. The caller must not hold mu.
+// fetchSettingsIfUnknown reads the settings unless the current ones are known. The caller must not hold mu.
 func (s *Subscription) fetchSettingsIfUnknown(ctx context.Context) {
 	s.mu.Lock()
 	isKnown := s.settings.readAt(s.stats.Rejoins) != nil

@@ -9,8 +9,8 @@ import (
 )
 
 // redeliveries remembers how this worker has answered messages that the server may send again, as it does after a
-// resize. With that, an acked message is not handled twice, and a failed message keeps its delay and its count of
-// retries. All of it is forgotten when the connection is lost.
+// resize. With that, a recently acked message that comes back as a retry is not handled again, and a failed message
+// keeps its delay and its count of retries. All of it is forgotten when the connection is lost.
 type redeliveries struct {
 	// The fingerprints of acked messages, in two generations. A server may drop a window of acks when a worker leaves.
 	acked       map[uuid.UUID]uint32

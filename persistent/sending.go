@@ -20,7 +20,7 @@ const (
 )
 
 // ackBuffer holds the acks that wait for their batch, and builds the requests for acks and nacks. It reuses their
-// memory, so a request is valid only until the next one is built.
+// memory, so a request is valid only until the next call of one of its methods.
 type ackBuffer struct {
 	ids         []uuid.UUID // the acks that are not sent yet, oldest first
 	restFollows bool        // Ack sent its last batch while the program still had other messages
