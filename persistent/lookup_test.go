@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -55,6 +56,7 @@ func TestAFailedLookupDoesNotParkAMessageWithoutItsError(t *testing.T) {
 		require.NoError(t, sub.Close())
 
 		remove()
+		synctest.Wait() // the server parks a message some time after it has received the nack
 		require.Equal(t, []string{parkedByWorker + "broken"}, w.parkedReasons(stream))
 	})
 }
@@ -67,6 +69,7 @@ func TestAStoppedLookupDoesNotParkAMessageWithoutItsError(t *testing.T) {
 		require.NoError(t, sub.Close())
 
 		remove()
+		synctest.Wait() // the server parks a message some time after it has received the nack
 		require.Equal(t, []string{parkedByWorker + "broken"}, w.parkedReasons(stream))
 	})
 }
