@@ -8,11 +8,11 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The functions of this file refuse a write that cannot fit into a frame before anything copies its events, because a process
-// with a memory limit would die of the copy. They never overestimate a size. The few writes that exceed the limit only because of
-// what they leave out, such as the credentials, fail when their frame is encoded.
+// The functions in this file reject a write that cannot fit into a frame before its events are copied, because the copy
+// could kill a process that has a memory limit. They never overestimate a size. A few writes exceed the limit only
+// because of parts that are not counted here, such as the credentials, and fail later, when their frame is encoded.
 
-// checkEvents checks each event, and returns the size of all of them in an append or a transaction.
+// checkEvents validates the events of an append or a transaction and returns their total encoded size.
 func checkEvents(events []EventData) (size int64, err error) {
 	for i := range events {
 		err = events[i].check()
@@ -24,6 +24,7 @@ func checkEvents(events []EventData) (size int64, err error) {
 	return size, nil
 }
 
+// encodedSize returns how many bytes the event takes in the protobuf message of an append.
 func (e *EventData) encodedSize() int64 {
 	const fixed = 22 // the ID and the two content types
 	size := fixed + fieldSize(len(e.Type)) + fieldSize(len(e.Data))
@@ -36,8 +37,8 @@ func (e *EventData) encodedSize() int64 {
 // fieldSize returns the size of a protobuf field with n bytes and a tag of one byte.
 func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 
-// checkStreamsSize checks the size of an AppendStreams. Its request has the metadata in another form, which can be shorter than
-// the JSON.
+// checkStreamsSize returns an error if an AppendStreams request cannot fit into a frame. The request re-encodes event
+// metadata and can make it shorter, so if the first estimate is too large, only the metadata's strings are counted.
 func checkStreamsSize(appends []StreamAppend) error {
 	size := streamsSize(appends, func(metadata []byte) int { return len(metadata) })
 	if size > messages.MaxFrame {
@@ -46,12 +47,13 @@ func checkStreamsSize(appends []StreamAppend) error {
 	return checkRequestSize(size)
 }
 
+// streamsSize estimates the size of an AppendStreams request. metadataSize measures the metadata of one event.
 func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size int64) {
-	const fixed = 48 // the ID as text, the format and the heads of the fields
+	const fixed = 48 // the ID as text, the data format, and the tags and lengths of the fields
 	for _, s := range appends {
 		for i := range s.Events {
 			e := &s.Events[i]
-			// A copy of a stored event has these keys in its metadata, but they are not sent.
+			// An event that was copied from the server has the $schema keys in its metadata, but they are not sent.
 			schemaKeys := len("$schema.name") + len(e.Type) + len("$schema.format") + len("Bytes")
 			size += int64(fixed + len(s.Stream) + len(e.Type) + len(e.Data) + max(0, metadataSize(e.Metadata)-schemaKeys))
 		}
@@ -59,7 +61,7 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	return size
 }
 
-// checkCustomSize checks the size of the metadata of a stream before it is encoded.
+// checkCustomSize returns an error if the custom keys and values alone are too large for a metadata event.
 func (m *StreamMetadata) checkCustomSize() error {
 	var size int64
 	for key, value := range m.Custom {
@@ -71,8 +73,8 @@ func (m *StreamMetadata) checkCustomSize() error {
 	return nil
 }
 
-// jsonTextSize returns the length of all strings in a JSON value, in which an escape counts as one byte. No encoding of the value
-// is shorter.
+// jsonTextSize returns the total length of the strings in a JSON value, counting an escape sequence as one byte. It is
+// a lower bound for the size of the value in any encoding.
 func jsonTextSize(value []byte) (size int) {
 	inString := false
 	for i := 0; i < len(value); i++ {
@@ -83,6 +85,7 @@ func jsonTextSize(value []byte) (size int) {
 		if !inString {
 			continue
 		}
+
 		size++
 		if value[i] == '\\' && i+1 < len(value) {
 			i++

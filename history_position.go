@@ -10,44 +10,49 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Most servers report a position in the middle of a record in the same way as a temporary failure, and with messages that
-// differ between versions. So a position is invalid if it is refused so many times while both ends of the log can be
-// read. The start counts because a server may keep its old records in an archive.
+// These constants decide when a position in $all counts as invalid. Most servers reject a position in the middle of a
+// record in the same way as they report a temporary failure, with messages that differ between versions. So a position
+// is invalid only if it is rejected repeatedly while both ends of the log can be read. The start of the log is tested
+// too, because a server may keep its old records in an archive.
 const (
-	refusals        = 5
-	refusalPause    = 150 * time.Millisecond
-	refusalLifetime = time.Minute // a longer failure of the server can look like an invalid position, so no verdict is final
+	refusals        = 5                      // rejections after which a position is invalid
+	refusalPause    = 150 * time.Millisecond // minimum time between those reads
+	refusalLifetime = time.Minute            // rejections expire: a long failure can look like an invalid position
 )
 
-// positionChecks lets all checks of one position share its refusals. Each read inside a record can make a server before 25.0
-// return a later event with a wrong stream name, to any client. So the checks take turns until one has read the position, or
-// until they have enough refusals together. An entry is removed when a read succeeds, or after refusalLifetime.
+// positionChecks limits how often the client reads at a position in $all that may be invalid, because each read inside
+// a record can make a server before 25.0 return a later event with a wrong stream name, to any client. All checks of
+// the same position share a count of rejections and read one at a time, until a read succeeds or the count reaches its
+// limit. An entry is removed when a read succeeds, or after refusalLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
 	entries map[positionKey]*positionCheck
 }
 
 type positionKey struct {
-	connection int64 // another connection can lead to another log
+	connection int64 // part of the key because another connection can lead to a different log
 	at         Checkpoint
 }
 
-// positionCheck is what the checks of one position have found out.
+// positionCheck records how the server has answered the reads at one position in $all.
 type positionCheck struct {
 	key    positionKey
 	expiry *time.Timer
 
-	turn       chan struct{} // has room for one value, whose sender may read the position and use the fields below
-	isAccepted bool          // a read has succeeded, so the checks that still wait can read at the same time
+	// This channel of capacity 1 is a lock: send to acquire it, receive to release it. Its holder may read at the
+	// position and use the fields below.
+	turn       chan struct{}
+	isAccepted bool // a read has succeeded, so the waiting checks may read concurrently
 	refusals   int
 	refusedAt  time.Time
-	message    string // of the last refusal
+	message    string // the server's message in the last rejection
 }
 
-// entry returns the entry with a key, which it adds if necessary.
+// entry returns the shared state for the checks of a position, creating it if necessary.
 func (s *positionChecks) entry(key positionKey) *positionCheck {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	p := s.entries[key]
 	if p == nil {
 		p = &positionCheck{key: key, turn: make(chan struct{}, 1)}
@@ -60,6 +65,7 @@ func (s *positionChecks) entry(key positionKey) *positionCheck {
 func (s *positionChecks) remove(p *positionCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	p.expiry.Stop()
 	if s.entries[p.key] == p {
 		delete(s.entries, p.key)
@@ -74,18 +80,20 @@ func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOpt
 		if refusal == nil {
 			return page, err
 		}
-		if attempt == refusals { // the shared count begins anew on each connection, and might never get there
+		if attempt == refusals { // each connection restarts the shared count, so it might never get there
 			return page, invalidPositionError(at, refusal.Message)
 		}
 	}
 }
 
-// invalidPositionError does not wrap the refusal, because readers retry a ServerError.
+// invalidPositionError reports that no record starts at a position. It includes only the server's message and does not
+// wrap the ServerError, because readers would retry that.
 func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// takeTurn waits until no other check reads a position. The caller must then receive from the turn of the result.
+// takeTurn waits until no other check is reading at the position, and returns the position's shared state with its lock
+// held. The caller must release the lock by receiving from the channel.
 func (h historyCheck) takeTurn(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {
@@ -95,6 +103,7 @@ func (h historyCheck) takeTurn(ctx context.Context, at Checkpoint) (*positionChe
 		case <-ctx.Done():
 			return nil, &OpError{Op: "read", Stream: AllStreams, Err: pause.ContextError(ctx, h.c.State().Err)}
 		}
+
 		if p.isAccepted || p == current() {
 			return p, nil
 		}
@@ -102,7 +111,8 @@ func (h historyCheck) takeTurn(ctx context.Context, at Checkpoint) (*positionChe
 	}
 }
 
-// readInTurn calls readPosition and shares the outcome, unless the position is known to be invalid.
+// readInTurn reads once at a position and records the outcome for other checks of the same position. Only one check
+// reads at a time until a read has succeeded. If the position is already known to be invalid, it fails without a read.
 func (h historyCheck) readInTurn(ctx context.Context, at Checkpoint, opts []ReadOption) (page Page, refusal *ServerError, err error) {
 	p, err := h.takeTurn(ctx, at)
 	if err != nil {
@@ -113,6 +123,7 @@ func (h historyCheck) readInTurn(ctx context.Context, at Checkpoint, opts []Read
 		return h.readPosition(ctx, at, opts)
 	}
 	defer func() { <-p.turn }()
+
 	if p.refusals == refusals {
 		return page, nil, invalidPositionError(at, p.message)
 	}
@@ -121,6 +132,7 @@ func (h historyCheck) readInTurn(ctx context.Context, at Checkpoint, opts []Read
 			return page, nil, err
 		}
 	}
+
 	page, refusal, err = h.readPosition(ctx, at, opts)
 	switch {
 	case refusal != nil:
@@ -133,13 +145,15 @@ func (h historyCheck) readInTurn(ctx context.Context, at Checkpoint, opts []Read
 	return page, refusal, err
 }
 
-// readPosition reads once at a checkpoint. The page is empty if the log ends before it. refusal is set, instead of err, if
-// the server refuses the position although it can read both ends of its log.
+// readPosition reads one record of $all at a checkpoint. The page is empty if the log ends before the checkpoint. If
+// the server rejects the position although it can read both ends of its log, the ServerError is returned as the second
+// result, and err is nil.
 func (h historyCheck) readPosition(ctx context.Context, at Checkpoint, opts []ReadOption) (page Page, refusal *ServerError, err error) {
 	page, failure := h.c.ReadPage(ctx, AllStreams, at, 1, opts...)
 	if !errors.As(failure, &refusal) {
 		return page, nil, failure
 	}
+
 	last, err := h.c.ReadEvent(ctx, AllStreams, End, opts...)
 	if err != nil {
 		return page, nil, failure
@@ -147,6 +161,7 @@ func (h historyCheck) readPosition(ctx context.Context, at Checkpoint, opts []Re
 	if order, _ := last.Checkpoint().Compare(at); order < 0 {
 		return Page{}, nil, nil
 	}
+
 	if _, err := h.c.ReadPage(ctx, AllStreams, Start, 1, opts...); err != nil {
 		return page, nil, failure
 	}

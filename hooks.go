@@ -51,8 +51,8 @@ type (
 	OnCallEnd interface{ OnCallEnd(info CallEndInfo) }
 	// OnHeartbeat is called when the server has replied to a heartbeat of the client.
 	OnHeartbeat interface{ OnHeartbeat(info HeartbeatInfo) }
-	// OnRetry is called when a call is resent after a timeout, a lost connection or a server's refusal to handle it, but
-	// not when it is resent with new credentials. It runs asynchronously, so the call may have ended by then.
+	// OnRetry is called when a call is resent after a timeout, a lost connection or a server's refusal to handle it,
+	// but not when it is resent with new credentials. It runs asynchronously, so the call may have ended by then.
 	OnRetry interface{ OnRetry(info RetryInfo) }
 	// OnLateFrame is called when a reply arrives after its call has ended.
 	OnLateFrame interface{ OnLateFrame(info LateFrameInfo) }
@@ -114,7 +114,7 @@ type RetryInfo struct {
 	Command messages.Command
 	Attempt int           // how many attempts have failed
 	After   time.Duration // the delay before the next attempt
-	Err     error         // of the last attempt
+	Err     error         // the error of the last attempt
 	_       struct{}
 }
 
@@ -137,7 +137,7 @@ func WithHooks(hooks ...Hook) Option {
 	})
 }
 
-// hooks are the hooks of a client, sorted by the interfaces that they implement.
+// hooks holds the hooks of a client, grouped by the interfaces that they implement.
 type hooks struct {
 	traceCall    []TraceCall
 	onDial       []OnDial
@@ -149,16 +149,16 @@ type hooks struct {
 	onRetry      []OnRetry
 	onLateFrame  []OnLateFrame
 
-	err error // for a value that implements none of them
+	err error // set if WithHooks got a value that implements no hook interface
 
-	// Some events happen on goroutines that must not wait. They go through queued to the goroutine that calls the
-	// hooks.
-	queued chan any // nil if no hook needs it
-	cancel context.CancelFunc
-	ended  workers.Group
+	// Heartbeats, retries and late frames are noticed by goroutines that must not block. They send a notification to
+	// queued, and a separate goroutine calls the hooks.
+	queued chan any
+	cancel context.CancelFunc // stops that goroutine
+	ended  workers.Group      // waits for that goroutine
 }
 
-// maxQueuedInfos is how many entries wait for slow hooks.
+// maxQueuedInfos is how many notifications can wait for slow hooks before further notifications are dropped.
 const maxQueuedInfos = 1024
 
 func (h *hooks) add(hook Hook) {
@@ -177,6 +177,7 @@ func (h *hooks) add(hook Hook) {
 	}
 }
 
+// add appends hook to the list if it implements the interface T, and reports whether it does.
 func add[T any](to *[]T, hook Hook) bool {
 	t, is := hook.(T)
 	if is {
@@ -185,8 +186,8 @@ func add[T any](to *[]T, hook Hook) bool {
 	return is
 }
 
-// observer returns the functions that the transport calls. A function is nil if no hook needs it, so that it costs
-// nothing.
+// observer returns the callbacks through which the transport invokes the hooks. The callbacks for calls, heartbeats,
+// retries and late frames are nil if no hook needs them, so that they cost nothing.
 func (h *hooks) observer(tls bool) transport.Observer {
 	o := transport.Observer{
 		Hooks: node.Hooks{
@@ -207,6 +208,7 @@ func (h *hooks) observer(tls bool) transport.Observer {
 			}
 		},
 	}
+
 	if len(h.traceCall)+len(h.onCallStart)+len(h.onCallEnd) > 0 {
 		o.CallStarted = h.callStarted
 		o.CallEnded = h.callEnded
@@ -224,6 +226,7 @@ func (h *hooks) observer(tls bool) transport.Observer {
 			h.queue(LateFrameInfo{Addr: addr, Command: command, Bytes: size})
 		}
 	}
+
 	if o.Heartbeat != nil || o.Retried != nil || o.Late != nil {
 		h.queued = make(chan any, maxQueuedInfos)
 	}
@@ -237,7 +240,7 @@ func streamOf(r messages.Request) string {
 	return messages.StreamOf(r)
 }
 
-// callStarted returns the context for the rest of the call.
+// callStarted runs the TraceCallStart and OnCallStart hooks, and returns the context for the rest of the call.
 func (h *hooks) callStarted(ctx context.Context, r messages.Request) context.Context {
 	info := CallStartInfo{Command: r.Command(), Stream: streamOf(r)}
 	for _, hook := range h.traceCall {
@@ -251,11 +254,13 @@ func (h *hooks) callStarted(ctx context.Context, r messages.Request) context.Con
 	return ctx
 }
 
+// callEnded runs the OnCallEnd hooks, and then the TraceCallEnd hooks in reverse order.
 func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport.CallEnd) {
 	info := CallEndInfo{
 		Command: r.Command(), Stream: streamOf(r), Addr: end.Addr, Attempts: end.Attempts,
 		Sent: end.Sent, Received: end.Received, Took: end.Took, Err: end.Err,
 	}
+
 	for _, hook := range h.onCallEnd {
 		hook.OnCallEnd(info)
 	}
@@ -264,8 +269,8 @@ func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport
 	}
 }
 
-// queue passes an entry to the goroutine that calls the hooks. It does not wait. When the queue is full, the entry is
-// dropped.
+// queue passes a notification to the goroutine that calls the hooks. It never blocks, and drops the notification if the
+// queue is full.
 func (h *hooks) queue(info any) {
 	select {
 	case h.queued <- info:
@@ -273,12 +278,13 @@ func (h *hooks) queue(info any) {
 	}
 }
 
-// start starts the goroutine that calls the hooks for queued entries, if there are such hooks. It runs until stop is
-// called.
+// start launches the goroutine that delivers queued notifications to the hooks, if any hook needs it. The goroutine
+// runs until stop is called.
 func (h *hooks) start(ctx context.Context) {
 	if h.queued == nil {
 		return
 	}
+
 	ctx, h.cancel = context.WithCancel(context.WithoutCancel(ctx)) // the client outlives the call that made it
 	h.ended.Go(func() {
 		for {

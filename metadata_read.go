@@ -10,10 +10,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Servers read metadata and settings with a lenient parser. The client must agree with them, because an access list that it
-// overlooks is lost with the next change.
+// Servers read metadata and settings with a lenient parser. The client must accept the same input, because an ACL that
+// it fails to parse would be lost the next time it changes the metadata.
 
-// readEvent sets m to what servers obey of a metadata event. The error says why they ignore it.
+// readEvent parses a metadata event into m as leniently as servers do. If servers ignore the event, the error says why.
 func (m *StreamMetadata) readEvent(e *Event) error {
 	if _, obeyed := streammeta.Parse(e.Data); !obeyed {
 		return whyIgnored(e.Data)
@@ -21,9 +21,12 @@ func (m *StreamMetadata) readEvent(e *Event) error {
 	if !e.JSON {
 		return errors.New("its content type is not JSON")
 	}
+
 	if m.UnmarshalJSON(bytes.TrimPrefix(e.Data, []byte("\uFEFF"))) == nil {
 		return nil
 	}
+
+	// Servers accept the data although it is not strict JSON, so rewrite each value as strict JSON.
 	members := streammeta.Members(e.Data)
 	for i := range members {
 		members[i].Text = strictValue(&members[i])
@@ -31,6 +34,7 @@ func (m *StreamMetadata) readEvent(e *Event) error {
 	return m.UnmarshalJSON(streammeta.Join(members))
 }
 
+// whyIgnored returns an error that explains why servers ignore this metadata, naming the invalid key if there is one.
 func whyIgnored(data []byte) error {
 	for _, member := range streammeta.Members(data) {
 		if _, obeyed := streammeta.Parse(streammeta.Join([]streammeta.Member{member})); !obeyed {
@@ -40,18 +44,20 @@ func whyIgnored(data []byte) error {
 	return fmt.Errorf("want a JSON object, got %.100q", data)
 }
 
-// strictValue returns the value of a key as JSON. One that JSON cannot express, such as undefined, becomes a string.
+// strictValue returns the value of a leniently parsed key as strict JSON. A value that JSON cannot express, such as
+// undefined, becomes a string.
 func strictValue(m *streammeta.Member) string {
 	for _, value := range []string{m.Text, m.Value} {
 		if json.Valid([]byte(value)) {
 			return value
 		}
 	}
-	quoted, _ := json.Marshal(m.Text) // a string cannot fail
+	quoted, _ := json.Marshal(m.Text) // marshaling a string cannot fail
 	return string(quoted)
 }
 
-// readEvent sets s to what servers obey of an event of $settings. The error says why they ignore it.
+// readEvent parses an event of $settings into s as leniently as servers do. If servers ignore the event, the error says
+// why.
 func (s *SystemSettings) readEvent(e *Event) error {
 	lists := map[string]**ACL{"$userStreamAcl": &s.UserStreams, "$systemStreamAcl": &s.SystemStreams}
 	for _, member := range streammeta.Members(e.Data) {
@@ -62,6 +68,7 @@ func (s *SystemSettings) readEvent(e *Event) error {
 			}
 		}
 	}
+
 	if access.ParseSettings(e.Data) == access.BuiltInSettings {
 		return fmt.Errorf("want a JSON object with ACLs, got %.100q", e.Data)
 	}

@@ -71,8 +71,8 @@ func (t Target) GoString() string { return fmt.Sprintf("eventstore.Target(%q)", 
 // attribute.
 func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
-// hideUnknownHost returns the error of connecting to the target of a connection string. It removes an address that was not found and
-// that may be a part of a password.
+// hideUnknownHost removes the address from a connect error if the host was not found and may really be part of a
+// password in the connection string. It returns err.
 func hideUnknownHost(text string, err error) error {
 	if failed := (*OpError)(nil); errors.As(err, &failed) {
 		if hidden := target.UnknownHost(text, failed.Err); hidden != nil {
