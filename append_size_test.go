@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// An estimate that is too high would refuse a write that fits.
+// An estimate that is too high would reject a write that fits.
 func TestTheSizeOfAnEventIsNeverOverestimated(t *testing.T) {
 	bodySize := func(r messages.Request) int64 {
 		body, err := r.AppendTo(nil)

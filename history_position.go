@@ -15,15 +15,15 @@ import (
 // is invalid only if it is rejected repeatedly while both ends of the log can be read. The start of the log is tested
 // too, because a server may keep its old records in an archive.
 const (
-	refusals        = 5                      // rejections after which a position is invalid
-	refusalPause    = 150 * time.Millisecond // minimum time between those reads
-	refusalLifetime = time.Minute            // rejections expire: a long failure can look like an invalid position
+	maxRejections     = 5                      // rejections after which a position is invalid
+	rejectionPause    = 150 * time.Millisecond // minimum time between those reads
+	rejectionLifetime = time.Minute            // rejections expire: a long failure can look like an invalid position
 )
 
 // positionChecks limits how often the client reads at a position in $all that may be invalid, because each read inside
 // a record can make a server before 25.0 return a later event with a wrong stream name, to any client. All checks of
 // the same position share a count of rejections and read one at a time, until a read succeeds or the count reaches its
-// limit. An entry is removed when a read succeeds, or after refusalLifetime.
+// limit. An entry is removed when a read succeeds, or after rejectionLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
 	entries map[positionKey]*positionCheck
@@ -39,12 +39,12 @@ type positionCheck struct {
 	key    positionKey
 	expiry *time.Timer
 
-	// This channel of capacity 1 is a lock: send to acquire it, receive to release it. Its holder may read at the
+	// lock is a channel of capacity 1: send to acquire it, receive to release it. Its holder may read at the
 	// position and use the fields below.
-	turn       chan struct{}
+	lock       chan struct{}
 	isAccepted bool // a read has succeeded, so the waiting checks may read concurrently
-	refusals   int
-	refusedAt  time.Time
+	rejections int
+	rejectedAt time.Time
 	message    string // the server's message in the last rejection
 }
 
@@ -55,8 +55,8 @@ func (s *positionChecks) entry(key positionKey) *positionCheck {
 
 	p := s.entries[key]
 	if p == nil {
-		p = &positionCheck{key: key, turn: make(chan struct{}, 1)}
-		p.expiry = time.AfterFunc(refusalLifetime, func() { s.remove(p) })
+		p = &positionCheck{key: key, lock: make(chan struct{}, 1)}
+		p.expiry = time.AfterFunc(rejectionLifetime, func() { s.remove(p) })
 		s.entries[key] = p
 	}
 	return p
@@ -76,12 +76,12 @@ func (s *positionChecks) remove(p *positionCheck) {
 // ErrHistoryChanged.
 func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOption) (Page, error) {
 	for attempt := 1; ; attempt++ {
-		page, refusal, err := h.readInTurn(ctx, at, opts)
-		if refusal == nil {
+		page, rejection, err := h.readWithLock(ctx, at, opts)
+		if rejection == nil {
 			return page, err
 		}
-		if attempt == refusals { // each connection restarts the shared count, so it might never get there
-			return page, invalidPositionError(at, refusal.Message)
+		if attempt == maxRejections { // each connection restarts the shared count, so it might never get there
+			return page, invalidPositionError(at, rejection.Message)
 		}
 	}
 }
@@ -92,14 +92,14 @@ func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// takeTurn waits until no other check is reading at the position, and returns the position's shared state with its lock
-// held. The caller must release the lock by receiving from the channel.
-func (h historyCheck) takeTurn(ctx context.Context, at Checkpoint) (*positionCheck, error) {
+// lockPosition waits until no other check is reading at the position, and returns the position's shared state with its
+// lock held. The caller must release the lock by receiving from the channel.
+func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {
 		p := current()
 		select {
-		case p.turn <- struct{}{}:
+		case p.lock <- struct{}{}:
 		case <-ctx.Done():
 			return nil, &OpError{Op: "read", Stream: AllStreams, Err: pause.ContextError(ctx, h.c.State().Err)}
 		}
@@ -107,50 +107,50 @@ func (h historyCheck) takeTurn(ctx context.Context, at Checkpoint) (*positionChe
 		if p.isAccepted || p == current() {
 			return p, nil
 		}
-		<-p.turn // the entry has expired during the wait, or the client has reconnected
+		<-p.lock // the entry has expired during the wait, or the client has reconnected
 	}
 }
 
-// readInTurn reads once at a position and records the outcome for other checks of the same position. Only one check
+// readWithLock reads once at a position and records the outcome for other checks of the same position. Only one check
 // reads at a time until a read has succeeded. If the position is already known to be invalid, it fails without a read.
-func (h historyCheck) readInTurn(ctx context.Context, at Checkpoint, opts []ReadOption) (page Page, refusal *ServerError, err error) {
-	p, err := h.takeTurn(ctx, at)
+func (h historyCheck) readWithLock(ctx context.Context, at Checkpoint, opts []ReadOption) (page Page, rejection *ServerError, err error) {
+	p, err := h.lockPosition(ctx, at)
 	if err != nil {
 		return page, nil, err
 	}
 	if p.isAccepted {
-		<-p.turn
+		<-p.lock
 		return h.readPosition(ctx, at, opts)
 	}
-	defer func() { <-p.turn }()
+	defer func() { <-p.lock }()
 
-	if p.refusals == refusals {
+	if p.rejections == maxRejections {
 		return page, nil, invalidPositionError(at, p.message)
 	}
-	if p.refusals > 0 {
-		if err := pause.For(ctx, refusalPause-time.Since(p.refusedAt)); err != nil {
+	if p.rejections > 0 {
+		if err := pause.For(ctx, rejectionPause-time.Since(p.rejectedAt)); err != nil {
 			return page, nil, err
 		}
 	}
 
-	page, refusal, err = h.readPosition(ctx, at, opts)
+	page, rejection, err = h.readPosition(ctx, at, opts)
 	switch {
-	case refusal != nil:
-		p.refusals++
-		p.refusedAt, p.message = time.Now(), refusal.Message
+	case rejection != nil:
+		p.rejections++
+		p.rejectedAt, p.message = time.Now(), rejection.Message
 	case err == nil:
 		p.isAccepted = true
 		h.c.positions.remove(p)
 	}
-	return page, refusal, err
+	return page, rejection, err
 }
 
 // readPosition reads one record of $all at a checkpoint. The page is empty if the log ends before the checkpoint. If
 // the server rejects the position although it can read both ends of its log, the ServerError is returned as the second
 // result, and err is nil.
-func (h historyCheck) readPosition(ctx context.Context, at Checkpoint, opts []ReadOption) (page Page, refusal *ServerError, err error) {
+func (h historyCheck) readPosition(ctx context.Context, at Checkpoint, opts []ReadOption) (page Page, rejection *ServerError, err error) {
 	page, failure := h.c.ReadPage(ctx, AllStreams, at, 1, opts...)
-	if !errors.As(failure, &refusal) {
+	if !errors.As(failure, &rejection) {
 		return page, nil, failure
 	}
 
@@ -165,5 +165,5 @@ func (h historyCheck) readPosition(ctx context.Context, at Checkpoint, opts []Re
 	if _, err := h.c.ReadPage(ctx, AllStreams, Start, 1, opts...); err != nil {
 		return page, nil, failure
 	}
-	return page, refusal, nil
+	return page, rejection, nil
 }

@@ -153,37 +153,37 @@ type hooks struct {
 
 	// Heartbeats, retries and late frames are noticed by goroutines that must not block. They send a notification to
 	// queued, and a separate goroutine calls the hooks.
-	queued chan any
-	cancel context.CancelFunc // stops that goroutine
-	ended  workers.Group      // waits for that goroutine
+	queued  chan any
+	cancel  context.CancelFunc // stops that goroutine
+	workers workers.Group      // waits for that goroutine
 }
 
 // maxQueuedInfos is how many notifications can wait for slow hooks before further notifications are dropped.
 const maxQueuedInfos = 1024
 
 func (h *hooks) add(hook Hook) {
-	is := false
-	is = add(&h.traceCall, hook) || is
-	is = add(&h.onDial, hook) || is
-	is = add(&h.onConnect, hook) || is
-	is = add(&h.onDisconnect, hook) || is
-	is = add(&h.onCallStart, hook) || is
-	is = add(&h.onCallEnd, hook) || is
-	is = add(&h.onHeartbeat, hook) || is
-	is = add(&h.onRetry, hook) || is
-	is = add(&h.onLateFrame, hook) || is
-	if !is {
+	ok := false
+	ok = add(&h.traceCall, hook) || ok
+	ok = add(&h.onDial, hook) || ok
+	ok = add(&h.onConnect, hook) || ok
+	ok = add(&h.onDisconnect, hook) || ok
+	ok = add(&h.onCallStart, hook) || ok
+	ok = add(&h.onCallEnd, hook) || ok
+	ok = add(&h.onHeartbeat, hook) || ok
+	ok = add(&h.onRetry, hook) || ok
+	ok = add(&h.onLateFrame, hook) || ok
+	if !ok {
 		h.err = argument("WithHooks: %T implements none of the hook interfaces", hook)
 	}
 }
 
 // add appends hook to the list if it implements the interface T, and reports whether it does.
 func add[T any](to *[]T, hook Hook) bool {
-	t, is := hook.(T)
-	if is {
+	t, ok := hook.(T)
+	if ok {
 		*to = append(*to, t)
 	}
-	return is
+	return ok
 }
 
 // observer returns the callbacks through which the transport invokes the hooks. The callbacks for calls, heartbeats,
@@ -286,11 +286,11 @@ func (h *hooks) start(ctx context.Context) {
 	}
 
 	ctx, h.cancel = context.WithCancel(context.WithoutCancel(ctx)) // the client outlives the call that made it
-	h.ended.Go(func() {
+	h.workers.Go(func() {
 		for {
 			select {
 			case info := <-h.queued:
-				h.ended.Call(func() { h.callQueued(info) })
+				h.workers.Call(func() { h.callQueued(info) })
 			case <-ctx.Done():
 				return
 			}
@@ -301,7 +301,7 @@ func (h *hooks) start(ctx context.Context) {
 func (h *hooks) stop() {
 	if h.cancel != nil {
 		h.cancel()
-		h.ended.Wait()
+		h.workers.Wait()
 	}
 }
 

@@ -73,10 +73,10 @@ func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
 // hideUnknownHost removes the address from a connect error if the host was not found and may really be part of a
 // password in the connection string. It returns err.
-func hideUnknownHost(text string, err error) error {
-	if failed := (*OpError)(nil); errors.As(err, &failed) {
-		if hidden := target.UnknownHost(text, failed.Err); hidden != nil {
-			failed.Addr, failed.Err = "", hidden
+func hideUnknownHost(connString string, err error) error {
+	if opErr := (*OpError)(nil); errors.As(err, &opErr) {
+		if hidden := target.UnknownHost(connString, opErr.Err); hidden != nil {
+			opErr.Addr, opErr.Err = "", hidden
 		}
 	}
 	return err
