@@ -113,7 +113,9 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 
 // readWithLock reads once at a position and records the outcome for other checks of the same position. Only one check
 // reads at a time until a read has succeeded. If the position is already known to be invalid, it fails without a read.
-func (h historyCheck) readWithLock(ctx context.Context, at Checkpoint, opts []ReadOption) (page Page, rejection *ServerError, err error) {
+func (h historyCheck) readWithLock(
+	ctx context.Context, at Checkpoint, opts []ReadOption,
+) (page Page, rejection *ServerError, err error) {
 	p, err := h.lockPosition(ctx, at)
 	if err != nil {
 		return page, nil, err
@@ -137,7 +139,8 @@ func (h historyCheck) readWithLock(ctx context.Context, at Checkpoint, opts []Re
 	switch {
 	case rejection != nil:
 		p.rejections++
-		p.rejectedAt, p.message = time.Now(), rejection.Message
+		p.rejectedAt = time.Now()
+		p.message = rejection.Message
 	case err == nil:
 		p.isAccepted = true
 		h.c.positions.remove(p)
@@ -148,7 +151,9 @@ func (h historyCheck) readWithLock(ctx context.Context, at Checkpoint, opts []Re
 // readPosition reads one record of $all at a checkpoint. The page is empty if the log ends before the checkpoint. If
 // the server rejects the position although it can read both ends of its log, the ServerError is returned as the second
 // result, and err is nil.
-func (h historyCheck) readPosition(ctx context.Context, at Checkpoint, opts []ReadOption) (page Page, rejection *ServerError, err error) {
+func (h historyCheck) readPosition(
+	ctx context.Context, at Checkpoint, opts []ReadOption,
+) (page Page, rejection *ServerError, err error) {
 	page, failure := h.c.ReadPage(ctx, AllStreams, at, 1, opts...)
 	if !errors.As(failure, &rejection) {
 		return page, nil, failure

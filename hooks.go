@@ -257,8 +257,14 @@ func (h *hooks) callStarted(ctx context.Context, r messages.Request) context.Con
 // callEnded runs the OnCallEnd hooks, and then the TraceCallEnd hooks in reverse order.
 func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport.CallEnd) {
 	info := CallEndInfo{
-		Command: r.Command(), Stream: streamOf(r), Addr: end.Addr, Attempts: end.Attempts,
-		Sent: end.Sent, Received: end.Received, Took: end.Took, Err: end.Err,
+		Command:  r.Command(),
+		Stream:   streamOf(r),
+		Addr:     end.Addr,
+		Attempts: end.Attempts,
+		Sent:     end.Sent,
+		Received: end.Received,
+		Took:     end.Took,
+		Err:      end.Err,
 	}
 
 	for _, hook := range h.onCallEnd {

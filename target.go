@@ -74,9 +74,11 @@ func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
 // hideUnknownHost removes the address from a connect error if the host was not found and may really be part of a
 // password in the connection string. It returns err.
 func hideUnknownHost(connString string, err error) error {
-	if opErr := (*OpError)(nil); errors.As(err, &opErr) {
+	var opErr *OpError
+	if errors.As(err, &opErr) {
 		if hidden := target.UnknownHost(connString, opErr.Err); hidden != nil {
-			opErr.Addr, opErr.Err = "", hidden
+			opErr.Addr = ""
+			opErr.Err = hidden
 		}
 	}
 	return err
