@@ -61,7 +61,8 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	return size
 }
 
-// checkCustomSize returns an error if the custom keys and values alone are too large for a metadata event.
+// checkCustomSize returns an error if the custom keys and values alone are too large for a metadata event. It
+// lets a caller reject the metadata before encoding it.
 func (m *StreamMetadata) checkCustomSize() error {
 	var size int64
 	for key, value := range m.Custom {

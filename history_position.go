@@ -15,9 +15,12 @@ import (
 // is invalid only if it is rejected repeatedly while both ends of the log can be read. The start of the log is tested
 // too, because a server may keep its old records in an archive.
 const (
-	maxRejections     = 5                      // rejections after which a position is invalid
-	rejectionPause    = 150 * time.Millisecond // minimum time between those reads
-	rejectionLifetime = time.Minute            // rejections expire: a long failure can look like an invalid position
+	maxRejections  = 5                      // rejections after which a position is invalid
+	rejectionPause = 150 * time.Millisecond // minimum time between a rejection and the next read at that position
+
+	// rejectionLifetime is how long the rejections of a position are remembered. A long failure of the server can look
+	// like an invalid position, so no position counts as invalid forever.
+	rejectionLifetime = time.Minute
 )
 
 // positionChecks limits how often the client reads at a position in $all that may be invalid, because each read inside
@@ -80,7 +83,8 @@ func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOpt
 		if rejection == nil {
 			return page, err
 		}
-		if attempt == maxRejections { // each connection restarts the shared count, so it might never get there
+		// The shared count of rejections restarts on each connection, so it might never reach the limit.
+		if attempt == maxRejections {
 			return page, invalidPositionError(at, rejection.Message)
 		}
 	}

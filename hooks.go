@@ -153,7 +153,7 @@ type hooks struct {
 
 	// Heartbeats, retries and late frames are noticed by goroutines that must not block. They send a notification to
 	// queued, and a separate goroutine calls the hooks.
-	queued  chan any
+	queued  chan any           // nil if no hook needs these notifications
 	cancel  context.CancelFunc // stops that goroutine
 	workers workers.Group      // waits for that goroutine
 }
