@@ -8,16 +8,16 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// earlyReplyInterval is how long the client receives data without sending any. It is half of the time that a server waits for
-// the reply to a heartbeat by default.
+// earlyReplyInterval is how long the client may receive data without sending any, before it sends an unsolicited
+// heartbeat reply to show that it is alive. It is half of a server's default heartbeat timeout.
 const earlyReplyInterval = 500 * time.Millisecond
 
-// timedReader reads the socket, and keeps both sides from giving up the connection while bytes arrive. Only the read loop
-// uses it.
+// timedReader reads the socket and records when bytes arrive, so that neither the client nor the server considers the
+// connection dead during a long transfer. Only the read loop uses it.
 type timedReader struct {
 	c          *Conn
-	writes     int64         // Conn.writes at quietSince, including that of an early reply that was only queued
-	quietSince time.Duration // the last early reply, or the first arrival after the client has sent something else
+	writes     int64         // value of Conn.writes at quietSince, plus one if a heartbeat reply was queued then
+	quietSince time.Duration // since when the client has received data without sending any
 }
 
 func newTimedReader(c *Conn) *timedReader {
@@ -34,6 +34,7 @@ func (r *timedReader) Read(b []byte) (int, error) {
 	r.c.readTurns.Add(1)
 	n, err := r.c.nc.Read(b)
 	r.c.readTurns.Add(1)
+
 	if n > 0 {
 		r.c.received.Add(int64(n))
 		r.noteArrival()
@@ -41,15 +42,17 @@ func (r *timedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// noteArrival records that the server is alive, which any byte shows, even without a whole frame.
+// noteArrival records that the server is alive. Any byte proves that, even if it does not complete a frame.
 //
-// The server sends a heartbeat to a silent client, and closes the connection if nothing comes back. On a slow link, that
-// heartbeat waits behind a large frame or many small ones, and would arrive too late. So a client that only receives replies
-// early. Unlike a HeartbeatRequest, that adds nothing to what the server has to send.
+// It also proves to the server that the client is alive. The server sends a heartbeat to a silent client, and closes
+// the connection if nothing comes back. On a slow network, that heartbeat waits behind a large frame or many small
+// frames, and would arrive too late. So a client that only receives sends a heartbeat reply without being asked. Unlike
+// a HeartbeatRequest, a reply adds nothing to what the server has to send.
 func (r *timedReader) noteArrival() {
 	c := r.c
 	now, writes := c.now(), c.writes.Load()
 	c.lastRead.Store(int64(now))
+
 	switch {
 	case writes > r.writes:
 		r.writes, r.quietSince = writes, now
@@ -61,11 +64,11 @@ func (r *timedReader) noteArrival() {
 	}
 }
 
-// tlsSocket is the socket below TLS. TLS returns only whole records of up to 16 KiB, and on a very slow link the connection
-// would look dead while one of them arrives.
+// tlsSocket wraps the socket below TLS to report each arrival of encrypted bytes. TLS returns only whole records of up
+// to 16 KiB, so on a very slow network the connection would otherwise look dead while a record arrives.
 type tlsSocket struct {
 	net.Conn
-	reader *timedReader // nil during the handshake
+	reader *timedReader // is told about each arrival; nil during the TLS handshake
 }
 
 func (s *tlsSocket) Read(b []byte) (int, error) {

@@ -8,28 +8,31 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// clockLoop sends heartbeats, and ends calls whose timeout is over. It ends the connection when the server does not
-// reply to a heartbeat, or does not read what is sent to it.
+// clockLoop sends heartbeats and times out calls. It terminates the connection if the server does not reply to a
+// heartbeat, or stops reading what the client sends.
 //
 // States of the heartbeat:
 //
 //	idle    -> pending  nothing arrived for HeartbeatInterval: a HeartbeatRequest is queued
 //	pending -> idle     a byte arrives, whatever it belongs to, or the process was suspended
-//	pending -> ended    heartbeatDeadline has passed: the connection is lost
+//	pending -> lost     heartbeatDeadline has passed: the connection terminates
 //
-// The loop never sleeps for longer than Config.Timeout. A request that is sent while it sleeps is therefore not due
+// The loop never sleeps for longer than Config.Timeout. So a request that is sent while it sleeps cannot time out
 // before it wakes up, and no sender has to wake it.
 func (c *Conn) clockLoop() {
-	var queued time.Duration              // when the pending heartbeat was queued; 0 when none is pending
-	var lastBusy time.Duration            // when the read loop was last seen handling frames instead of waiting for the socket
-	var lastTurn uint64                   // the value of readTurns at that time
-	timer := time.NewTimer(c.cfg.Timeout) // each turn of the loop resets it
+	var queued time.Duration   // when the pending heartbeat was queued; 0 if none is pending
+	var lastBusy time.Duration // when the read loop was last seen working, not waiting for the socket
+	var lastTurn uint64        // the value of c.readTurns at lastBusy
+
+	timer := time.NewTimer(c.cfg.Timeout) // each iteration resets it
 	defer timer.Stop()
+
 	wake := c.now()
 	for running := true; running; running = c.waitFor(timer) {
 		now := c.now()
-		// Waking up this late means that the process was suspended. Replies may have arrived meanwhile, so the read
-		// loop gets time to read them before the server counts as silent.
+
+		// If the timer fired far too late, the process was suspended. Replies may have arrived in the meantime, so give
+		// the read loop time to read them before the server counts as silent.
 		if pause := now - wake; pause > c.cfg.HeartbeatTimeout/2 {
 			c.log.Warn("process stalled: it was suspended, or the machine is overloaded", slog.Duration("for", pause))
 			queued = 0
@@ -41,6 +44,8 @@ func (c *Conn) clockLoop() {
 			timer.Reset(wake - now)
 			continue
 		}
+
+		// Check whether the pending heartbeat has been answered, or is overdue.
 		if turn := c.readTurns.Load(); turn != lastTurn || turn%2 == 0 {
 			lastBusy, lastTurn = now, turn
 		}
@@ -52,16 +57,20 @@ func (c *Conn) clockLoop() {
 			c.lost(ErrHeartbeatTimeout)
 			return
 		}
+
 		writeStarted := time.Duration(c.writeStarted.Load())
 		if writeStarted > 0 && now >= writeStarted+c.writeTimeout() {
 			text := fmt.Sprintf("the server has read nothing for %v, and %d bytes are unsent", now-writeStarted, c.unwritten())
 			c.lost(&explainedError{text, []error{ErrStuck}})
 			return
 		}
+
 		if queued == 0 && now >= lastRead+c.cfg.HeartbeatInterval {
 			queued = now
 			c.sendHeartbeat()
 		}
+
+		// Time out overdue calls, and sleep until the earliest deadline.
 		next := lastRead + c.cfg.HeartbeatInterval
 		if queued > 0 {
 			next = max(c.heartbeatDeadline(now, queued, lastRead, lastBusy), queued+c.cfg.HeartbeatTimeout)
@@ -74,7 +83,7 @@ func (c *Conn) clockLoop() {
 	}
 }
 
-// waitFor waits for the timer. It returns false if the connection ends first.
+// waitFor blocks until the timer fires. It returns false if the connection terminates first.
 func (c *Conn) waitFor(timer *time.Timer) bool {
 	select {
 	case <-timer.C:
@@ -84,17 +93,19 @@ func (c *Conn) waitFor(timer *time.Timer) bool {
 	}
 }
 
-// writeTimeout is how long the server may take to read a chunk.
+// writeTimeout returns how long one socket write may block before the server counts as stuck.
 func (c *Conn) writeTimeout() time.Duration { return max(c.cfg.Timeout, c.cfg.HeartbeatTimeout) }
 
-// heartbeatDeadline returns when the reply to a heartbeat must have arrived. The time starts when the heartbeat is
-// written, not when it is queued. It also starts again while the read loop is busy, since the reply may already be in
-// the socket. After a lot was sent, the server and the network get writeTimeout to process it first.
+// heartbeatDeadline returns when the reply to the pending heartbeat must have arrived. The timeout counts from when the
+// heartbeat is written, not from when it is queued. It restarts while the read loop is busy, since the reply may
+// already be in the socket. After a large write, the server and the network get writeTimeout to process that data
+// first.
 func (c *Conn) heartbeatDeadline(now, queued, lastRead, lastBusy time.Duration) time.Duration {
 	written := time.Duration(c.heartbeatWritten.Load())
 	if written < queued {
 		return now + c.cfg.HeartbeatTimeout
 	}
+
 	deadline := max(written, lastBusy) + c.cfg.HeartbeatTimeout
 	if lastChunk := time.Duration(c.lastChunk.Load()); lastChunk > lastRead {
 		deadline = max(deadline, lastChunk+c.writeTimeout())
@@ -102,22 +113,26 @@ func (c *Conn) heartbeatDeadline(now, queued, lastRead, lastBusy time.Duration) 
 	return deadline
 }
 
+// unwritten returns how many bytes of requests, other than heartbeats and reads, are queued but not written yet.
 func (c *Conn) unwritten() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	return c.out.total - c.written.Load()
 }
 
 func (c *Conn) sendHeartbeat() {
 	id := c.table.id(c.NextTicket())
 	c.heartbeatQueued.Store(int64(c.now()))
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.out.heartbeatQueued = true
 	c.out.appendPriority(messages.HeartbeatRequest, id)
 }
 
-// expireCalls ends the calls whose timeout is over. It returns the next deadline.
+// expireCalls fails the calls whose timeout has expired, unless their waiters extend it. It returns when to check
+// again.
 func (c *Conn) expireCalls(now time.Duration) time.Duration {
 	for {
 		c.mu.Lock()
@@ -126,15 +141,20 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 		if len(due) == 0 {
 			return next
 		}
+
 		for _, ticket := range due {
-			bridge, isBridge := c.nc.(interface{ Holds(id messages.ID) bool }) // it may have read a request that it has not sent
+			// Over gRPC, the socket is a pipe to a protocol bridge, which may have read a request without sending it to
+			// the server yet.
+			bridge, isBridge := c.nc.(interface{ Holds(id messages.ID) bool })
 			isHeld := isBridge && bridge.Holds(c.table.id(ticket))
+
 			c.mu.Lock()
 			w, cause := c.table.expire(ticket, now, c.cfg.Timeout, c.written.Load(), c.received.Load(), isHeld)
 			c.mu.Unlock()
 			if w == nil {
 				continue
 			}
+
 			unsent, isUnsent := cause.(*UnsentError) //nolint:errorlint // expire returns it unwrapped
 			if !isUnsent || !w.(Patient).Unsent(ticket, unsent) && c.Forget(ticket) {
 				w.End(cause)

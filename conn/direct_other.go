@@ -4,7 +4,7 @@ package conn
 
 import "net"
 
-// direct exists on Unix only, where a program can write to a socket without waiting.
+// direct is a stub for the non-blocking socket writer, which is implemented only on Unix.
 type direct struct{}
 
 func newDirect(net.Conn) *direct { return nil }

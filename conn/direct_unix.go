@@ -7,17 +7,17 @@ import (
 	"syscall"
 )
 
-// direct writes to a socket without waiting until the socket has room. Only the goroutine that has set outbox.busy uses
-// it.
+// direct writes to a socket without blocking, even if the socket's send buffer is full. Only the goroutine that has set
+// outbox.busy may use it.
 type direct struct {
 	socket  syscall.RawConn
-	attempt func(fd uintptr) bool // a field, because a new closure would be allocated for each write
-	b       []byte
-	n       int
+	attempt func(fd uintptr) bool // makes one write system call; stored here to avoid allocating a closure per write
+	b       []byte                // the bytes for attempt to write
+	n       int                   // how many bytes attempt has written; negative after an error
 }
 
-// newDirect returns nil unless nc is a plain TCP socket. TLS and connections that a program has wrapped need their own
-// Write.
+// newDirect returns a non-blocking writer for nc, or nil if nc is not a plain TCP socket. Writing to the file
+// descriptor would bypass the Write method of TLS or of a program's own wrapper.
 func newDirect(nc net.Conn) *direct {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
@@ -27,6 +27,7 @@ func newDirect(nc net.Conn) *direct {
 	if err != nil {
 		return nil
 	}
+
 	d := &direct{socket: socket}
 	d.attempt = func(fd uintptr) bool {
 		d.n, _ = syscall.Write(int(fd), d.b)
@@ -35,7 +36,7 @@ func newDirect(nc net.Conn) *direct {
 	return d
 }
 
-// write returns how many bytes the socket has taken.
+// write writes as much of b as the socket accepts without blocking, and returns the number of bytes written.
 func (d *direct) write(b []byte) int {
 	d.b, d.n = b, 0
 	_ = d.socket.Write(d.attempt) // if the socket is closed, the write loop gets the error too

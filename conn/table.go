@@ -40,7 +40,7 @@ type Many interface {
 // UnsentError is the [ErrTimeout] of a request that has not been fully written because the network or the server is
 // slow.
 type UnsentError struct {
-	Size  int64 // of the request, in bytes
+	Size  int64 // size of the request in bytes
 	Left  int64 // bytes of the request that are not written yet
 	Ahead int64 // bytes of other requests that must be written first
 }
@@ -60,10 +60,10 @@ func (e *UnsentError) Unwrap() error { return ErrTimeout }
 // SlowError is the [ErrTimeout] of a request during which a lot of data arrived, so that its reply may only have been
 // slow.
 type SlowError struct {
-	Received int64 // bytes since the request was queued
+	Received int64 // bytes that arrived since the request was queued
 }
 
-// slowBytes is how many bytes must have arrived to make a timeout a SlowError.
+// slowBytes is how many bytes must arrive while a request waits for its timeout to be reported as a SlowError.
 const slowBytes = 16 << 10
 
 // Error returns how many bytes arrived.
@@ -77,7 +77,7 @@ func (e *SlowError) Unwrap() error { return ErrTimeout }
 // CutError is the error of a request whose reply had partly arrived when the connection ended. It wraps the cause. The
 // reply may have been too large, because a server closes a connection when too much data is waiting to be sent on it.
 type CutError struct {
-	Size int // of the whole reply
+	Size int // size of the whole reply in bytes
 	err  error
 }
 
@@ -90,40 +90,41 @@ func (e *CutError) Unwrap() error { return e.err }
 // Ticket identifies a request of one connection.
 type Ticket uint64
 
-// mode says when a waiter is removed from the table.
+// mode says how long a request stays registered for replies.
 type mode uint8
 
 const (
-	once     mode = iota // after the first reply, or after Config.Timeout
-	untimed              // after the first reply, without a timeout
-	exchange             // by Forget
+	once     mode = iota // stays until its first reply, or until Config.Timeout expires
+	untimed              // stays until its first reply, however long that takes
+	exchange             // stays for any number of replies, until Forget is called
 )
 
-// handshake is the ticket of IdentifyClient. Its bytes are line ends. An HTTP server would wait for the end of a line,
-// but these make it reply at once with an HTTP error, and the error of Dial can then ask whether this is the HTTP port.
+// handshake is the ticket of the IdentifyClient request. Its bytes are CR LF pairs, so that an HTTP server, which would
+// otherwise wait for the end of a line, replies with an error at once. Dial can then report that the address is an HTTP
+// port.
 const handshake Ticket = 0x0a0d0a0d0a0d0a0d
 
-// table has the waiters of the requests in flight. A correlation id consists of a random prefix of the connection and
-// the ticket, which is a counter. The waiter is stored in the slot with the number ticket modulo len(slots), so finding
-// it needs no hashing.
+// table tracks the requests in flight, so that a reply can be matched to its waiter by correlation ID. The ID consists
+// of the connection's random prefix and the request's ticket, which is a counter. A request is stored in slot number
+// ticket modulo len(slots), so finding it needs no hashing.
 type table struct {
-	prefix   [8]byte
-	last     atomic.Uint64     // the newest ticket
+	prefix   [8]byte           // the first half of each correlation ID of this connection
+	last     atomic.Uint64     // the last ticket that was issued
 	slots    []entry           // the length is a power of two
-	overflow map[Ticket]*entry // entries whose slot is taken by an older request
-	calls    int               // entries that are not exchanges
+	overflow map[Ticket]*entry // requests whose slot is occupied by an older request
+	calls    int               // number of requests that expect a single reply
 }
 
 // entry is a request in flight, or a free slot.
 type entry struct {
 	waiter    Waiter // nil in a free slot
 	ticket    Ticket
-	deadline  time.Duration // for the mode once, since the epoch of the connection
-	endOffset int64         // value of outbox.total after the request
+	deadline  time.Duration // when the request times out, since Conn.epoch; only set if it has a timeout
+	endOffset int64         // the request counts as written once Conn.written reaches this offset
 	received  int64         // value of Conn.received when the request was queued
-	size      int32         // of the request
+	size      int32         // size of the request's frame in bytes
 	mode      mode
-	unsent    bool // the request was not written when its timeout was over
+	unsent    bool // the request was not fully written when its timeout last expired
 }
 
 const (
@@ -135,19 +136,21 @@ func newTable() table {
 	return table{slots: make([]entry, minSlots), overflow: make(map[Ticket]*entry)}
 }
 
+// id returns the correlation ID for a ticket.
 func (t *table) id(k Ticket) (id messages.ID) {
 	copy(id[:8], t.prefix[:])
 	binary.LittleEndian.PutUint64(id[8:], uint64(k))
 	return id
 }
 
-// ticket returns the ticket of a correlation id, and false if the id does not belong to this connection.
+// ticket extracts the ticket from a correlation ID. It returns false if the ID was not issued by this connection.
 func (t *table) ticket(id messages.ID) (Ticket, bool) {
 	return Ticket(binary.LittleEndian.Uint64(id[8:])), [8]byte(id[:8]) == t.prefix
 }
 
 func (t *table) slot(k Ticket) *entry { return &t.slots[uint64(k)%uint64(len(t.slots))] }
 
+// find returns the request with ticket k, or nil if it is not in flight.
 func (t *table) find(k Ticket) *entry {
 	if e := t.slot(k); e.ticket == k && e.waiter != nil {
 		return e
@@ -155,6 +158,8 @@ func (t *table) find(k Ticket) *entry {
 	return t.overflow[k]
 }
 
+// add registers a request. If its slot is occupied, the table grows. The request goes to the overflow map instead if
+// the table has its maximum size, or if the slot belongs to an exchange, which can stay open indefinitely.
 func (t *table) add(e entry) {
 	slot := t.slot(e.ticket)
 	for slot.waiter != nil {
@@ -166,6 +171,7 @@ func (t *table) add(e entry) {
 		t.grow()
 		slot = t.slot(e.ticket)
 	}
+
 	*slot = e
 	if e.mode != exchange {
 		t.calls++
@@ -193,6 +199,7 @@ func (t *table) remove(e *entry) {
 	*e = entry{}
 }
 
+// all iterates over the requests in flight, in no particular order.
 func (t *table) all() iter.Seq[*entry] {
 	return func(yield func(*entry) bool) {
 		for i := range t.slots {
@@ -208,11 +215,11 @@ func (t *table) all() iter.Seq[*entry] {
 	}
 }
 
-// due returns the calls whose deadline has passed, ordered by deadline. next is the earliest deadline after now, but
-// not later than before.
+// due returns the tickets of the calls that have timed out, ordered by deadline. next is when to check again: the
+// earliest remaining deadline, but not later than before.
 //
-// due looks at all entries. While replies arrive, it runs about once per Config.Timeout. When many calls time out one
-// after the other, it must not run for each of them. So next is at least 1 ms after now for each 1,000 entries.
+// due scans the whole table. While replies arrive, that happens about once per Config.Timeout. To avoid one scan per
+// call when many calls time out in a row, next is at least 1 ms after now for each 1,000 entries.
 func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration) {
 	next = before
 	var overdue []entry
@@ -227,31 +234,37 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 			next = min(next, e.deadline)
 		}
 	}
+
 	slices.SortFunc(overdue, func(a, b entry) int {
 		return cmp.Or(cmp.Compare(a.deadline, b.deadline), cmp.Compare(a.ticket, b.ticket))
 	})
 	for i := range overdue {
 		due = append(due, overdue[i].ticket)
 	}
+
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
-// expire removes a call whose deadline has passed, and returns its waiter and an ErrTimeout. It returns nil when the
-// call has ended meanwhile.
+// expire handles a call whose deadline has passed. Normally it removes the call, and returns its waiter and an
+// ErrTimeout. It returns nil if the call has completed in the meantime.
 //
-// A Patient waiter stays in the table while its request is not written, and gets a new deadline. expire then returns an
-// UnsentError, and the caller must call Unsent. After the request is written, the server has the whole timeout to
-// reply. isHeld says that the request waits beyond the connection, which counts as not written.
+// If the waiter is a Patient and its request is not fully written, the call stays and its deadline becomes now+more.
+// expire then returns an UnsentError, which the caller must pass to Unsent. Once such a request is written, expire
+// extends the deadline one last time and returns nil, so that the server has the whole timeout to reply.
+//
+// isHeld means that the gRPC bridge has read the request but not sent it, which counts as not written.
 func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
 	e := t.find(k)
 	if e == nil {
 		return nil, nil
 	}
+
 	w = e.waiter
 	left := e.endOffset - written
 	if isHeld {
 		left = int64(e.size)
 	}
+
 	if _, patient := w.(Patient); patient && (left > 0 || e.unsent) {
 		e.deadline, e.unsent = now+more, left > 0
 		if left > 0 {
@@ -259,6 +272,7 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 		}
 		return nil, nil
 	}
+
 	cause = ErrTimeout
 	if n := received - e.received; n >= slowBytes {
 		cause = &SlowError{n}
@@ -273,11 +287,13 @@ func (t *table) takeAll() []Waiter {
 	for e := range t.all() {
 		all = append(all, *e)
 	}
+
 	slices.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.ticket, b.ticket) })
 	waiters := make([]Waiter, len(all))
 	for i := range all {
 		waiters[i] = all[i].waiter
 	}
+
 	clear(t.slots)
 	clear(t.overflow)
 	return waiters
@@ -309,6 +325,7 @@ func (c *Conn) Open(k Ticket, r messages.Request, credentials []byte, w Waiter) 
 func (c *Conn) Send(k Ticket, r messages.Request, credentials []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	err := c.queue(k, r, credentials)
 	if err == nil {
 		c.out.signal()
@@ -320,9 +337,11 @@ func (c *Conn) Send(k Ticket, r messages.Request, credentials []byte) error {
 func (c *Conn) Queue(k Ticket, r messages.Request, credentials []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	return c.queue(k, r, credentials)
 }
 
+// queue adds a request to the outbox without waking the write loop. The caller must hold c.mu.
 func (c *Conn) queue(k Ticket, r messages.Request, credentials []byte) error {
 	if c.cause != nil {
 		return c.cause
@@ -337,6 +356,7 @@ func (c *Conn) queue(k Ticket, r messages.Request, credentials []byte) error {
 func (c *Conn) Forget(k Ticket) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	e := c.table.find(k)
 	if e == nil {
 		return false
@@ -345,8 +365,9 @@ func (c *Conn) Forget(k Ticket) bool {
 	return true
 }
 
-// sendTime returns the time of sending for a request that is queued now. It is called with mu held. Reading the clock
-// costs as much as encoding a small request, so requests that the write loop will take together share one time.
+// sendTime returns the time from which the timeout of a newly queued request counts. Reading the clock costs as much as
+// encoding a small request, so requests that will be written in the same batch share one reading. The caller must hold
+// c.mu.
 func (c *Conn) sendTime() time.Duration {
 	if c.out.busy || c.out.sendTime == 0 {
 		c.out.sendTime = c.now()
@@ -354,22 +375,27 @@ func (c *Conn) sendTime() time.Duration {
 	return c.out.sendTime
 }
 
-// start adds the waiter and queues the frame under the same lock, so that the reply always finds its waiter.
+// start queues a request and registers its waiter. It does both under one lock, so that the reply always finds the
+// waiter.
 func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter, m mode) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.cause != nil {
 		return c.cause
 	}
+
 	var deadline time.Duration
 	if m == once {
 		deadline = c.sendTime() + c.cfg.Timeout
 	}
+
 	size, err := c.out.append(c.table.id(k), credentials, r)
 	if err != nil {
 		return err
 	}
 	c.out.signal()
+
 	c.table.add(entry{waiter: w, ticket: k, deadline: deadline, endOffset: c.out.total, received: c.received.Load(), size: int32(size), mode: m})
 	return nil
 }

@@ -10,31 +10,32 @@ import (
 )
 
 const (
-	writePart  = 256 << 10 // heartbeats and reads are written first after about this many bytes of other requests
-	writeChunk = 64 << 10  // largest single write: it must end often enough to show that a slow server still reads
-	keepBuffer = 1 << 20   // larger buffers are released after use
+	writePart  = 256 << 10 // heartbeats and reads may jump the queue after about this many bytes of other requests
+	writeChunk = 64 << 10  // the largest single write, so that progress stays visible while a slow server reads
+	keepBuffer = 1 << 20   // write buffers up to this size are reused, and larger buffers are released
 )
 
 // ErrStuck means that the server has stopped reading what the client sends.
 var ErrStuck = errors.New("the server stopped reading")
 
-// outbox has the frames that wait to be written. Callers append frames under the lock of the connection. The write loop
-// takes the whole buffer and leaves an empty one, so that many requests share one write.
+// outbox buffers the frames that wait to be written to the socket. Callers append frames while they hold Conn.mu. The
+// write loop swaps the whole buffer for an empty buffer, so that many requests share one write.
 type outbox struct {
-	frames          []byte
-	marks           []int         // offsets in frames, about writePart apart, where priority may be written in between
-	priority        []byte        // heartbeats and reads, which are written before frames
-	heartbeatQueued bool          // priority has a HeartbeatRequest
-	unflushed       []byte        // what Flush could not write
-	spare           []byte        // empty buffer for frames while Flush writes
+	frames          []byte        // encoded requests without priority, in the order in which they were queued
+	marks           []int         // frame boundaries, about writePart apart, at which priority frames may be inserted
+	priority        []byte        // encoded heartbeats and reads, which overtake the other requests
+	heartbeatQueued bool          // the priority buffer contains a HeartbeatRequest
+	unflushed       []byte        // bytes that the socket did not accept from Flush; the write loop writes them first
+	spare           []byte        // an empty buffer that takes new requests while Flush writes
 	busy            bool          // the write loop or Flush is writing
-	sendTime        time.Duration // shared by the requests in frames; 0 when it is not read yet; see Conn.sendTime
-	total           int64         // bytes of all frames so far, without those in priority
-	wake            chan struct{} // wakes the write loop; has room for one value, so that callers never wait
+	sendTime        time.Duration // cached clock reading from which the queued requests time out; 0 if not taken yet
+	total           int64         // bytes of all requests ever queued, except for priority frames
+	wake            chan struct{} // wakes the write loop; its capacity is 1, so that senders never block
 }
 
-// hasPriority reports whether a request may be written before others, because it changes nothing. Reads then do not
-// wait for large writes. A Ping has no priority: its reply shows that the server has received all earlier requests.
+// hasPriority reports whether a request may overtake queued requests. Reads may, because they change nothing, and so
+// they do not wait for large writes. A Ping may not: its reply must prove that the server has received all earlier
+// requests.
 func hasPriority(c messages.Command) bool {
 	switch c {
 	case messages.ReadEvent, messages.ReadStreamEventsForward, messages.ReadStreamEventsBackward,
@@ -45,19 +46,22 @@ func hasPriority(c messages.Command) bool {
 	return false
 }
 
-// append adds a frame and returns its size. The caller must then call signal or Flush.
+// append encodes a request into the outbox and returns the size of its frame. To have it written, the caller must then
+// call signal or Flush.
 func (o *outbox) append(id messages.ID, credentials []byte, r messages.Request) (size int64, err error) {
 	if hasPriority(r.Command()) {
 		before := len(o.priority)
 		o.priority, err = messages.AppendFrame(o.priority, id, credentials, r)
 		return int64(len(o.priority) - before), err
 	}
+
 	before := len(o.frames)
 	b, err := messages.AppendFrame(o.frames, id, credentials, r)
 	o.frames = b
 	if err != nil {
 		return 0, err
 	}
+
 	mark := 0
 	if n := len(o.marks); n > 0 {
 		mark = o.marks[n-1]
@@ -65,17 +69,20 @@ func (o *outbox) append(id messages.ID, credentials []byte, r messages.Request) 
 	if len(b)-mark >= writePart {
 		o.marks = append(o.marks, len(b))
 	}
+
 	size = int64(len(b) - before)
 	o.total += size
 	return size, nil
 }
 
+// appendPriority queues a frame without a body, such as a heartbeat, ahead of other requests and wakes the write loop.
 func (o *outbox) appendPriority(c messages.Command, id messages.ID) {
 	start := len(o.priority)
-	o.priority, _ = messages.EndFrame(messages.AppendFrameStart(o.priority, c, id, nil), start) // never too large
+	o.priority, _ = messages.EndFrame(messages.AppendFrameStart(o.priority, c, id, nil), start) // cannot fail
 	o.signal()
 }
 
+// signal wakes the write loop. It never blocks.
 func (o *outbox) signal() {
 	select {
 	case o.wake <- struct{}{}:
@@ -83,8 +90,8 @@ func (o *outbox) signal() {
 	}
 }
 
-// writeLoop writes what is in the outbox. When the server does not read, Write blocks until the clock loop closes the
-// socket.
+// writeLoop writes the outbox to the socket until the connection terminates. If the server stops reading, the write
+// blocks until the clock loop closes the socket.
 func (c *Conn) writeLoop() {
 	var frames, priority []byte
 	var marks []int
@@ -94,9 +101,13 @@ func (c *Conn) writeLoop() {
 		case <-c.stop:
 			return
 		}
-		runtime.Gosched() // callers that are about to append run first: this gains more throughput than anything else here
+
+		// Let callers that are about to queue a request run first, so that their requests join this batch. No other
+		// optimization here gains as much throughput.
+		runtime.Gosched()
+
 		c.mu.Lock()
-		if c.out.busy { // Flush wakes this loop if it leaves something
+		if c.out.busy { // Flush is writing, and wakes this loop again if anything remains
 			c.mu.Unlock()
 			continue
 		}
@@ -106,37 +117,45 @@ func (c *Conn) writeLoop() {
 		marks, c.out.marks = c.out.marks, marks[:0]
 		c.out.busy, c.out.sendTime = true, 0
 		c.mu.Unlock()
+
 		if !c.write(unflushed, &c.written) {
 			return
 		}
+
+		// Write the requests in parts. Before each part, write the heartbeats and reads that are queued by then.
 		start := 0
 		for i := 0; i <= len(marks); i++ {
 			end := len(frames)
 			if i < len(marks) {
 				end = marks[i]
 			}
+
 			c.mu.Lock()
 			priority, c.out.priority = c.out.priority, priority[:0]
 			heartbeatQueued := c.out.heartbeatQueued
 			c.out.heartbeatQueued = false
 			c.mu.Unlock()
+
 			if !c.write(priority, nil) {
 				return
 			}
 			if heartbeatQueued {
 				c.heartbeatWritten.Store(int64(c.now()))
 			}
+
 			if !c.write(frames[start:end], &c.written) {
 				return
 			}
 			start = end
 		}
+
 		if cap(frames) > keepBuffer {
 			frames = nil
 		}
 		if cap(priority) > keepBuffer {
 			priority = nil
 		}
+
 		c.mu.Lock()
 		c.out.busy = false
 		c.mu.Unlock()
@@ -149,19 +168,23 @@ func (c *Conn) writeLoop() {
 func (c *Conn) Flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	o := &c.out
 	if c.direct == nil || o.busy || len(o.unflushed) > 0 || len(o.priority) > 0 || len(o.frames) > writeChunk {
 		o.signal()
 		return
 	}
+
 	frames := o.frames
 	o.frames, o.spare = o.spare, nil
 	o.busy, o.sendTime = true, 0
 	c.mu.Unlock()
+
 	c.writes.Add(1)
 	n := c.direct.write(frames)
 	c.sent.Add(int64(n))
 	c.written.Add(int64(n))
+
 	c.mu.Lock()
 	o.busy = false
 	if n < len(frames) {
@@ -169,25 +192,30 @@ func (c *Conn) Flush() {
 	} else {
 		o.spare = frames[:0]
 	}
+
 	if len(o.unflushed)+len(o.priority)+len(o.frames) > 0 {
 		o.signal()
 	}
 }
 
-// lastWordsTime is how long the read loop may still read after a write has failed.
+// lastWordsTime is how long the read loop keeps reading after a failed write, in case the server has sent its reason
+// for closing the connection.
 const lastWordsTime = 100 * time.Millisecond
 
-// endAfterReading makes the read loop end the connection after a failed write. A server that closes the connection may
-// have sent the reason before, and this message then becomes the cause.
+// endAfterReading records a failed write, and sets a read deadline so that the read loop soon terminates the
+// connection. The server may have sent its reason before it closed the connection, and that reason is then reported
+// instead of writeErr.
 func (c *Conn) endAfterReading(writeErr error) {
 	c.writeErr.Store(&writeErr)
 	c.writeStarted.Store(0)
+
 	if err := c.nc.SetReadDeadline(time.Now().Add(lastWordsTime)); err != nil {
 		c.lost(withoutAddresses(writeErr))
 	}
 }
 
-// write writes b in chunks, and stores the progress for the clock loop.
+// write writes b to the socket in chunks, and records its progress so that the clock loop can detect a server that
+// stops reading. It adds the bytes to written, unless that is nil. It returns false if a write fails.
 func (c *Conn) write(b []byte, written *atomic.Int64) bool {
 	for len(b) > 0 {
 		n := min(len(b), writeChunk)
@@ -199,6 +227,7 @@ func (c *Conn) write(b []byte, written *atomic.Int64) bool {
 			c.endAfterReading(err)
 			return false
 		}
+
 		b = b[n:]
 		if written != nil {
 			written.Add(int64(n))
