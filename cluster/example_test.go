@@ -23,6 +23,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	addr, err := gossip.Resolve(context.Background()) // or eventstore.WithResolver(gossip)
 	if err != nil {
 		log.Fatal(err)

@@ -23,14 +23,14 @@ type Member struct {
 	HTTP   string // host:port for HTTP and gRPC, "" when it is not known
 }
 
-// Limits of a document. A cluster has a few members, with some 600 bytes each.
+// Limits on the size of a gossip document. A real cluster has a few members, of about 600 bytes each.
 const (
 	maxDocument = 1 << 20
 	maxMembers  = 256
 )
 
-// gossipDocument is the reply to GET /gossip?format=json. It has only the keys that the client needs, so that a change of others
-// does no harm.
+// gossipDocument is the reply to GET /gossip?format=json. It declares only the keys that the client needs, so that
+// servers can change the other keys without breaking the client.
 type gossipDocument struct {
 	Members []struct {
 		State                 string `json:"state"`
@@ -38,15 +38,16 @@ type gossipDocument struct {
 		ExternalTCPIP         string `json:"externalTcpIp"`
 		ExternalTCPPort       int    `json:"externalTcpPort"`
 		ExternalSecureTCPPort int    `json:"externalSecureTcpPort"`
-		Version               string `json:"esVersion"` // from 23.10 on
+		Version               string `json:"esVersion"` // sent by servers from 23.10 on
 		gossipdoc.HTTP
 	} `json:"members"`
 }
 
-// guarantees are what all nodes that are alive guarantee for writes; see Gossip.WriteGuarantees.
+// guarantees describes what all live nodes promise for writes. whole means that a request is atomic even if the leader
+// fails, and ordered means that the requests of a connection are processed in order.
 type guarantees struct{ whole, ordered bool }
 
-// parse returns the members of a document, and what they guarantee.
+// parse decodes a JSON gossip document into the cluster's members and their guarantees for writes.
 func parse(b []byte) ([]Member, guarantees, error) {
 	var d gossipDocument
 	if err := json.Unmarshal(b, &d); err != nil {
@@ -55,6 +56,7 @@ func parse(b []byte) ([]Member, guarantees, error) {
 	if err := checkCount(len(d.Members)); err != nil {
 		return nil, guarantees{}, err
 	}
+
 	members := make([]Member, len(d.Members))
 	for i, m := range d.Members {
 		members[i] = Member{
@@ -68,7 +70,7 @@ func parse(b []byte) ([]Member, guarantees, error) {
 	return members, d.writeGuarantees(), nil
 }
 
-// checkCount returns an error if no cluster has so many members.
+// checkCount returns an error if a gossip reply has no members, or more than any real cluster has.
 func checkCount(members int) error {
 	switch {
 	case members == 0:
@@ -79,24 +81,26 @@ func checkCount(members int) error {
 	return nil
 }
 
+// writeGuarantees derives the cluster's guarantees for writes from the server versions of its live nodes.
 func (d *gossipDocument) writeGuarantees() guarantees {
 	nodes, newer, older := 0, 0, 0
 	for _, m := range d.Members {
-		if !m.IsAlive || m.State == "Manager" { // a seed that has not replied yet counts as a manager
+		if !m.IsAlive || m.State == "Manager" { // a seed that has not replied yet is listed as a manager
 			continue
 		}
 		nodes++
+
 		var major, minor int
 		if _, err := fmt.Sscanf(m.Version, "%d.%d", &major, &minor); err == nil && (major > 23 || major == 23 && minor >= 10) {
 			newer++
 		} else if m.EndPointIP == "" && !slices.Contains([]string{"Leader", "PreLeader", "Follower"}, m.State) {
-			older++ // it has the keys and the states of the versions that say Master
+			older++ // its JSON keys and state names show a version before 20.6
 		}
 	}
 	return guarantees{whole: nodes > 0 && newer == nodes, ordered: nodes > 0 && older == nodes}
 }
 
-// address returns host:port, or "" when the two are not a valid address.
+// address joins host and port into host:port. It returns "" if they do not form a valid address.
 func address(host string, port int) string {
 	if host == "" || port < 1 || port > 65535 || strings.ContainsAny(host, "/@?# \t\r\n") {
 		return ""
@@ -109,7 +113,7 @@ func (m Member) String() string {
 	return fmt.Sprintf("%s (%q)", cmp.Or(m.TCP, m.Secure, m.HTTP, "a member without an address"), m.State)
 }
 
-// kind returns the name that servers from 20.6 on have for a state.
+// kind translates a node state to the name that servers from 20.6 on use, such as Master to Leader.
 func kind(state string) string {
 	switch state {
 	case "Master":
