@@ -71,8 +71,8 @@ const (
 
 // These commands are not part of the protocol. Hooks see them over gRPC.
 const (
-	appendStreams Command = 0xE0 // eventstore.Client.AppendStreams
-	getGroupInfo  Command = 0xE3 // package persistent reads the settings of a group
+	appendStreams Command = 0xE0 // stands for a call of eventstore.Client.AppendStreams
+	getGroupInfo  Command = 0xE3 // stands for package persistent's request for the settings of a group
 )
 
 var commandNames = [256]string{
@@ -138,6 +138,7 @@ func (c Command) String() string {
 	if s := commandNames[c]; s != "" {
 		return s
 	}
+
 	switch c {
 	case appendStreams:
 		return "AppendStreams"

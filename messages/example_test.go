@@ -66,6 +66,7 @@ func ExampleParseGUID() {
 	id := uuid.MustParse("33221100-5544-7766-8899-aabbccddeeff")
 	wire := messages.AppendGUID(nil, id)
 	fmt.Printf("%x\n", wire)
+
 	back, err := messages.ParseGUID(wire)
 	fmt.Println(back, err)
 	// Output:

@@ -14,8 +14,8 @@ import (
 const MaxFrame = 64 << 20
 
 const (
-	prefixSize = 4
-	headerSize = 18 // command, flags, correlation id
+	prefixSize = 4  // bytes of the length that precedes each frame
+	headerSize = 18 // bytes of the command (1), the flags (1) and the correlation ID (16)
 
 	flagCredentials = 0x01
 	flagTrusted     = 0x02
@@ -30,9 +30,9 @@ var (
 
 // LengthError is the error for a frame with an invalid length.
 type LengthError struct {
-	Length   int32  // as received
-	prefix   []byte // the first bytes
-	protocol string // a hint to another protocol that the other side seems to use
+	Length   int32  // the length that the frame announced
+	prefix   []byte // the raw bytes of the length prefix
+	protocol string // a hint for the error text if the peer seems to speak another protocol
 }
 
 // Error returns the first bytes and, if they look like another protocol, its name.
@@ -53,7 +53,7 @@ type Frame struct {
 	Command         Command
 	ID              ID
 	HasCredentials  bool // the frame has Login and Password
-	Trusted         bool // a flag for connections between nodes, which servers refuse from clients
+	Trusted         bool // a flag for connections between nodes, which servers reject from clients
 	Login, Password []byte
 	Body            []byte
 }
@@ -67,10 +67,12 @@ func ParseFrame(b []byte) (Frame, error) {
 	return f, nil
 }
 
+// parse decodes a frame without its length prefix into f, whose slices then refer to b.
 func (f *Frame) parse(b []byte) error {
 	if len(b) < headerSize {
 		return fmt.Errorf("%w: the frame has %d bytes, want at least %d", ErrMalformed, len(b), headerSize)
 	}
+
 	*f = Frame{
 		Command:        Command(b[0]),
 		ID:             ID(b[2:headerSize]),
@@ -78,6 +80,7 @@ func (f *Frame) parse(b []byte) error {
 		Trusted:        b[1]&flagTrusted != 0,
 	}
 	b = b[headerSize:]
+
 	if f.HasCredentials {
 		var err error
 		if f.Login, b, err = cutCredential(b, "login"); err != nil {
@@ -87,10 +90,13 @@ func (f *Frame) parse(b []byte) error {
 			return err
 		}
 	}
+
 	f.Body = b
 	return nil
 }
 
+// cutCredential splits a login or password, which is prefixed by a one-byte length, off the front of b. name says which
+// of the two it is, for the error text.
 func cutCredential(b []byte, name string) (field, rest []byte, err error) {
 	if len(b) < 1 || len(b) < 1+int(b[0]) {
 		return nil, nil, fmt.Errorf("%w: the frame ends inside the %s", ErrMalformed, name)
@@ -117,6 +123,7 @@ func AppendCredentials(b []byte, login, password string) ([]byte, error) {
 	case len(password) > limit:
 		return b, fmt.Errorf("the password has %d bytes, but the limit is %d", len(password), limit)
 	}
+
 	b = append(b, byte(len(login)))
 	b = append(b, login...)
 	b = append(b, byte(len(password)))
@@ -154,6 +161,7 @@ func EndFrame(b []byte, start int) ([]byte, error) {
 	if n > MaxFrame {
 		return b[:start], fmt.Errorf("%w: %d bytes, but the limit is %d", ErrFrameTooLarge, n, MaxFrame)
 	}
+
 	binary.LittleEndian.PutUint32(b[start:], uint32(n))
 	return b, nil
 }
@@ -164,11 +172,11 @@ func EndFrame(b []byte, start int) ([]byte, error) {
 type Reader struct {
 	r               io.Reader
 	buf             []byte
-	start, end      int // of the bytes in buf that are not returned yet
-	baseSize        int
-	emptyReads      int  // consecutive reads without bytes
-	nothingReturned bool // there was no frame yet, so the peer may use another protocol
-	err             error
+	start, end      int   // buf[start:end] has been read from r, but not yet returned as frames
+	baseSize        int   // the initial size of buf, to which it shrinks after a large frame
+	emptyReads      int   // number of consecutive reads that returned no bytes and no error
+	nothingReturned bool  // no frame has arrived yet, so the peer may be speaking another protocol
+	err             error // the first error, which all later calls return
 }
 
 // NewReader returns a Reader whose buffer initially has the given size, but at least 64 bytes.
@@ -205,6 +213,7 @@ func (r *Reader) ReadTo(f *Frame) error {
 				return r.err
 			}
 		}
+
 		r.fill()
 	}
 	return r.err
@@ -217,12 +226,14 @@ func (r *Reader) Refused() (id ID, ok bool) {
 	if !errors.Is(refused, ErrFrameTooLarge) {
 		return id, false
 	}
+
 	r.err = nil
 	for r.err == nil && r.Buffered() < prefixSize+headerSize {
 		r.fill()
 	}
 	ok = r.err == nil
 	r.err = refused
+
 	if ok {
 		copy(id[:], r.buf[r.start+prefixSize+2:])
 	}
@@ -236,6 +247,7 @@ func (r *Reader) Partial() (id ID, size int, ok bool) {
 	if len(b) < prefixSize+headerSize {
 		return id, 0, false
 	}
+
 	copy(id[:], b[prefixSize+2:])
 	return id, int(binary.LittleEndian.Uint32(b)), true
 }
@@ -249,11 +261,13 @@ func (r *Reader) Ready() bool {
 	if len(b) < prefixSize {
 		return r.err != nil
 	}
+
 	n := binary.LittleEndian.Uint32(b)
 	return r.err != nil || n > MaxFrame || len(b) >= prefixSize+int(n)
 }
 
-// fill makes room for at least one more byte, and reads once.
+// fill reads once from the underlying reader into the buffer, and stores any error in r.err. Before that it shrinks,
+// grows or compacts the buffer as needed, so that at least one byte is free.
 func (r *Reader) fill() {
 	have := r.end - r.start
 	switch {
@@ -268,18 +282,20 @@ func (r *Reader) fill() {
 		copy(r.buf, r.buf[r.start:r.end])
 		r.start, r.end = 0, have
 	}
+
 	n, err := r.r.Read(r.buf[r.end:])
 	r.end += n
 	switch {
 	case n > 0:
 		r.emptyReads = 0
-		return // if there is an error too, the next read returns it again
+		return // an error that came with the bytes is left for the next read to return
 	case err == nil:
 		if r.emptyReads++; r.emptyReads < 100 {
 			return
 		}
 		err = io.ErrNoProgress
 	}
+
 	r.err = err
 	if errors.Is(err, io.EOF) && have > 0 {
 		r.err = fmt.Errorf("the connection ended inside a frame, after %d bytes: %w", have, io.ErrUnexpectedEOF)
@@ -289,17 +305,20 @@ func (r *Reader) fill() {
 	}
 }
 
-// guessProtocol returns a hint if the very first bytes look like another protocol.
+// guessProtocol returns a hint for an error text if the first bytes of the connection look like HTTP, TLS or SSH. It
+// returns "" otherwise, and always once a frame has arrived.
 func (r *Reader) guessProtocol(b []byte) string {
 	if !r.nothingReturned || len(b) < 3 {
 		return ""
 	}
+
 	s := string(b[:min(len(b), 8)])
 	for _, verb := range []string{"GET ", "POST ", "PUT ", "HEAD ", "DELETE ", "OPTIONS ", "CONNECT "} {
 		if strings.HasPrefix(s, verb) {
 			return ": the peer sends HTTP requests, but this is the TCP port"
 		}
 	}
+
 	switch {
 	case strings.HasPrefix(s, "HTTP"):
 		return ": the peer replies in HTTP; is this the HTTP port?"
@@ -311,7 +330,8 @@ func (r *Reader) guessProtocol(b []byte) string {
 	return ""
 }
 
-// malformed returns the error for a message whose fields could not be read. It returns nil if err is nil.
+// malformed wraps a decoding error in ErrMalformed, with the name of the protobuf message. It returns nil if err is
+// nil.
 func malformed(err error, message string) error {
 	if err == nil {
 		return nil

@@ -7,9 +7,10 @@ import (
 	"github.com/google/uuid"
 )
 
-// EventStore sends event ids in the byte order of a .NET GUID: the first three groups, of 4, 2 and 2 bytes, are
-// little-endian, and the last 8 bytes keep their order. Only this file knows that. Without the conversion, ids would
-// differ from those in HTTP, in projections and in other clients. See docs/maintainers/protocol.md, "GUID byte order".
+// EventStore sends event IDs in the byte order of a .NET GUID: the first three groups, of 4, 2 and 2 bytes, are
+// little-endian, and the last 8 bytes keep their order. Only this file converts between the two orders. Without the
+// conversion, IDs would differ from the IDs that HTTP, projections and other clients show. See
+// docs/maintainers/protocol.md, "GUID byte order".
 
 // AppendGUID appends id in the byte order of the protocol.
 func AppendGUID(b []byte, id uuid.UUID) []byte {
@@ -29,9 +30,10 @@ func ParseGUID(b []byte) (uuid.UUID, error) {
 	return parseGUID(b), nil
 }
 
-// parseGUID decodes an id of 16 bytes. It runs for every event, so it copies whole groups.
+// parseGUID converts 16 bytes in .NET byte order to a UUID. It runs for every event, so it copies whole groups of bytes
+// rather than single bytes.
 func parseGUID(b []byte) (id uuid.UUID) {
-	_ = b[15]
+	_ = b[15] // one bounds check for all accesses below
 	binary.BigEndian.PutUint32(id[0:], binary.LittleEndian.Uint32(b[0:]))
 	binary.BigEndian.PutUint16(id[4:], binary.LittleEndian.Uint16(b[4:]))
 	binary.BigEndian.PutUint16(id[6:], binary.LittleEndian.Uint16(b[6:]))

@@ -5,6 +5,7 @@ import "github.com/goeventstore/eventstore/internal/protocol/wire"
 // DecodeAppeared decodes the body of StreamEventAppeared into e.
 func DecodeAppeared(b []byte, names *Names, e *ResolvedEvent) error {
 	*e = ResolvedEvent{}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		if f.Is(1, wire.Text) {

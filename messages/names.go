@@ -7,19 +7,19 @@ import "hash/maphash"
 // interns nothing. It is not safe for concurrent use.
 type Names struct {
 	seed  maphash.Seed
-	slots []string
-	// recent has the names that were used last. They are compared first, since that is faster than hashing. Mostly they
-	// include the stream and the type of the next event.
+	slots []string // the hash table of interned names; allocated on first use
+	// recent holds the last names that were looked up in the hash table. They usually include the stream and the type
+	// of the next event, and comparing them first is faster than hashing.
 	recent     [4]string
-	nextRecent uint8 // index in recent for the next name
+	nextRecent uint8 // selects the element of recent to overwrite next
 }
 
-// slots consists of sets with nameWays slots each. The hash of a name selects the set, and the name can be in any slot
-// of the set. With only one slot, two names with the same hash would replace each other for every event.
+// Names is a set-associative cache: the hash of a name selects a set of nameWays slots, and the name can be in any slot
+// of that set. With only one slot per set, two names with the same hash would evict each other for every event.
 const (
 	nameSets   = 64
 	nameWays   = 4
-	nameLength = 128
+	nameLength = 128 // longer names are not interned
 )
 
 // String returns b as a string that does not share memory with b.
@@ -27,23 +27,26 @@ func (n *Names) String(b []byte) string {
 	if n == nil || len(b) > nameLength || len(b) == 0 {
 		return string(b)
 	}
+
 	for i := range n.recent {
 		if n.recent[i] == string(b) {
 			return n.recent[i]
 		}
 	}
+
 	name := n.find(b)
 	n.recent[n.nextRecent%uint8(len(n.recent))] = name
 	n.nextRecent++
 	return name
 }
 
-// find returns the name from its set. If it is not there, find adds it.
+// find looks up the name b in the hash table and returns the interned string. It adds the name if it is missing.
 func (n *Names) find(b []byte) string {
 	if n.slots == nil {
 		n.seed = maphash.MakeSeed()
 		n.slots = make([]string, nameSets*nameWays)
 	}
+
 	first := maphash.Bytes(n.seed, b) % nameSets * nameWays
 	set := n.slots[first : first+nameWays]
 	for _, name := range set {
@@ -51,7 +54,8 @@ func (n *Names) find(b []byte) string {
 			return name
 		}
 	}
-	copy(set[1:], set) // drops the oldest name
+
+	copy(set[1:], set) // evicts the oldest name of the set
 	set[0] = string(b)
 	return set[0]
 }

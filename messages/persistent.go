@@ -23,7 +23,7 @@ const (
 // PersistentEvent is the message PersistentSubscriptionStreamEventAppeared, with an event that a group delivers to a
 // consumer.
 type PersistentEvent struct {
-	Event   ResolvedEvent // has no position
+	Event   ResolvedEvent // the delivered event, which has no log position
 	Retries int32         // how many times it was delivered before; always 0 from servers before 4.1
 }
 
@@ -34,6 +34,7 @@ func (m *PersistentEvent) Decode(b []byte, names *Names) error {
 	if m.decodeOrdered(b, names) {
 		return nil
 	}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch {
@@ -45,16 +46,21 @@ func (m *PersistentEvent) Decode(b []byte, names *Names) error {
 			m.Retries = int32(f.Number)
 		}
 	}
-	m.Event.HasPosition, m.Event.Commit, m.Event.Prepare = false, 0, 0 // ResolvedIndexedEvent has no such fields
+
+	// The protocol sends a ResolvedIndexedEvent here, which has no position fields.
+	m.Event.HasPosition, m.Event.Commit, m.Event.Prepare = false, 0, 0
 	return malformed(f.Err, "PersistentSubscriptionStreamEventAppeared")
 }
 
-// decodeOrdered is like EventRecord.decodeOrdered.
+// decodeOrdered is the fast path of Decode, for a message whose fields appear at most once and in order, as servers
+// write them. It returns false for any other message. m may then be partly set, and the caller must decode all of b
+// again.
 func (m *PersistentEvent) decodeOrdered(b []byte, names *Names) bool {
 	event, rest, ok := wire.CutField(b, 1<<3|wire.Text)
 	if !ok || !m.Event.decodeOrdered(event, names) || m.Event.HasPosition {
 		return false
 	}
+
 	if wire.StartsWith(rest, 2<<3|wire.Varint) {
 		var v uint64
 		v, rest = wire.ReadNumber(rest)
@@ -72,7 +78,7 @@ func AppendPersistentEvent(b []byte, event, link []byte, retries int32) []byte {
 // PersistentAck acknowledges events. The server does not reply.
 type PersistentAck struct {
 	Subscription string      // "stream::group"
-	IDs          []uuid.UUID // of the links, if the events have links; servers refuse an empty list
+	IDs          []uuid.UUID // event IDs, or for a linked event the link's ID; servers reject an empty list
 }
 
 // Command implements Request.
@@ -86,6 +92,7 @@ func (m *PersistentAck) AppendTo(b []byte) ([]byte, error) {
 // Decode decodes a request into m, and reuses the memory of m.IDs.
 func (m *PersistentAck) Decode(b []byte, names *Names) error {
 	*m = PersistentAck{IDs: m.IDs[:0]}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch {
@@ -105,7 +112,7 @@ func (m *PersistentAck) Decode(b []byte, names *Names) error {
 // PersistentNak rejects (nacks) events. The server does not reply.
 type PersistentNak struct {
 	Subscription string      // "stream::group"
-	IDs          []uuid.UUID // as in PersistentAck
+	IDs          []uuid.UUID // event IDs, or for a linked event the link's ID; servers reject an empty list
 	Message      string      // the reason; not sent if it is empty
 	Action       NakAction
 }
@@ -125,6 +132,7 @@ func (m *PersistentNak) AppendTo(b []byte) ([]byte, error) {
 // Decode decodes a request into m, and reuses the memory of m.IDs.
 func (m *PersistentNak) Decode(b []byte, names *Names) error {
 	*m = PersistentNak{IDs: m.IDs[:0]}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch {
@@ -145,6 +153,7 @@ func (m *PersistentNak) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "PersistentSubscriptionNakEvents")
 }
 
+// appendIDs appends the event IDs of an ack or a nack, as the repeated protobuf field 2.
 func appendIDs(b []byte, ids []uuid.UUID) []byte {
 	for _, id := range ids {
 		b = AppendGUID(append(b, wire.Tag(2, wire.Text), 16), id)

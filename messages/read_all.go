@@ -8,7 +8,7 @@ import (
 
 // AllRead requests a page of $all, with ReadAllEventsForward or ReadAllEventsBackward.
 type AllRead struct {
-	Commit, Prepare int64 // position; -1 in both is the end of the log
+	Commit, Prepare int64 // the log position to read from; -1 in both is the end of the log
 	Count           int32 // at most 4096
 	ResolveLinks    bool
 	RequireLeader   bool
@@ -35,6 +35,7 @@ func (m *AllRead) AppendTo(b []byte) ([]byte, error) {
 // Decode decodes a request into m. The caller sets Backward according to the command.
 func (m *AllRead) Decode(b []byte) error {
 	*m = AllRead{Backward: m.Backward}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch {
@@ -65,18 +66,20 @@ type AllPage struct {
 	Filtered    bool // set by the caller for the reply to a FilteredReadAllEvents, which has other field numbers
 	EndOfStream bool // only in a filtered page, which may be empty before the end
 
-	body   []byte
-	record *ResolvedEvent // reused by Each
+	body   []byte         // the encoded page, from which events are decoded on demand
+	record *ResolvedEvent // the event that Each decodes into, kept to avoid an allocation per page
 }
 
 // Decode decodes a page. m refers to the memory of body.
 func (m *AllPage) Decode(body []byte) error {
 	*m = AllPage{body: body, record: m.record, Filtered: m.Filtered}
+
 	f := wire.Fields{Rest: body}
 	result := protowire.Number(6)
 	if m.Filtered {
 		result = 7
 	}
+
 	for f.Next() {
 		switch {
 		case f.Is(1, wire.Varint):
@@ -100,7 +103,8 @@ func (m *AllPage) Decode(body []byte) error {
 	return malformed(f.Err, "ReadAllEventsCompleted")
 }
 
-// Each calls yield with each event, like StreamPage.Each.
+// Each calls yield with each event, until it returns false. The record is reused for the next event. Its slices refer
+// to the body of the page.
 func (m *AllPage) Each(names *Names, yield func(*ResolvedEvent) bool) error {
 	return m.Events().each(&m.record, names, yield)
 }
@@ -117,7 +121,7 @@ func (m *AllPage) AppendHead(b []byte) []byte {
 }
 
 // AppendTo appends the fields that follow the events. Like a real server, it omits a successful result and an empty
-// error text.
+// error text. It always encodes an unfiltered page, whatever the value of Filtered.
 func (m *AllPage) AppendTo(b []byte) []byte {
 	b = wire.AppendInt(b, 4, m.NextCommit)
 	b = wire.AppendInt(b, 5, m.NextPrepare)

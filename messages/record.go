@@ -26,9 +26,9 @@ type EventRecord struct {
 // ticksAt1970 is the Unix epoch in .NET ticks.
 const ticksAt1970 = 621355968000000000
 
-// ticksMask has the bits of the ticks in a time that .NET has encoded. Servers set one of the other two bits in the
-// events of $mem-node-state and $mem-gossip, to say that they made the time from the local one. The ticks are in UTC
-// all the same.
+// ticksMask extracts the ticks from an encoded .NET time, whose top two bits are flags. Servers set one of the flags in
+// the events of $mem-node-state and $mem-gossip, to say that the time was derived from local time. The ticks are in UTC
+// even then.
 const ticksMask = 1<<62 - 1
 
 // Ticks returns t as .NET ticks.
@@ -66,6 +66,7 @@ func (e *EventRecord) Decode(b []byte, names *Names) error {
 	if e.decodeOrdered(b, names) {
 		return nil
 	}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch f.Key {
@@ -98,9 +99,9 @@ func (e *EventRecord) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "EventRecord")
 }
 
-// decodeOrdered decodes a record that has each field at most once, ordered by number, as servers write it. That is
-// faster than the general way. It returns false for all other records. The caller must then decode the whole record in
-// the general way, since some fields may be set.
+// decodeOrdered is the fast path of Decode, for a record whose fields appear at most once and in order, as servers
+// write them. It returns false for any other record. e may then be partly set, and the caller must decode all of b
+// again.
 func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 	var v uint64
 	if field, rest, ok := wire.CutField(b, 1<<3|wire.Text); ok {
@@ -116,6 +117,7 @@ func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 		}
 		e.ID, b = parseGUID(b[2:2+16]), b[2+16:]
 	}
+
 	if field, rest, ok := wire.CutField(b, 4<<3|wire.Text); ok {
 		e.Type, b = names.String(field), rest
 	}
@@ -127,12 +129,14 @@ func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 		v, b = wire.ReadNumber(b)
 		e.MetadataType = int32(v)
 	}
+
 	if field, rest, ok := wire.CutField(b, 7<<3|wire.Text); ok {
 		e.Data, b = field[:len(field):len(field)], rest
 	}
 	if field, rest, ok := wire.CutField(b, 8<<3|wire.Text); ok {
 		e.Metadata, b = field[:len(field):len(field)], rest
 	}
+
 	if wire.StartsWith(b, 9<<3|wire.Varint) {
 		v, b = wire.ReadNumber(b)
 		e.Created = int64(v)
@@ -141,6 +145,7 @@ func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 		v, b = wire.ReadNumber(b)
 		e.CreatedEpoch = int64(v)
 	}
+
 	return len(b) == 0
 }
 
@@ -154,7 +159,7 @@ type ResolvedEvent struct {
 	Commit, Prepare   int64
 }
 
-// reset makes r the zero value. It saves time by clearing Link only if there is one.
+// reset clears r for the next event. To save time, it clears Link only if HasLink is set.
 func (r *ResolvedEvent) reset() {
 	if r.HasLink {
 		r.Link = EventRecord{}
@@ -168,6 +173,7 @@ func (r *ResolvedEvent) Decode(b []byte, names *Names) error {
 	if r.decodeOrdered(b, names) {
 		return nil
 	}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch f.Key {
@@ -192,7 +198,9 @@ func (r *ResolvedEvent) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "ResolvedEvent")
 }
 
-// decodeOrdered is like EventRecord.decodeOrdered.
+// decodeOrdered is the fast path of Decode, for a message whose fields appear at most once and in order, as servers
+// write them. It returns false for any other message. r may then be partly set, and the caller must decode all of b
+// again.
 func (r *ResolvedEvent) decodeOrdered(b []byte, names *Names) bool {
 	var v uint64
 	if field, rest, ok := wire.CutField(b, 1<<3|wire.Text); ok {
@@ -205,6 +213,7 @@ func (r *ResolvedEvent) decodeOrdered(b []byte, names *Names) bool {
 			return false
 		}
 	}
+
 	if wire.StartsWith(b, 3<<3|wire.Varint) {
 		v, b = wire.ReadNumber(b)
 		r.HasPosition, r.Commit = true, int64(v)
@@ -213,6 +222,7 @@ func (r *ResolvedEvent) decodeOrdered(b []byte, names *Names) bool {
 		v, b = wire.ReadNumber(b)
 		r.HasPosition, r.Prepare = true, int64(v)
 	}
+
 	return len(b) == 0
 }
 
@@ -226,6 +236,7 @@ func AppendIndexed(b []byte, num protowire.Number, event, link []byte) []byte {
 	if link != nil {
 		size += wire.SizeText(len(link))
 	}
+
 	return appendRecords(wire.AppendHead(b, num, size), event, link)
 }
 
@@ -239,11 +250,13 @@ func AppendResolved(b []byte, num protowire.Number, event, link []byte, commit, 
 	if link != nil {
 		size += wire.SizeText(len(link))
 	}
+
 	b = appendRecords(wire.AppendHead(b, num, size), event, link)
 	b = wire.AppendInt(b, 3, commit)
 	return wire.AppendInt(b, 4, prepare)
 }
 
+// appendRecords appends the encoded event and link records as protobuf fields 1 and 2. It omits a record that is nil.
 func appendRecords(b, event, link []byte) []byte {
 	if event != nil {
 		b = wire.AppendBytes(b, 1, event)

@@ -61,6 +61,7 @@ func StreamOf(r Request) string {
 	return ""
 }
 
+// protoRequest is a Request whose body is a generated protobuf message.
 type protoRequest struct {
 	command Command
 	message proto.Message
@@ -72,6 +73,7 @@ func (r protoRequest) AppendTo(b []byte) ([]byte, error) {
 	return proto.MarshalOptions{}.MarshalAppend(b, r.message)
 }
 
+// rawRequest is a Request whose body is already encoded.
 type rawRequest struct {
 	command Command
 	body    []byte

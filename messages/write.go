@@ -17,6 +17,7 @@ type NewEvent struct {
 	Metadata     []byte // nil is not sent, and the server stores it as empty
 }
 
+// size returns the length of the event's protobuf encoding, without the tag and length that precede it.
 func (e *NewEvent) size() int {
 	n := wire.SizeText(16) + wire.SizeText(len(e.Type)) + wire.SizeInt(int64(e.ContentType)) + wire.SizeInt(int64(e.MetadataType)) + wire.SizeText(len(e.Data))
 	if e.Metadata != nil {
@@ -40,6 +41,7 @@ func (*Append) Command() Command { return WriteEvents }
 func (m *Append) AppendTo(b []byte) ([]byte, error) {
 	b = wire.AppendString(b, 1, m.Stream)
 	b = wire.AppendInt(b, 2, m.Expected)
+
 	for i := range m.Events {
 		e := &m.Events[i]
 		b = wire.AppendHead(b, 3, e.size())
@@ -52,12 +54,14 @@ func (m *Append) AppendTo(b []byte) ([]byte, error) {
 			b = wire.AppendBytes(b, 6, e.Metadata)
 		}
 	}
+
 	return wire.AppendBool(b, 4, m.RequireLeader), nil
 }
 
 // Decode decodes a request into m, and reuses the memory of m.Events.
 func (m *Append) Decode(b []byte, names *Names) error {
 	*m = Append{Events: m.Events[:0]}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch f.Key {
@@ -78,6 +82,7 @@ func (m *Append) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "WriteEvents")
 }
 
+// decode decodes one event of a WriteEvents request into e. Data and Metadata then refer to b.
 func (e *NewEvent) decode(b []byte, names *Names) error {
 	f := wire.Fields{Rest: b}
 	for f.Next() {
@@ -126,6 +131,7 @@ func (m *AppendCompleted) AppendTo(b []byte) ([]byte, error) {
 	}
 	b = wire.AppendInt(b, 3, m.First)
 	b = wire.AppendInt(b, 4, m.Last)
+
 	if m.HasPosition {
 		b = wire.AppendInt(b, 5, m.Prepare)
 		b = wire.AppendInt(b, 6, m.Commit)
@@ -142,6 +148,7 @@ func (m *AppendCompleted) Decode(b []byte) error {
 	if m.decodeSuccess(b) {
 		return nil
 	}
+
 	*m = AppendCompleted{}
 	f := wire.Fields{Rest: b}
 	for f.Next() {
@@ -165,14 +172,15 @@ func (m *AppendCompleted) Decode(b []byte) error {
 	return malformed(f.Err, "WriteEventsCompleted")
 }
 
-// decodeSuccess decodes the reply to a successful append, which is the most frequent one. It has all fields in order
-// and without unnecessary bytes. decodeSuccess returns false for all other replies.
+// decodeSuccess is the fast path of Decode for the most frequent reply: a successful append, with its fields in order
+// and no extra bytes. It returns false for any other reply, and m may then be partly set.
 func (m *AppendCompleted) decodeSuccess(b []byte) bool {
-	var v [5]uint64
+	var v [5]uint64 // the values of fields 3 to 7
 	if len(b) < 2 || b[0] != 1<<3|wire.Varint || b[1] != byte(Success) {
 		return false
 	}
 	b = b[2:]
+
 	for i := range v {
 		if len(b) < 2 || b[0] != byte(i+3)<<3|wire.Varint {
 			if i != 4 {
@@ -180,6 +188,7 @@ func (m *AppendCompleted) decodeSuccess(b []byte) bool {
 			}
 			break // servers before 4.0 do not send CurrentVersion
 		}
+
 		n := 1
 		if v[i] = uint64(b[1]); b[1] >= 0x80 {
 			if v[i], n = protowire.ConsumeVarint(b[1:]); n < 0 {
@@ -189,6 +198,7 @@ func (m *AppendCompleted) decodeSuccess(b []byte) bool {
 		b = b[1+n:]
 		m.HasCurrent = i == 4
 	}
+
 	m.HasPosition = true
 	m.First, m.Last, m.Prepare, m.Commit, m.CurrentVersion = int64(v[0]), int64(v[1]), int64(v[2]), int64(v[3]), int64(v[4])
 	return len(b) == 0
