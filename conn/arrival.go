@@ -31,24 +31,24 @@ func newTimedReader(c *Conn) *timedReader {
 }
 
 func (r *timedReader) Read(b []byte) (int, error) {
-	r.c.readTurns.Add(1)
+	r.c.readSequence.Add(1)
 	n, err := r.c.nc.Read(b)
-	r.c.readTurns.Add(1)
+	r.c.readSequence.Add(1)
 
 	if n > 0 {
 		r.c.received.Add(int64(n))
-		r.noteArrival()
+		r.recordArrival()
 	}
 	return n, err
 }
 
-// noteArrival records that the server is alive. Any byte proves that, even if it does not complete a frame.
+// recordArrival records that the server is alive. Any byte proves that, even if it does not complete a frame.
 //
 // It also proves to the server that the client is alive. The server sends a heartbeat to a silent client, and closes
 // the connection if nothing comes back. On a slow network, that heartbeat waits behind a large frame or many small
 // frames, and would arrive too late. So a client that only receives sends a heartbeat reply without being asked. Unlike
 // a HeartbeatRequest, a reply adds nothing to what the server has to send.
-func (r *timedReader) noteArrival() {
+func (r *timedReader) recordArrival() {
 	c := r.c
 	now, writes := c.now(), c.writes.Load()
 	c.lastRead.Store(int64(now))
@@ -74,7 +74,7 @@ type tlsSocket struct {
 func (s *tlsSocket) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if n > 0 && s.reader != nil {
-		s.reader.noteArrival()
+		s.reader.recordArrival()
 	}
 	return n, err
 }

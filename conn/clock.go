@@ -22,7 +22,7 @@ import (
 func (c *Conn) clockLoop() {
 	var queued time.Duration   // when the pending heartbeat was queued; 0 if none is pending
 	var lastBusy time.Duration // when the read loop was last seen working, not waiting for the socket
-	var lastTurn uint64        // the value of c.readTurns at lastBusy
+	var lastSequence uint64    // the value of c.readSequence at lastBusy
 
 	timer := time.NewTimer(c.cfg.Timeout) // each iteration resets it
 	defer timer.Stop()
@@ -46,22 +46,22 @@ func (c *Conn) clockLoop() {
 		}
 
 		// Check whether the pending heartbeat has been answered, or is overdue.
-		if turn := c.readTurns.Load(); turn != lastTurn || turn%2 == 0 {
-			lastBusy, lastTurn = now, turn
+		if sequence := c.readSequence.Load(); sequence != lastSequence || sequence%2 == 0 {
+			lastBusy, lastSequence = now, sequence
 		}
 		lastRead := time.Duration(c.lastRead.Load())
 		switch {
 		case queued > 0 && lastRead >= queued:
 			queued = 0
 		case queued > 0 && now >= c.heartbeatDeadline(now, queued, lastRead, lastBusy):
-			c.lost(ErrHeartbeatTimeout)
+			c.terminateAsLost(ErrHeartbeatTimeout)
 			return
 		}
 
 		writeStarted := time.Duration(c.writeStarted.Load())
 		if writeStarted > 0 && now >= writeStarted+c.writeTimeout() {
 			text := fmt.Sprintf("the server has read nothing for %v, and %d bytes are unsent", now-writeStarted, c.unwritten())
-			c.lost(&explainedError{text, []error{ErrStuck}})
+			c.terminateAsLost(&explainedError{text, []error{ErrStuck}})
 			return
 		}
 

@@ -94,15 +94,15 @@ type Ticket uint64
 type mode uint8
 
 const (
-	once     mode = iota // stays until its first reply, or until Config.Timeout expires
+	timed    mode = iota // stays until its first reply, or until Config.Timeout expires
 	untimed              // stays until its first reply, however long that takes
 	exchange             // stays for any number of replies, until Forget is called
 )
 
-// handshake is the ticket of the IdentifyClient request. Its bytes are CR LF pairs, so that an HTTP server, which would
-// otherwise wait for the end of a line, replies with an error at once. Dial can then report that the address is an HTTP
-// port.
-const handshake Ticket = 0x0a0d0a0d0a0d0a0d
+// identifyTicket is the ticket of the IdentifyClient request. Its bytes are CR LF pairs, so that an HTTP server, which
+// would otherwise wait for the end of a line, replies with an error at once. Dial can then report that the address is
+// an HTTP port.
+const identifyTicket Ticket = 0x0a0d0a0d0a0d0a0d
 
 // table tracks the requests in flight, so that a reply can be matched to its waiter by correlation ID. The ID consists
 // of the connection's random prefix and the request's ticket, which is a counter. A request is stored in slot number
@@ -227,7 +227,7 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 	for e := range t.all() {
 		entries++
 		switch {
-		case e.mode != once:
+		case e.mode != timed:
 		case e.deadline <= now:
 			overdue = append(overdue, *e)
 		default:
@@ -265,7 +265,7 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 		left = int64(e.size)
 	}
 
-	if _, patient := w.(Patient); patient && (left > 0 || e.unsent) {
+	if _, canExtend := w.(Patient); canExtend && (left > 0 || e.unsent) {
 		e.deadline, e.unsent = now+more, left > 0
 		if left > 0 {
 			return w, &UnsentError{Size: int64(e.size), Left: min(left, int64(e.size)), Ahead: max(left-int64(e.size), 0)}
@@ -312,7 +312,7 @@ func (c *Conn) Call(k Ticket, r messages.Request, credentials []byte, w Waiter, 
 	if wait {
 		return c.start(k, r, credentials, w, untimed)
 	}
-	return c.start(k, r, credentials, w, once)
+	return c.start(k, r, credentials, w, timed)
 }
 
 // Open starts an exchange: it sends r and passes every frame with the same correlation ID to w until [Conn.Forget] is
@@ -386,7 +386,7 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 
 	var deadline time.Duration
-	if m == once {
+	if m == timed {
 		deadline = c.sendTime() + c.cfg.Timeout
 	}
 

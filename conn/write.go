@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	writePart  = 256 << 10 // heartbeats and reads may jump the queue after about this many bytes of other requests
-	writeChunk = 64 << 10  // the largest single write, so that progress stays visible while a slow server reads
-	keepBuffer = 1 << 20   // write buffers up to this size are reused, and larger buffers are released
+	splitInterval   = 256 << 10 // heartbeats and reads may jump the queue after about this many bytes of other requests
+	writeChunk      = 64 << 10  // the largest single write, so that progress stays visible while a slow server reads
+	maxReusedBuffer = 1 << 20   // write buffers up to this size are reused, and larger buffers are released
 )
 
 // ErrStuck means that the server has stopped reading what the client sends.
@@ -22,7 +22,7 @@ var ErrStuck = errors.New("the server stopped reading")
 // write loop swaps the whole buffer for an empty buffer, so that many requests share one write.
 type outbox struct {
 	frames          []byte        // encoded requests without priority, in the order in which they were queued
-	marks           []int         // frame boundaries, about writePart apart, at which priority frames may be inserted
+	splits          []int         // frame boundaries, about splitInterval apart, at which priority frames may be inserted
 	priority        []byte        // encoded heartbeats and reads, which overtake the other requests
 	heartbeatQueued bool          // the priority buffer contains a HeartbeatRequest
 	unflushed       []byte        // bytes that the socket did not accept from Flush; the write loop writes them first
@@ -62,12 +62,12 @@ func (o *outbox) append(id messages.ID, credentials []byte, r messages.Request) 
 		return 0, err
 	}
 
-	mark := 0
-	if n := len(o.marks); n > 0 {
-		mark = o.marks[n-1]
+	lastSplit := 0
+	if n := len(o.splits); n > 0 {
+		lastSplit = o.splits[n-1]
 	}
-	if len(b)-mark >= writePart {
-		o.marks = append(o.marks, len(b))
+	if len(b)-lastSplit >= splitInterval {
+		o.splits = append(o.splits, len(b))
 	}
 
 	size = int64(len(b) - before)
@@ -94,7 +94,7 @@ func (o *outbox) signal() {
 // blocks until the clock loop closes the socket.
 func (c *Conn) writeLoop() {
 	var frames, priority []byte
-	var marks []int
+	var splits []int
 	for {
 		select {
 		case <-c.out.wake:
@@ -114,7 +114,7 @@ func (c *Conn) writeLoop() {
 		unflushed := c.out.unflushed
 		c.out.unflushed = nil
 		frames, c.out.frames = c.out.frames, frames[:0]
-		marks, c.out.marks = c.out.marks, marks[:0]
+		splits, c.out.splits = c.out.splits, splits[:0]
 		c.out.busy, c.out.sendTime = true, 0
 		c.mu.Unlock()
 
@@ -124,10 +124,10 @@ func (c *Conn) writeLoop() {
 
 		// Write the requests in parts. Before each part, write the heartbeats and reads that are queued by then.
 		start := 0
-		for i := 0; i <= len(marks); i++ {
+		for i := 0; i <= len(splits); i++ {
 			end := len(frames)
-			if i < len(marks) {
-				end = marks[i]
+			if i < len(splits) {
+				end = splits[i]
 			}
 
 			c.mu.Lock()
@@ -149,10 +149,10 @@ func (c *Conn) writeLoop() {
 			start = end
 		}
 
-		if cap(frames) > keepBuffer {
+		if cap(frames) > maxReusedBuffer {
 			frames = nil
 		}
-		if cap(priority) > keepBuffer {
+		if cap(priority) > maxReusedBuffer {
 			priority = nil
 		}
 
@@ -198,19 +198,19 @@ func (c *Conn) Flush() {
 	}
 }
 
-// lastWordsTime is how long the read loop keeps reading after a failed write, in case the server has sent its reason
-// for closing the connection.
-const lastWordsTime = 100 * time.Millisecond
+// closeReasonTimeout is how long the read loop keeps reading after a failed write, in case the server has sent its
+// reason for closing the connection.
+const closeReasonTimeout = 100 * time.Millisecond
 
-// endAfterReading records a failed write, and sets a read deadline so that the read loop soon terminates the
+// terminateAfterReading records a failed write, and sets a read deadline so that the read loop soon terminates the
 // connection. The server may have sent its reason before it closed the connection, and that reason is then reported
 // instead of writeErr.
-func (c *Conn) endAfterReading(writeErr error) {
+func (c *Conn) terminateAfterReading(writeErr error) {
 	c.writeErr.Store(&writeErr)
 	c.writeStarted.Store(0)
 
-	if err := c.nc.SetReadDeadline(time.Now().Add(lastWordsTime)); err != nil {
-		c.lost(withoutAddresses(writeErr))
+	if err := c.nc.SetReadDeadline(time.Now().Add(closeReasonTimeout)); err != nil {
+		c.terminateAsLost(withoutAddresses(writeErr))
 	}
 }
 
@@ -224,7 +224,7 @@ func (c *Conn) write(b []byte, written *atomic.Int64) bool {
 		sent, err := c.nc.Write(b[:n])
 		c.sent.Add(int64(sent))
 		if err != nil {
-			c.endAfterReading(err)
+			c.terminateAfterReading(err)
 			return false
 		}
 
