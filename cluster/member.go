@@ -113,8 +113,8 @@ func (m Member) String() string {
 	return fmt.Sprintf("%s (%q)", cmp.Or(m.TCP, m.Secure, m.HTTP, "a member without an address"), m.State)
 }
 
-// kind translates a node state to the name that servers from 20.6 on use, such as Master to Leader.
-func kind(state string) string {
+// canonicalState translates a node state to the name that servers from 20.6 on use, such as Master to Leader.
+func canonicalState(state string) string {
 	switch state {
 	case "Master":
 		return "Leader"

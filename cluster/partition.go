@@ -17,23 +17,23 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 	// Only a view with a leader can decide, because a node that is itself partitioned reports all others as dead. The
 	// view must also list the node at addr: a seed may lead to another cluster by now, and a healthy reader would
 	// otherwise move to that other database.
-	canJudge := func(v view) bool { return hasLeader(v) && slices.ContainsFunc(v.members, isNode) }
-	views, _ := g.surveyNodes(ctx, canJudge)
+	canDecide := func(v view) bool { return hasLeader(v) && slices.ContainsFunc(v.members, isNode) }
+	views, _ := g.collectViews(ctx, canDecide)
 
-	judge := slices.IndexFunc(views, canJudge)
-	if judge >= 0 {
-		g.rememberMembers(views[judge])
+	deciding := slices.IndexFunc(views, canDecide)
+	if deciding >= 0 {
+		g.rememberMembers(views[deciding])
 		isFollowing := func(m Member) bool { return isNode(m) && m.Alive && !slices.Contains(leaderless, m.State) }
-		return !slices.ContainsFunc(views[judge].members, isFollowing)
+		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
 	// No view with a leader lists the node. It may be dead, since a cluster forgets a dead member after a while. But
 	// that conclusion is safe only if addr came from gossip. An address from elsewhere, such as a redirect, may just be
 	// another name for a healthy member.
 	_, isFromGossip := g.connectionHealth(addr)
-	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasOnlyStrangers(v) })
+	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })
 }
 
 func hasLeader(v view) bool {
-	return slices.ContainsFunc(v.members, func(m Member) bool { return m.Alive && kind(m.State) == "Leader" })
+	return slices.ContainsFunc(v.members, func(m Member) bool { return m.Alive && canonicalState(m.State) == "Leader" })
 }

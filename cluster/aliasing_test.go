@@ -23,7 +23,7 @@ func TestGossipKeepsItsSeeds(t *testing.T) {
 
 func TestTheMembersInAnErrorAreNotTheKeptOnes(t *testing.T) {
 	g := gossip(t, Config{Seeds: []string{"seed.example:2113"}})
-	g.kept.keep([]view{{members: []Member{{State: "Follower", Alive: true, TCP: "a:1"}}}}, time.Hour)
+	g.cache.store([]view{{members: []Member{{State: "Follower", Alive: true, TCP: "a:1"}}}}, time.Hour)
 	_, err := g.Leader(t.Context())
 	var none *NoNodeError
 	require.ErrorAs(t, err, &none)

@@ -1,0 +1,85 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// viewCache caches the gossip replies of overloaded nodes, so that callers reuse them for a while instead of asking
+// again. It also tracks the gossip rounds that are waiting for such nodes, so that other callers can wait for the same
+// result. It is safe for concurrent use.
+type viewCache struct {
+	mu       sync.Mutex
+	views    []view
+	until    time.Time                 // when the cached views expire
+	expected map[*gossipRound]struct{} // the rounds that are waiting for overloaded nodes
+	arrived  chan struct{}             // closed when the last of these rounds stops waiting; nil while no round waits
+}
+
+// store caches views for the duration d.
+func (c *viewCache) store(views []view, d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.views, c.until = views, time.Now().Add(d)
+}
+
+func (c *viewCache) invalidate() { c.store(nil, 0) }
+
+// current returns the cached views, or nil if they have expired. The caller must not modify them.
+func (c *viewCache) current() []view {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if time.Now().Before(c.until) {
+		return c.views
+	}
+	return nil
+}
+
+// await blocks until no gossip round is waiting for overloaded nodes, or until ctx is done. It then returns the cached
+// views, or nil if there are none.
+func (c *viewCache) await(ctx context.Context) []view {
+	arrived := c.arrival()
+	if arrived != nil {
+		select {
+		case <-arrived:
+		case <-ctx.Done():
+		}
+	}
+	return c.current()
+}
+
+// arrival returns a channel that is closed once no gossip round is waiting for overloaded nodes. It returns nil if no
+// round is waiting now.
+func (c *viewCache) arrival() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return c.arrived
+}
+
+// expect records that a gossip round is waiting for overloaded nodes, so that other callers wait for its result. The
+// code that runs the round must call stopExpecting afterward.
+func (c *viewCache) expect(r *gossipRound) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.arrived == nil {
+		c.expected, c.arrived = make(map[*gossipRound]struct{}), make(chan struct{})
+	}
+	c.expected[r] = struct{}{}
+}
+
+// stopExpecting records that a gossip round is no longer waiting. If it was the last, the callers of await continue.
+func (c *viewCache) stopExpecting(r *gossipRound) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	delete(c.expected, r)
+	if len(c.expected) == 0 && c.arrived != nil {
+		close(c.arrived)
+		c.arrived = nil
+	}
+}
