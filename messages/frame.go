@@ -222,8 +222,8 @@ func (r *Reader) ReadTo(f *Frame) error {
 // Refused returns the correlation ID of a frame that [Reader.Next] rejected as too large. It keeps reading until the ID
 // has arrived.
 func (r *Reader) Refused() (id ID, ok bool) {
-	refused := r.err
-	if !errors.Is(refused, ErrFrameTooLarge) {
+	tooLarge := r.err
+	if !errors.Is(tooLarge, ErrFrameTooLarge) {
 		return id, false
 	}
 
@@ -232,7 +232,7 @@ func (r *Reader) Refused() (id ID, ok bool) {
 		r.fill()
 	}
 	ok = r.err == nil
-	r.err = refused
+	r.err = tooLarge
 
 	if ok {
 		copy(id[:], r.buf[r.start+prefixSize+2:])
