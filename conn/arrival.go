@@ -55,12 +55,14 @@ func (r *timedReader) recordArrival() {
 
 	switch {
 	case writes > r.writes:
-		r.writes, r.quietSince = writes, now
+		r.writes = writes
+		r.quietSince = now
 	case now-r.quietSince >= earlyReplyInterval:
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.out.appendPriority(messages.HeartbeatResponse, c.table.id(c.NextTicket()))
-		r.writes, r.quietSince = writes+1, now
+		r.writes = writes + 1
+		r.quietSince = now
 	}
 }
 

@@ -156,7 +156,17 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 			}
 
 			unsent, isUnsent := cause.(*UnsentError) //nolint:errorlint // expire returns it unwrapped
-			if !isUnsent || !w.(Patient).Unsent(ticket, unsent) && c.Forget(ticket) {
+			if !isUnsent {
+				w.End(cause)
+				continue
+			}
+
+			keepsWaiting := w.(Patient).Unsent(ticket, unsent)
+			if keepsWaiting {
+				continue
+			}
+			wasRegistered := c.Forget(ticket) // false if the reply has arrived in the meantime
+			if wasRegistered {
 				w.End(cause)
 			}
 		}

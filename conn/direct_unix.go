@@ -38,7 +38,8 @@ func newDirect(nc net.Conn) *direct {
 
 // write writes as much of b as the socket accepts without blocking, and returns the number of bytes written.
 func (d *direct) write(b []byte) int {
-	d.b, d.n = b, 0
+	d.b = b
+	d.n = 0
 	_ = d.socket.Write(d.attempt) // if the socket is closed, the write loop gets the error too
 	d.b = nil
 	return max(d.n, 0)

@@ -26,8 +26,11 @@ func Example() {
 	defer func() { _ = srv.Close() }()
 
 	c, err := conn.Dial(context.Background(), conn.Config{
-		Addr: strings.TrimPrefix(srv.URL(), "tcp://"), Name: "example",
-		Timeout: 7 * time.Second, HeartbeatInterval: 2 * time.Second, HeartbeatTimeout: 1500 * time.Millisecond,
+		Addr:              strings.TrimPrefix(srv.URL(), "tcp://"),
+		Name:              "example",
+		Timeout:           7 * time.Second,
+		HeartbeatInterval: 2 * time.Second,
+		HeartbeatTimeout:  1500 * time.Millisecond,
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -265,8 +265,11 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 		left = int64(e.size)
 	}
 
-	if _, canExtend := w.(Patient); canExtend && (left > 0 || e.unsent) {
-		e.deadline, e.unsent = now+more, left > 0
+	_, canExtend := w.(Patient)
+	needsMoreTime := left > 0 || e.unsent
+	if canExtend && needsMoreTime {
+		e.deadline = now + more
+		e.unsent = left > 0
 		if left > 0 {
 			return w, &UnsentError{Size: int64(e.size), Left: min(left, int64(e.size)), Ahead: max(left-int64(e.size), 0)}
 		}
@@ -326,11 +329,11 @@ func (c *Conn) Send(k Ticket, r messages.Request, credentials []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	err := c.queue(k, r, credentials)
-	if err == nil {
-		c.out.signal()
+	if err := c.queue(k, r, credentials); err != nil {
+		return err
 	}
-	return err
+	c.out.signal()
+	return nil
 }
 
 // Queue is like [Conn.Send], but the request may not be written until the caller calls [Conn.Flush].
@@ -396,6 +399,14 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 	c.out.signal()
 
-	c.table.add(entry{waiter: w, ticket: k, deadline: deadline, endOffset: c.out.total, received: c.received.Load(), size: int32(size), mode: m})
+	c.table.add(entry{
+		waiter:    w,
+		ticket:    k,
+		deadline:  deadline,
+		endOffset: c.out.total,
+		received:  c.received.Load(),
+		size:      int32(size),
+		mode:      m,
+	})
 	return nil
 }

@@ -115,7 +115,8 @@ func (c *Conn) writeLoop() {
 		c.out.unflushed = nil
 		frames, c.out.frames = c.out.frames, frames[:0]
 		splits, c.out.splits = c.out.splits, splits[:0]
-		c.out.busy, c.out.sendTime = true, 0
+		c.out.busy = true
+		c.out.sendTime = 0
 		c.mu.Unlock()
 
 		if !c.write(unflushed, &c.written) {
@@ -176,8 +177,10 @@ func (c *Conn) Flush() {
 	}
 
 	frames := o.frames
-	o.frames, o.spare = o.spare, nil
-	o.busy, o.sendTime = true, 0
+	o.frames = o.spare
+	o.spare = nil
+	o.busy = true
+	o.sendTime = 0
 	c.mu.Unlock()
 
 	c.writes.Add(1)
