@@ -22,7 +22,8 @@ func (c *viewCache) store(views []view, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.views, c.until = views, time.Now().Add(d)
+	c.views = views
+	c.until = time.Now().Add(d)
 }
 
 func (c *viewCache) invalidate() { c.store(nil, 0) }
@@ -67,7 +68,8 @@ func (c *viewCache) expect(r *gossipRound) {
 	defer c.mu.Unlock()
 
 	if c.arrived == nil {
-		c.expected, c.arrived = make(map[*gossipRound]struct{}), make(chan struct{})
+		c.expected = make(map[*gossipRound]struct{})
+		c.arrived = make(chan struct{})
 	}
 	c.expected[r] = struct{}{}
 }

@@ -83,7 +83,7 @@ func checkCount(members int) error {
 
 // writeGuarantees derives the cluster's guarantees for writes from the server versions of its live nodes.
 func (d *gossipDocument) writeGuarantees() guarantees {
-	nodes, newer, older := 0, 0, 0
+	var nodes, newer, older int
 	for _, m := range d.Members {
 		if !m.IsAlive || m.State == "Manager" { // a seed that has not replied yet is listed as a manager
 			continue
@@ -91,7 +91,9 @@ func (d *gossipDocument) writeGuarantees() guarantees {
 		nodes++
 
 		var major, minor int
-		if _, err := fmt.Sscanf(m.Version, "%d.%d", &major, &minor); err == nil && (major > 23 || major == 23 && minor >= 10) {
+		_, err := fmt.Sscanf(m.Version, "%d.%d", &major, &minor)
+		isAtLeast2310 := major > 23 || major == 23 && minor >= 10
+		if err == nil && isAtLeast2310 {
 			newer++
 		} else if m.EndPointIP == "" && !slices.Contains([]string{"Leader", "PreLeader", "Follower"}, m.State) {
 			older++ // its JSON keys and state names show a version before 20.6

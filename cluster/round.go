@@ -116,10 +116,15 @@ type gossipRound struct {
 	hasTemporaryFailure bool // at least one failure is temporary, so a later round may succeed
 }
 
-func (g *Gossip) newRound(limit time.Duration, busy *busyNodes) *gossipRound {
+func (g *Gossip) newRound(requestTimeout time.Duration, busy *busyNodes) *gossipRound {
 	return &gossipRound{
-		g: g, requestTimeout: limit, replies: make(chan reply), busy: busy,
-		waiting: g.seeds(), asked: make(map[seed]bool), named: slices.Clone(g.cfg.Seeds),
+		g:              g,
+		requestTimeout: requestTimeout,
+		replies:        make(chan reply),
+		busy:           busy,
+		waiting:        g.seeds(),
+		asked:          make(map[seed]bool),
+		named:          slices.Clone(g.cfg.Seeds),
 	}
 }
 
@@ -224,7 +229,7 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 		r.hasTemporaryFailure = r.hasTemporaryFailure || !isPermanent
 		r.failures = append(r.failures, a.err)
 	case len(a.members) == 0: // a successful DNS lookup has no members
-	case slices.Contains(r.named, a.from.dial), r.g.isSameCluster(a.from, a.view):
+	case slices.Contains(r.named, a.from.dial) || r.g.isSameCluster(a.from, a.view):
 		r.views = append(r.views, a.view)
 		return true
 	default:
