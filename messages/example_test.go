@@ -47,7 +47,10 @@ func Example() {
 func ExampleOf() {
 	stream, version, hard := "account-1", int64(-2), true
 	request := messages.Of(messages.DeleteStream, &pb.DeleteStream{
-		EventStreamId: &stream, ExpectedVersion: &version, RequireLeader: new(bool), HardDelete: &hard,
+		EventStreamId:   &stream,
+		ExpectedVersion: &version,
+		RequireLeader:   new(bool),
+		HardDelete:      &hard,
 	})
 	body, err := request.AppendTo(nil)
 	fmt.Println(request.Command(), len(body), err)

@@ -42,7 +42,10 @@ func (e *LengthError) Error() string {
 
 // Is makes the error match ErrFrameTooLarge if the length is too large, and ErrMalformed if it is not positive.
 func (e *LengthError) Is(target error) bool {
-	return target == ErrFrameTooLarge && e.Length > 0 || target == ErrMalformed && e.Length <= 0
+	if e.Length > 0 {
+		return target == ErrFrameTooLarge
+	}
+	return target == ErrMalformed
 }
 
 // ID is a correlation ID, which a reply shares with its request. Any 16 bytes are valid.
@@ -83,10 +86,12 @@ func (f *Frame) parse(b []byte) error {
 
 	if f.HasCredentials {
 		var err error
-		if f.Login, b, err = cutCredential(b, "login"); err != nil {
+		f.Login, b, err = cutCredential(b, "login")
+		if err != nil {
 			return err
 		}
-		if f.Password, b, err = cutCredential(b, "password"); err != nil {
+		f.Password, b, err = cutCredential(b, "password")
+		if err != nil {
 			return err
 		}
 	}
@@ -270,17 +275,20 @@ func (r *Reader) Ready() bool {
 // grows or compacts the buffer as needed, so that at least one byte is free.
 func (r *Reader) fill() {
 	have := r.end - r.start
+	isDrainedOrAtEnd := have == 0 || r.end == len(r.buf)
 	switch {
 	case have == 0 && len(r.buf) > 8*r.baseSize:
 		r.buf = make([]byte, r.baseSize) // release the memory of a large frame
-		r.start, r.end = 0, 0
+		r.start = 0
+		r.end = 0
 	case have == len(r.buf):
 		grown := make([]byte, min(2*have, prefixSize+MaxFrame))
 		copy(grown, r.buf)
 		r.buf = grown
-	case r.start > 0 && (have == 0 || r.end == len(r.buf)):
+	case r.start > 0 && isDrainedOrAtEnd:
 		copy(r.buf, r.buf[r.start:r.end])
-		r.start, r.end = 0, have
+		r.start = 0
+		r.end = have
 	}
 
 	n, err := r.r.Read(r.buf[r.end:])
@@ -290,7 +298,8 @@ func (r *Reader) fill() {
 		r.emptyReads = 0
 		return // an error that came with the bytes is left for the next read to return
 	case err == nil:
-		if r.emptyReads++; r.emptyReads < 100 {
+		r.emptyReads++
+		if r.emptyReads < 100 {
 			return
 		}
 		err = io.ErrNoProgress
@@ -319,10 +328,11 @@ func (r *Reader) guessProtocol(b []byte) string {
 		}
 	}
 
+	isTLSRecord := (b[0] == 0x15 || b[0] == 0x16) && b[1] == 0x03 // an alert or a handshake
 	switch {
 	case strings.HasPrefix(s, "HTTP"):
 		return ": the peer replies in HTTP; is this the HTTP port?"
-	case b[0] == 0x15 && b[1] == 0x03, b[0] == 0x16 && b[1] == 0x03:
+	case isTLSRecord:
 		return ": the peer speaks TLS, but this connection does not"
 	case strings.HasPrefix(s, "SSH-"):
 		return ": the peer speaks SSH"

@@ -48,7 +48,9 @@ func (m *PersistentEvent) Decode(b []byte, names *Names) error {
 	}
 
 	// The protocol sends a ResolvedIndexedEvent here, which has no position fields.
-	m.Event.HasPosition, m.Event.Commit, m.Event.Prepare = false, 0, 0
+	m.Event.HasPosition = false
+	m.Event.Commit = 0
+	m.Event.Prepare = 0
 	return malformed(f.Err, "PersistentSubscriptionStreamEventAppeared")
 }
 

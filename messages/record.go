@@ -105,7 +105,8 @@ func (e *EventRecord) Decode(b []byte, names *Names) error {
 func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 	var v uint64
 	if field, rest, ok := wire.CutField(b, 1<<3|wire.Text); ok {
-		e.Stream, b = names.String(field), rest
+		e.Stream = names.String(field)
+		b = rest
 	}
 	if wire.StartsWith(b, 2<<3|wire.Varint) {
 		v, b = wire.ReadNumber(b)
@@ -115,11 +116,13 @@ func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 		if len(b) < 2+16 || b[1] != 16 {
 			return false
 		}
-		e.ID, b = parseGUID(b[2:2+16]), b[2+16:]
+		e.ID = parseGUID(b[2 : 2+16])
+		b = b[2+16:]
 	}
 
 	if field, rest, ok := wire.CutField(b, 4<<3|wire.Text); ok {
-		e.Type, b = names.String(field), rest
+		e.Type = names.String(field)
+		b = rest
 	}
 	if wire.StartsWith(b, 5<<3|wire.Varint) {
 		v, b = wire.ReadNumber(b)
@@ -131,10 +134,12 @@ func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 	}
 
 	if field, rest, ok := wire.CutField(b, 7<<3|wire.Text); ok {
-		e.Data, b = field[:len(field):len(field)], rest
+		e.Data = field[:len(field):len(field)]
+		b = rest
 	}
 	if field, rest, ok := wire.CutField(b, 8<<3|wire.Text); ok {
-		e.Metadata, b = field[:len(field):len(field)], rest
+		e.Metadata = field[:len(field):len(field)]
+		b = rest
 	}
 
 	if wire.StartsWith(b, 9<<3|wire.Varint) {
@@ -164,7 +169,11 @@ func (r *ResolvedEvent) reset() {
 	if r.HasLink {
 		r.Link = EventRecord{}
 	}
-	r.HasEvent, r.HasLink, r.HasPosition, r.Commit, r.Prepare = false, false, false, 0, 0
+	r.HasEvent = false
+	r.HasLink = false
+	r.HasPosition = false
+	r.Commit = 0
+	r.Prepare = 0
 	r.Event = EventRecord{}
 }
 
@@ -204,23 +213,29 @@ func (r *ResolvedEvent) Decode(b []byte, names *Names) error {
 func (r *ResolvedEvent) decodeOrdered(b []byte, names *Names) bool {
 	var v uint64
 	if field, rest, ok := wire.CutField(b, 1<<3|wire.Text); ok {
-		if r.HasEvent, b = true, rest; !r.Event.decodeOrdered(field, names) {
+		r.HasEvent = true
+		b = rest
+		if !r.Event.decodeOrdered(field, names) {
 			return false
 		}
 	}
 	if field, rest, ok := wire.CutField(b, 2<<3|wire.Text); ok {
-		if r.HasLink, b = true, rest; !r.Link.decodeOrdered(field, names) {
+		r.HasLink = true
+		b = rest
+		if !r.Link.decodeOrdered(field, names) {
 			return false
 		}
 	}
 
 	if wire.StartsWith(b, 3<<3|wire.Varint) {
 		v, b = wire.ReadNumber(b)
-		r.HasPosition, r.Commit = true, int64(v)
+		r.HasPosition = true
+		r.Commit = int64(v)
 	}
 	if wire.StartsWith(b, 4<<3|wire.Varint) {
 		v, b = wire.ReadNumber(b)
-		r.HasPosition, r.Prepare = true, int64(v)
+		r.HasPosition = true
+		r.Prepare = int64(v)
 	}
 
 	return len(b) == 0

@@ -19,7 +19,8 @@ type NewEvent struct {
 
 // size returns the length of the event's protobuf encoding, without the tag and length that precede it.
 func (e *NewEvent) size() int {
-	n := wire.SizeText(16) + wire.SizeText(len(e.Type)) + wire.SizeInt(int64(e.ContentType)) + wire.SizeInt(int64(e.MetadataType)) + wire.SizeText(len(e.Data))
+	n := wire.SizeText(16) + wire.SizeText(len(e.Type)) +
+		wire.SizeInt(int64(e.ContentType)) + wire.SizeInt(int64(e.MetadataType)) + wire.SizeText(len(e.Data))
 	if e.Metadata != nil {
 		n += wire.SizeText(len(e.Metadata))
 	}
@@ -162,11 +163,14 @@ func (m *AppendCompleted) Decode(b []byte) error {
 		case 4<<3 | wire.Varint:
 			m.Last = int64(f.Number)
 		case 5<<3 | wire.Varint:
-			m.Prepare, m.HasPosition = int64(f.Number), true
+			m.Prepare = int64(f.Number)
+			m.HasPosition = true
 		case 6<<3 | wire.Varint:
-			m.Commit, m.HasPosition = int64(f.Number), true
+			m.Commit = int64(f.Number)
+			m.HasPosition = true
 		case 7<<3 | wire.Varint:
-			m.CurrentVersion, m.HasCurrent = int64(f.Number), true
+			m.CurrentVersion = int64(f.Number)
+			m.HasCurrent = true
 		}
 	}
 	return malformed(f.Err, "WriteEventsCompleted")
@@ -190,8 +194,10 @@ func (m *AppendCompleted) decodeSuccess(b []byte) bool {
 		}
 
 		n := 1
-		if v[i] = uint64(b[1]); b[1] >= 0x80 {
-			if v[i], n = protowire.ConsumeVarint(b[1:]); n < 0 {
+		v[i] = uint64(b[1])
+		if b[1] >= 0x80 {
+			v[i], n = protowire.ConsumeVarint(b[1:])
+			if n < 0 {
 				return false
 			}
 		}
@@ -200,6 +206,10 @@ func (m *AppendCompleted) decodeSuccess(b []byte) bool {
 	}
 
 	m.HasPosition = true
-	m.First, m.Last, m.Prepare, m.Commit, m.CurrentVersion = int64(v[0]), int64(v[1]), int64(v[2]), int64(v[3]), int64(v[4])
+	m.First = int64(v[0])
+	m.Last = int64(v[1])
+	m.Prepare = int64(v[2])
+	m.Commit = int64(v[3])
+	m.CurrentVersion = int64(v[4])
 	return len(b) == 0
 }
