@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	splitInterval   = 256 << 10 // heartbeats and reads may jump the queue after about this many bytes of other requests
+	splitInterval   = 256 << 10 // heartbeats and reads may overtake after about this many bytes of other requests
 	writeChunk      = 64 << 10  // the largest single write, so that progress stays visible while a slow server reads
 	maxReusedBuffer = 1 << 20   // write buffers up to this size are reused, and larger buffers are released
 )
@@ -22,7 +22,7 @@ var ErrStuck = errors.New("the server stopped reading")
 // write loop swaps the whole buffer for an empty buffer, so that many requests share one write.
 type outbox struct {
 	frames          []byte        // encoded requests without priority, in the order in which they were queued
-	splits          []int         // frame boundaries, about splitInterval apart, at which priority frames may be inserted
+	splits          []int         // frame boundaries, about splitInterval apart, where priority frames may be inserted
 	priority        []byte        // encoded heartbeats and reads, which overtake the other requests
 	heartbeatQueued bool          // the priority buffer contains a HeartbeatRequest
 	unflushed       []byte        // bytes that the socket did not accept from Flush; the write loop writes them first
