@@ -165,7 +165,7 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 			if keepsWaiting {
 				continue
 			}
-			wasRegistered := c.Forget(ticket) // false if the reply has arrived in the meantime
+			wasRegistered := c.Forget(ticket) // false if the call was answered, forgotten or failed in the meantime
 			if wasRegistered {
 				w.End(cause)
 			}

@@ -63,7 +63,8 @@ type SlowError struct {
 	Received int64 // bytes that arrived since the request was queued
 }
 
-// slowBytes is how many bytes must arrive while a request waits for its timeout to be reported as a SlowError.
+// slowBytes is the threshold for a SlowError. A timeout is reported as a SlowError if at least this many bytes have
+// arrived since the request was queued.
 const slowBytes = 16 << 10
 
 // Error returns how many bytes arrived.

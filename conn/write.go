@@ -78,7 +78,8 @@ func (o *outbox) append(id messages.ID, credentials []byte, r messages.Request) 
 // appendPriority queues a frame without a body, such as a heartbeat, ahead of other requests and wakes the write loop.
 func (o *outbox) appendPriority(c messages.Command, id messages.ID) {
 	start := len(o.priority)
-	o.priority, _ = messages.EndFrame(messages.AppendFrameStart(o.priority, c, id, nil), start) // cannot fail
+	// EndFrame cannot fail, because a frame without a body is never too large.
+	o.priority, _ = messages.EndFrame(messages.AppendFrameStart(o.priority, c, id, nil), start)
 	o.signal()
 }
 
