@@ -49,8 +49,9 @@ func (g *Gossip) newLongRound() *gossipRound {
 }
 
 // runWithRepeats runs a gossip round that has the long timeout, and repeats rounds with the short timeout alongside it.
-// Otherwise, while a request hangs, a node that has just started would be found only after Config.MaxTimeout. The first
-// round that returns views cancels the others. The server capabilities in the last view are recorded in g.
+// Otherwise, while a request hangs, a node that has just started would be found only after Config.MaxTimeout. All
+// rounds stop when a short round returns views, or when the long round returns, even with an error. The server
+// capabilities in the last view are recorded in g.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -108,7 +109,7 @@ type gossipRound struct {
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
 	named   []string      // addresses from the configuration and DNS, which are trusted more than remembered members
 
-	busy         *busyNodes // nodes that are slow to answer a TLS request; shared with concurrent rounds
+	busy         *busyNodes // nodes that owe a reply to a TLS request of the long round; shared with short rounds
 	hasAskedBusy bool       // this round has asked a busy node, and must not ask a second busy node
 
 	views               []view
@@ -173,7 +174,7 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 
 // timeLeft returns how long a gossip round waits for a better view after its first view has arrived. Normally that is
 // the rest of the timeout. If the timeout has already expired, the network is slow, and the other nodes get a whole new
-// timeout. Otherwise a partitioned node would determine the result whenever it was asked first.
+// timeout. Without that extra time, a partitioned node would determine the result whenever it was asked first.
 func timeLeft(start time.Time, timeout time.Duration) time.Duration {
 	left := timeout - time.Since(start)
 	if left <= 0 {
@@ -258,8 +259,9 @@ func (r *gossipRound) failure(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
 }
 
-// requestKey returns the key by which a round avoids asking a node twice. It is the dialed address and, over HTTPS, the
-// host name that is verified, because a certificate that is rejected for one name may be valid for another.
+// requestKey returns the key by which a round avoids asking a node twice. The key contains the dialed address. Over
+// HTTPS without a fixed ServerName, it also contains the host name that is verified, because a certificate that is
+// rejected for one name may be valid for another.
 func (g *Gossip) requestKey(s seed) seed {
 	if g.cfg.TLS == nil || g.cfg.TLS.ServerName != "" {
 		return seed{dial: s.dial}
