@@ -54,9 +54,9 @@ func (m *PersistentEvent) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "PersistentSubscriptionStreamEventAppeared")
 }
 
-// decodeOrdered is the fast path of Decode, for a message whose fields appear at most once and in order, as servers
-// write them. It returns false for any other message. m may then be partly set, and the caller must decode all of b
-// again.
+// decodeOrdered is the fast path of Decode, for a message whose fields appear at most once and are ordered by field
+// number, as servers write them. It returns false for any other message. m may then be partly set, and the caller must
+// decode all of b again.
 func (m *PersistentEvent) decodeOrdered(b []byte, names *Names) bool {
 	event, rest, ok := wire.CutField(b, 1<<3|wire.Text)
 	if !ok || !m.Event.decodeOrdered(event, names) || m.Event.HasPosition {

@@ -99,9 +99,9 @@ func (e *EventRecord) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "EventRecord")
 }
 
-// decodeOrdered is the fast path of Decode, for a record whose fields appear at most once and in order, as servers
-// write them. It returns false for any other record. e may then be partly set, and the caller must decode all of b
-// again.
+// decodeOrdered is the fast path of Decode, for a record whose fields appear at most once and are ordered by field
+// number, as servers write them. It returns false for any other record. e may then be partly set, and the caller must
+// decode all of b again.
 func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 	var v uint64
 	if field, rest, ok := wire.CutField(b, 1<<3|wire.Text); ok {
@@ -207,9 +207,9 @@ func (r *ResolvedEvent) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "ResolvedEvent")
 }
 
-// decodeOrdered is the fast path of Decode, for a message whose fields appear at most once and in order, as servers
-// write them. It returns false for any other message. r may then be partly set, and the caller must decode all of b
-// again.
+// decodeOrdered is the fast path of Decode, for a message whose fields appear at most once and are ordered by field
+// number, as servers write them. It returns false for any other message. r may then be partly set, and the caller must
+// decode all of b again.
 func (r *ResolvedEvent) decodeOrdered(b []byte, names *Names) bool {
 	var v uint64
 	if field, rest, ok := wire.CutField(b, 1<<3|wire.Text); ok {
