@@ -28,12 +28,14 @@ func ExampleVerify() {
 			return tx.Bucket([]byte("orders")).Delete([]byte(stream))
 		},
 	}
+
 	for difference, err := range listener.Verify(ctx, l, rows) {
 		if err != nil {
 			log.Fatal(err)
 		}
 		fmt.Println(difference.Stream, "is", difference.Stored, "but should be", difference.Rebuilt)
 	}
+
 	// Output: order-2 is shipped but should be canceled
 }
 
@@ -52,11 +54,13 @@ func ExampleRepair() {
 			return tx.Bucket([]byte("orders")).Delete([]byte(stream))
 		},
 	}
+
 	err := listener.Repair(ctx, l, rows, "order-2")
 	if err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println("after:", statusOf("order-2"))
+
 	// Output:
 	// before: shipped
 	// after: canceled

@@ -22,16 +22,19 @@ import (
 // The listener runs twice, and the second run resumes from the checkpoint that the first one saved.
 func Example() {
 	ctx := context.Background()
+
 	srv, err := server.Start(server.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = srv.Close() }()
+
 	client, err := eventstore.Connect(ctx, srv.URL(), eventstore.WithCredentials("admin", "changeit"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = client.Close() }()
+
 	dir, err := os.MkdirTemp("", "checkpoints")
 	if err != nil {
 		log.Fatal(err)
@@ -44,6 +47,7 @@ func Example() {
 				log.Fatal(err)
 			}
 		}
+
 		var l *listener.Listener
 		l, err = listener.New(client, listener.Config{
 			Name:       "printer",
@@ -57,10 +61,12 @@ func Example() {
 		if err != nil {
 			log.Fatal(err)
 		}
+
 		if err := l.Run(ctx); err != nil {
 			log.Fatal(err)
 		}
 	}
+
 	// Output:
 	// one
 	// two
@@ -73,11 +79,13 @@ func Example() {
 func ExampleFanout() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
+
 	srv, err := server.Start(server.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = srv.Close() }()
+
 	client, err := eventstore.Connect(ctx, srv.URL(), eventstore.WithCredentials("admin", "changeit"))
 	if err != nil {
 		log.Fatal(err)
@@ -88,13 +96,16 @@ func ExampleFanout() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	history := fan.Attach(listener.AttachOptions{})
 	ticker := fan.Attach(listener.AttachOptions{OnOverflow: listener.OverflowDropOldest, Buffer: 1})
+
 	ended := make(chan error, 1)
 	go func() { ended <- fan.Run(ctx) }()
 	if err := history.Ready(ctx); err != nil { // consumers get all events that are written from now on
 		log.Fatal(err)
 	}
+
 	var prices []eventstore.EventData
 	for _, price := range []string{"100", "103", "99"} {
 		prices = append(prices, eventstore.EventData{Type: "price", Data: []byte(price)})
@@ -110,10 +121,12 @@ func ExampleFanout() {
 		}
 		fmt.Println("history", string(e.Event.Data))
 	}
+
 	stop()
 	if err := <-ended; err != nil {
 		log.Fatal(err)
 	}
+
 	for range 3 {
 		e, err := ticker.Recv(context.Background())
 		gap := new(listener.GapError)
@@ -126,6 +139,7 @@ func ExampleFanout() {
 			fmt.Println("ticker", string(e.Event.Data))
 		}
 	}
+
 	// Output:
 	// history 100
 	// history 103
@@ -175,9 +189,11 @@ func ExampleNewBatch() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	if err := l.Run(ctx); err != nil {
 		log.Fatal(err)
 	}
+
 	// Output:
 	// 2 from one
 	// 1 from three
@@ -208,10 +224,12 @@ func ExampleNew_parallel() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	if err := l.Run(ctx); err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println(accounts)
+
 	// Output:
 	// map[account-1:[opened paid closed] account-2:[opened]]
 }
@@ -230,6 +248,7 @@ func ExampleListener_WaitFor() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	running, stop := context.WithCancel(ctx)
 	done := make(chan error)
 	go func() { done <- l.Run(running) }()
@@ -238,6 +257,7 @@ func ExampleListener_WaitFor() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	if err := l.WaitFor(waiting, "account-7", int64(written.Last)); err != nil {
@@ -249,6 +269,7 @@ func ExampleListener_WaitFor() {
 	if err := <-done; err != nil {
 		log.Fatal(err)
 	}
+
 	// Output:
 	// deposits: 1
 }
@@ -276,9 +297,11 @@ func ExampleListener_ReplayFailed() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	if err := l.Run(ctx); err != nil {
 		log.Fatal(err)
 	}
+
 	for f, err := range listener.Failures(ctx, client, listener.SkippedStream("billing")) {
 		if err != nil {
 			log.Fatal(err)
@@ -290,6 +313,7 @@ func ExampleListener_ReplayFailed() {
 	if _, err := l.ReplayFailed(ctx); err != nil {
 		log.Fatal(err)
 	}
+
 	// Output:
 	// handled placed
 	// handled shipped
@@ -316,8 +340,10 @@ func ExampleListener_Patch() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	go func() { done <- l.Run(ctx) }()
 	<-caughtUp
+
 	at, err := l.Patch(ctx, eventstore.Start, eventstore.After(1), func(_ context.Context, e eventstore.ResolvedEvent) error {
 		fmt.Println("corrected", e.Event.Type)
 		return nil
@@ -326,10 +352,12 @@ func ExampleListener_Patch() {
 		log.Fatal(err)
 	}
 	fmt.Println("patched until", at)
+
 	l.Stop()
 	if err := <-done; err != nil {
 		log.Fatal(err)
 	}
+
 	// Output:
 	// handled one
 	// handled two
@@ -346,6 +374,7 @@ func ExampleNewTx() {
 			log.Fatal(err)
 		}
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	srv, err := server.Start(server.Config{})
@@ -385,6 +414,7 @@ func ExampleNewTx() {
 	check(err)
 	check(l.Run(ctx))
 	fmt.Println("attempts:", attempts)
+
 	// Output:
 	// orders: 1
 	// attempts: 2
@@ -415,6 +445,7 @@ func ExampleRetryThenHold() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	err = l.Run(ctx)
 	if err != nil {
 		log.Fatal(err)
@@ -422,6 +453,7 @@ func ExampleRetryThenHold() {
 	for _, held := range l.Status().Held.Keys {
 		fmt.Println(held.Key, "has", held.Events, "held events")
 	}
+
 	// Output:
 	// order-2 placed
 	// order-1 has 2 held events
@@ -450,6 +482,7 @@ func ExampleConfig_partitions() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	done := make(chan error)
 	go func() { done <- l.Run(ctx) }()
 	err = l.CatchUp(ctx) // waits for all partitions, wherever they run
@@ -458,9 +491,11 @@ func ExampleConfig_partitions() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	for order, last := range status.Range {
 		fmt.Println(order, last)
 	}
+
 	// Unordered output:
 	// order-1 paid
 	// order-2 canceled
@@ -486,6 +521,7 @@ func ExampleRunAll() {
 		}
 		listeners = append(listeners, l)
 	}
+
 	go func() {
 		defer stop() // a service does this on a signal
 		for _, l := range listeners {
@@ -495,10 +531,12 @@ func ExampleRunAll() {
 			}
 		}
 	}()
+
 	err := listener.RunAll(ctx, listeners...)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	// Unordered output:
 	// revenue has handled placed
 	// stock has handled placed

@@ -4,38 +4,46 @@ import "github.com/goeventstore/eventstore"
 
 // This file sizes the buffers of the consumers that feed listeners.
 //
-// The buffer of a partition also holds the events of all other partitions, and after an overflow the partition downloads them a second
-// time. So it may grow far beyond the default. The consumers share the events themselves, but each has its own slots, so a buffer grows
-// only within its share of the fan-out's slots, and gives them back after a burst.
+// A partition's buffer also holds the events of all other partitions, and after an overflow the partition must download
+// them a second time. So the buffer may grow far beyond the default size. Consumers share the data of the events, but
+// each needs its own slots. To bound that memory, a buffer grows only within its share of fanoutSlots, and shrinks
+// again after a burst.
 
 const (
-	// listenerBuffer is how many events the consumer of a listener holds at most. Its limit in bytes applies too.
+	// listenerBuffer is the maximum number of events that a fan-out buffers for one listener. The consumer's limit in
+	// bytes applies too.
 	listenerBuffer = 16 << 10
-	// fanoutSlots limits the sum of the buffers that have grown beyond the default. They then take 20 MiB, without their events.
+	// fanoutSlots is the number of buffer slots that a fan-out divides among its consumers when buffers grow beyond the
+	// default size. That many slots take 20 MiB, not counting the data of the events.
 	fanoutSlots = 32 * listenerBuffer
 )
 
-// hasUsedItsShare reports whether the buffer of a listener is full and may not double. Fanout.mu and c.mu must be locked.
+// hasUsedItsShare reports whether c feeds a listener and has a full buffer that cannot double without exceeding its
+// share of fanoutSlots. Fanout.mu and c.mu must be locked.
 func (c *Consumer) hasUsedItsShare() bool {
 	slots := len(c.ring)
 	if !c.ofListener || c.stats.Buffered < slots {
 		return false
 	}
+
 	share := max(defaultConsumerBuffer, fanoutSlots/c.fanout.attached)
 	return 2*slots > share
 }
 
-// shrink cuts the buffer of a listener back to the default size, and drops the newest events if they do not fit. So the buffer must be
-// empty, or the consumer about to end, after which its listener reads those events itself. c.mu must be locked.
+// shrink frees the memory of a listener's buffer that has grown beyond the default size. It drops the newest events if
+// they do not fit that size. So call it only if the buffer is empty, or if the consumer is about to be detached, after
+// which the listener reads the dropped events from the server. c.mu must be locked.
 func (c *Consumer) shrink() {
 	if !c.ofListener || len(c.ring) <= defaultConsumerBuffer {
 		return
 	}
+
 	kept := make([]eventstore.ResolvedEvent, min(c.stats.Buffered, defaultConsumerBuffer))
 	bytesBefore := c.stats.Bytes
 	for i := range kept {
 		kept[i] = c.pop()
 	}
+
 	c.ring = kept
 	c.head = 0
 	c.stats.Buffered = len(kept)

@@ -22,9 +22,9 @@ import (
 // under NAME as usual. That moves all partitions, backward if they are further. With transactions, stop the instances
 // first, or use [Reset].
 //
-// A method that fails because its context is done must return an error that matches the context's error. An error that a retry
-// can solve must not match ErrArgument, ErrClosed, ErrAccessDenied, ErrReadOnly or ErrStreamDeleted of package eventstore,
-// because those can end Run.
+// A method that fails because its context is done must return an error that matches the context's error. An error that
+// a retry can solve must not match ErrArgument, ErrClosed, ErrAccessDenied, ErrReadOnly or ErrStreamDeleted of package
+// eventstore, because those can end Run.
 //
 // A store should also keep an ID with each checkpoint, so that listeners can detect a restored backup across restarts;
 // see [CheckpointID]. Package [github.com/goeventstore/eventstore/listener/storetest] tests the rules for stores.
@@ -33,9 +33,9 @@ type Store interface {
 	// that has returned, because a listener loads the checkpoint before each save and goes back if it is older than the
 	// last one saved.
 	Load(ctx context.Context, name string) (eventstore.Checkpoint, error)
-	// Save replaces the checkpoint with any other, including Start, which is different from having none. It is as durable
-	// as the store once Save returns nil. A checkpoint that you save yourself has no ID, which is why a listener accepts it
-	// after [eventstore.ErrHistoryChanged].
+	// Save replaces the checkpoint with any other, including Start, which is different from having none. It is as
+	// durable as the store once Save returns nil. A checkpoint that you save yourself has no ID, which is why a
+	// listener accepts it after [eventstore.ErrHistoryChanged].
 	Save(ctx context.Context, name string, at eventstore.Checkpoint) error
 }
 
@@ -64,11 +64,13 @@ func ReportCheckpointID(ctx context.Context, id string) { states.ReportID(ctx, i
 // MemoryStore returns a store that keeps checkpoints in memory, so that they are lost when the process exits.
 func MemoryStore() Store { return &memoryStore{at: make(map[string]storedCheckpoint)} }
 
+// memoryStore keeps checkpoints in a map, keyed by name.
 type memoryStore struct {
 	mu sync.Mutex
 	at map[string]storedCheckpoint
 }
 
+// storedCheckpoint is a checkpoint with the ID that lets a listener detect a restored backup.
 type storedCheckpoint struct {
 	at eventstore.Checkpoint
 	id string
@@ -77,10 +79,12 @@ type storedCheckpoint struct {
 func (s *memoryStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	stored, ok := s.at[name]
 	if !ok {
 		return eventstore.Checkpoint{}, fmt.Errorf("%w in memory", ErrNoCheckpoint)
 	}
+
 	ReportCheckpointID(ctx, stored.id)
 	return stored.at, nil
 }

@@ -19,16 +19,19 @@ import (
 // The handler counts events by type. Each event is counted exactly once, also after a crash.
 func Example() {
 	ctx := context.Background()
+
 	srv, err := server.Start(server.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = srv.Close() }()
+
 	client, err := eventstore.Connect(ctx, srv.URL(), eventstore.WithCredentials("admin", "changeit"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = client.Close() }()
+
 	folder, err := os.MkdirTemp("", "counts")
 	if err != nil {
 		log.Fatal(err)
@@ -44,6 +47,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	count := func(_ context.Context, tx *bbolt.Tx, e eventstore.ResolvedEvent) error {
 		counts, err := tx.CreateBucketIfNotExists([]byte("counts"))
 		if err != nil {
@@ -62,6 +66,7 @@ func Example() {
 				log.Fatal(err)
 			}
 		}
+
 		var l *listener.Listener
 		l, err = listener.NewTx(client, listener.Config{
 			Name:       "counts",
@@ -71,11 +76,13 @@ func Example() {
 		if err != nil {
 			log.Fatal(err)
 		}
+
 		if err := l.Run(ctx); err != nil {
 			log.Fatal(err)
 		}
 		fmt.Println("at", l.Status().Checkpoint)
 	}
+
 	err = db.View(func(tx *bbolt.Tx) error {
 		return tx.Bucket([]byte("counts")).ForEach(func(k, v []byte) error {
 			fmt.Println(string(k), binary.BigEndian.Uint64(v))
@@ -85,6 +92,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	// Output:
 	// at after 2
 	// at after 4

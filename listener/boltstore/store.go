@@ -33,6 +33,8 @@ type Store struct {
 	bucket []byte
 }
 
+// place identifies the database and the bucket, so that listeners that share a checkpoint can be detected. The alias
+// keeps the embedded field unexported.
 type place = checkpoints.Place
 
 var (
@@ -40,6 +42,7 @@ var (
 	_ listener.Remover            = (*Store)(nil)
 )
 
+// idKey returns the bucket key under which the ID of the named checkpoint is stored.
 func idKey(name string) []byte { return []byte("$id:" + name) }
 
 // New returns a store that uses the named bucket of db, which must not hold anything else. The bucket is created if it
@@ -49,6 +52,7 @@ func New(db *bbolt.DB, bucket string) (*Store, error) {
 	if db == nil {
 		return nil, fmt.Errorf("boltstore: %w: the database is nil", eventstore.ErrArgument)
 	}
+
 	s := &Store{place: checkpoints.At([2]any{db, bucket}), db: db, bucket: []byte(bucket)}
 	err := db.Update(func(tx *bbolt.Tx) error {
 		_, err := tx.CreateBucketIfNotExists(s.bucket)
@@ -65,6 +69,7 @@ func (s *Store) Load(ctx context.Context, name string) (at eventstore.Checkpoint
 	if err := ctx.Err(); err != nil {
 		return at, err
 	}
+
 	err = s.db.View(func(tx *bbolt.Tx) error {
 		if at, err = s.read(tx, name); err == nil {
 			listener.ReportCheckpointID(ctx, string(tx.Bucket(s.bucket).Get(idKey(name))))
@@ -79,6 +84,7 @@ func (s *Store) Save(ctx context.Context, name string, at eventstore.Checkpoint)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		if err := s.write(tx, name, at); err != nil {
 			return err
@@ -92,6 +98,7 @@ func (s *Store) Remove(ctx context.Context, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		if bucket := tx.Bucket(s.bucket); bucket != nil {
 			return errors.Join(bucket.Delete([]byte(name)), bucket.Delete(idKey(name)))
@@ -105,18 +112,23 @@ func (s *Store) InTx(ctx context.Context, name string, do func(tx *bbolt.Tx, at 
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		if err := ctx.Err(); err != nil {
-			return err // ctx has ended while the transaction waited
+			return err // ctx was done before bbolt granted the write lock
 		}
+
 		at, err := s.read(tx, name)
 		if err != nil && !errors.Is(err, listener.ErrNoCheckpoint) {
 			return err
 		}
+
 		next, err := do(tx, at)
 		if err != nil {
 			return err
 		}
+
+		// An unchanged checkpoint keeps its stored ID.
 		if err := s.write(tx, name, next); err != nil || next == at {
 			return err
 		}
@@ -124,6 +136,7 @@ func (s *Store) InTx(ctx context.Context, name string, do func(tx *bbolt.Tx, at 
 	})
 }
 
+// read returns the named checkpoint, or ErrNoCheckpoint if its key or the bucket is missing.
 func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err error) {
 	var value []byte
 	if bucket := tx.Bucket(s.bucket); bucket != nil {
@@ -132,24 +145,28 @@ func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err e
 	if value == nil {
 		return at, fmt.Errorf("%w %q in bucket %q", listener.ErrNoCheckpoint, name, s.bucket)
 	}
+
 	if err := at.UnmarshalText(value); err != nil {
 		return at, fmt.Errorf("key %q in bucket %q is not a valid checkpoint; remove the key to start over, which gives the handler each event again: %w", name, s.bucket, err)
 	}
 	return at, nil
 }
 
+// write stores the named checkpoint, and leaves its ID unchanged.
 func (s *Store) write(tx *bbolt.Tx, name string, at eventstore.Checkpoint) error {
-	bucket, err := tx.CreateBucketIfNotExists(s.bucket) // somebody may have deleted it
+	bucket, err := tx.CreateBucketIfNotExists(s.bucket) // somebody may have deleted the bucket since New
 	if err != nil {
 		return err
 	}
+
 	if err := bucket.Put([]byte(name), []byte(at.String())); err != nil {
 		return fmt.Errorf("key %q in bucket %q: %w", name, s.bucket, err)
 	}
 	return nil
 }
 
-// writeID replaces or removes the id of a checkpoint, after write.
+// writeID stores the checkpoint ID that ctx carries, or deletes the stored ID if ctx has none. Call it after write,
+// which makes sure that the bucket exists.
 func (s *Store) writeID(ctx context.Context, tx *bbolt.Tx, name string) error {
 	if id := listener.CheckpointID(ctx); id != "" {
 		return tx.Bucket(s.bucket).Put(idKey(name), []byte(id))

@@ -31,7 +31,7 @@ func (d Dialect) String() string {
 	return fmt.Sprintf("Dialect(%d)", int(d))
 }
 
-// database is the driver of package table for database/sql.
+// database adapts a *sql.DB to the driver interface of package table, which implements the store's SQL.
 type database struct{ db sqltx.DB }
 
 func newDatabase(db *sql.DB, d Dialect) (database, error) {
@@ -46,6 +46,7 @@ func newDatabase(db *sql.DB, d Dialect) (database, error) {
 
 func (d database) IsSQLite() bool { return d.db.SQLite }
 
+// Pool returns the connection pool, by which stores that share it are recognized.
 func (d database) Pool() any { return d.db.DB }
 
 func (d database) Connections() (inUse, limit int) {
@@ -53,13 +54,18 @@ func (d database) Connections() (inUse, limit int) {
 	return stats.InUse, stats.MaxOpenConnections
 }
 
+// Do runs f in a transaction, and commits if f succeeds. If f fails with sql.ErrTxDone because it has committed or
+// rolled back the transaction itself, Do returns table.ErrEnded.
 func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 	return d.db.Do(ctx, 0, func(tx *sql.Tx) error {
 		err := f(tx)
 		if !errors.Is(err, sql.ErrTxDone) {
 			return err
 		}
-		failure := tx.Rollback() // the error may be about another transaction
+
+		// The error may be about another transaction. Rollback tells, because it returns ErrTxDone only if tx is
+		// finished. A canceled context also finishes tx, which is not the fault of f.
+		failure := tx.Rollback()
 		if errors.Is(failure, sql.ErrTxDone) && ctx.Err() == nil {
 			return sqltx.NotBusy{Err: table.ErrEnded}
 		}

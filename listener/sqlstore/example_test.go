@@ -21,6 +21,7 @@ func Example() {
 		if err != nil {
 			return err
 		}
+
 		l, err := listener.NewTx(client, listener.Config{
 			Name:       "balances",
 			Stream:     eventstore.AllStreams,
@@ -36,6 +37,7 @@ func Example() {
 		if err != nil {
 			return err
 		}
+
 		return l.Run(ctx)
 	}
 	_ = project

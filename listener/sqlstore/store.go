@@ -37,33 +37,34 @@
 // Use one store for all listeners, on a pool of its own. Their transactions leave one connection of the pool free for
 // renewing leases, however many stores share it. If other queries fill the pool, the error says so.
 //
-// A listener's transaction that sends nothing for longer than the lease is aborted, so that a failed machine cannot keep
-// its locks. That includes those of [listener.Reset] and of a replay, but not your own calls of InTx. If your handler has to
-// wait that long for something else, increase [listener.Config.LeaseTTL]. A statement may take longer. PostgreSQL does not
-// abort a transaction that has stopped in the middle of a pipeline, so an instance that needs the same lease ends its session.
-// It stays until the server's TCP keepalive ends it if the role may not read pg_stat_activity or call pg_terminate_backend,
-// or if no instance needs that lease, as in a replay or the Reset of a listener with partitions.
+// A listener's transaction that sends nothing for longer than the lease is aborted, so that a failed machine cannot
+// keep its locks. That includes those of [listener.Reset] and of a replay, but not your own calls of InTx. If your
+// handler has to wait that long for something else, increase [listener.Config.LeaseTTL]. A statement may take longer.
+// PostgreSQL does not abort a transaction that has stopped in the middle of a pipeline, so an instance that needs the
+// same lease ends its session. It stays until the server's TCP keepalive ends it if the role may not read
+// pg_stat_activity or call pg_terminate_backend, or if no instance needs that lease, as in a replay or the Reset of a
+// listener with partitions.
 //
-// A connection to a read-only server is given up at once, and one that has gone silent after about LeaseTTL. If all idle
-// connections have gone silent, each costs up to a third of that, so keep few of them. During a transaction the store
-// needs a spare connection to notice silence. Without one it keeps waiting, while a standby can take over.
+// A connection to a read-only server is given up at once, and one that has gone silent after about LeaseTTL. If all
+// idle connections have gone silent, each costs up to a third of that, so keep few of them. During a transaction the
+// store needs a spare connection to notice silence. Without one it keeps waiting, while a standby can take over.
 //
-// A crash or a failover can lose the rows that a handler of [listener.New] has written since the last save. So the first
-// save after either, or after a restart, gives up the lease, and the listener continues at the stored checkpoint. So does
-// the first after pg_stat_reset_shared, because the store recognizes a crash by the reset of the server's statistics. It
-// cannot if EXECUTE on pg_stat_get_bgwriter_stat_reset_time was revoked. Rows in an UNLOGGED table are lost for good.
-// A listener with transactions needs none of this, and does not read the statistics.
+// A crash or a failover can lose the rows that a handler of [listener.New] has written since the last save. So the
+// first save after either, or after a restart, gives up the lease, and the listener continues at the stored checkpoint.
+// So does the first after pg_stat_reset_shared, because the store recognizes a crash by the reset of the server's
+// statistics. It cannot if EXECUTE on pg_stat_get_bgwriter_stat_reset_time was revoked. Rows in an UNLOGGED table are
+// lost for good. A listener with transactions needs none of this, and does not read the statistics.
 //
-// After a migration has changed the type of a column, restart the process. The statements that pgx has prepared keep the
-// old type, and can store 2.75 as 2 without an error.
+// After a migration has changed the type of a column, restart the process. The statements that pgx has prepared keep
+// the old type, and can store 2.75 as 2 without an error.
 //
 // # Errors that never count against an event
 //
 // Some errors can hit a good event although an empty transaction works, so the listener waits instead of applying
-// [listener.Config.OnFailure]: a lost connection, a deadlock, lock_timeout, statement_timeout, a denied permission, a full
-// disk, and a server that stops or is read-only. The handler must return the driver's error, preferably wrapped with %w.
-// If a deadline of the handler itself has passed, the store first repeats the transaction without waiting for locks, to
-// see whether a migration was the cause. It also repeats one whose prepared statements may be outdated.
+// [listener.Config.OnFailure]: a lost connection, a deadlock, lock_timeout, statement_timeout, a denied permission, a
+// full disk, and a server that stops or is read-only. The handler must return the driver's error, preferably wrapped
+// with %w. If a deadline of the handler itself has passed, the store first repeats the transaction without waiting for
+// locks, to see whether a migration was the cause. It also repeats one whose prepared statements may be outdated.
 //
 // SQLite's errors are recognized by their text. So on any database, an error without a SQLSTATE counts as an outage if
 // it has SQLite's words for a lock or a failed disk, such as "database is locked" or "disk is full". That includes an
@@ -72,9 +73,10 @@
 // A row that a security policy refuses has the code of a denied permission. It counts against its event only under
 // [listener.RetryThenHold], because a wrong policy refuses every row.
 //
-// A statement that the driver refuses, for example for having too many parameters, counts against its event. With database/sql
-// there are two exceptions, which stop the listener at that event: pgx reports a statement of 1 GiB or more as a lost connection,
-// and a transaction can never end after the Value method of a query's argument has panicked. Package pgxstore has neither.
+// A statement that the driver refuses, for example for having too many parameters, counts against its event. With
+// database/sql there are two exceptions, which stop the listener at that event: pgx reports a statement of 1 GiB or
+// more as a lost connection, and a transaction can never end after the Value method of a query's argument has panicked.
+// Package pgxstore has neither.
 //
 // # PgBouncer
 //
@@ -97,8 +99,8 @@
 //	github.com/mattn/go-sqlite3    ?_journal_mode=wal&_busy_timeout=10000&_txlock=immediate
 //
 // Because SQLite allows only one write transaction at a time, listeners that share a database take turns, and a handler
-// deadlocks if it writes in another transaction than the one it is given. A busy Store rests for a fifth of the time, so
-// that your application can write too, which works best if all listeners of a process share one Store. With PRAGMA
+// deadlocks if it writes in another transaction than the one it is given. A busy Store rests for a fifth of the time,
+// so that your application can write too, which works best if all listeners of a process share one Store. With PRAGMA
 // journal_mode = WAL, other connections can read during a transaction. Without it, a commit waits for all readers, and
 // after 5 s the transaction is retried, calling the handler again. The store sets the connection's busy_timeout itself
 // during its transactions. All instances must run on the machine that holds the database, whose clock times the leases.
@@ -125,6 +127,8 @@ type Store struct {
 	table *tables.Store[*sql.Tx]
 }
 
+// place identifies the database and the table, so that listeners that share a checkpoint can be detected. The alias
+// keeps the embedded field unexported.
 type place = tables.Place
 
 var (
@@ -146,6 +150,7 @@ func CreateTable(ctx context.Context, db *sql.DB, d Dialect, table string) error
 	if err != nil {
 		return err
 	}
+
 	if err := tables.Create(ctx, driver, table); err != nil {
 		return fmt.Errorf("sqlstore: %w", err)
 	}
@@ -160,6 +165,7 @@ func New(ctx context.Context, db *sql.DB, d Dialect, table string) (*Store, erro
 	if err != nil {
 		return nil, err
 	}
+
 	opened, err := tables.Open(ctx, driver, table)
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: %w", err)
