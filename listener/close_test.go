@@ -62,11 +62,11 @@ func requireEndsWithTheClient(t *testing.T, c *eventstore.Client, work func(cont
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	time.AfterFunc(time.Minute, func() { _ = c.Close() })
-	began := time.Now()
+	startedAt := time.Now()
 	err := work(ctx)
 	require.ErrorIs(t, err, eventstore.ErrClosed)
 	require.NotErrorIs(t, err, context.Canceled)
-	require.WithinRange(t, time.Now(), began.Add(time.Minute), began.Add(time.Minute+10*time.Second))
+	require.WithinRange(t, time.Now(), startedAt.Add(time.Minute), startedAt.Add(time.Minute+10*time.Second))
 }
 
 func TestEachModeEndsWhenTheClientIsClosed(t *testing.T) {

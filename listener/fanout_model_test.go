@@ -69,7 +69,7 @@ type modelConsumer struct {
 	stats     listener.ConsumerStats
 }
 
-func (c *modelConsumer) hasRoom() bool { return len(c.buffer) < c.opts.Buffer }
+func (c *modelConsumer) hasCapacity() bool { return len(c.buffer) < c.opts.Buffer }
 
 // modelFanout predicts the state of a fan-out when nothing happens any more.
 type modelFanout struct {
@@ -78,7 +78,7 @@ type modelFanout struct {
 	written   int64
 	events    int64
 	consumers []*modelConsumer // attached consumers
-	waiting   []*modelConsumer // consumers without room for the current event
+	waiting   []*modelConsumer // consumers without capacity for the current event
 }
 
 func (f *modelFanout) attach(opts listener.AttachOptions) *modelConsumer {
@@ -113,7 +113,7 @@ func (f *modelFanout) stop() {
 func (f *modelFanout) settle() {
 	for {
 		f.waiting = slices.DeleteFunc(f.waiting, func(c *modelConsumer) bool {
-			if !c.hasRoom() {
+			if !c.hasCapacity() {
 				return false
 			}
 			c.buffer = append(c.buffer, f.next-1)
@@ -127,7 +127,7 @@ func (f *modelFanout) settle() {
 		f.events++
 		for _, c := range slices.Clone(f.consumers) {
 			switch {
-			case c.hasRoom():
+			case c.hasCapacity():
 				c.buffer = append(c.buffer, n)
 			case c.opts.OnOverflow == listener.OverflowDropOldest:
 				c.buffer = append(c.buffer[1:], n)

@@ -449,15 +449,15 @@ func TestBlockedFanoutStops(t *testing.T) {
 		f, err := listener.NewFanout(c, listener.FanoutConfig{Stream: "s"})
 		require.NoError(t, err)
 		stop := runFanout(t, f)
-		full, room := f.Attach(listener.AttachOptions{Buffer: 2}), f.Attach(listener.AttachOptions{})
+		full, large := f.Attach(listener.AttachOptions{Buffer: 2}), f.Attach(listener.AttachOptions{})
 		write(t, c, 0, 5)
 		synctest.Wait()
 		require.NoError(t, stop())
 		requireEvents(t, full, 0, 2)
 		requireEnded(t, full, listener.ErrStopped)
 		require.Equal(t, eventstore.After(1), full.Checkpoint())
-		requireEvents(t, room, 0, 3)
-		requireEnded(t, room, listener.ErrStopped)
+		requireEvents(t, large, 0, 3)
+		requireEnded(t, large, listener.ErrStopped)
 	})
 }
 

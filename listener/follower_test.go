@@ -53,9 +53,9 @@ func TestAListenerOutlastsAFollowerThatLags(t *testing.T) {
 
 					second := newOfKind(t, "plain", onFollower, cfg, succeed)
 					keepRunning(t, second)
-					began := time.Now()
+					startedAt := time.Now()
 					require.NoError(t, catchUpWithin(t, second, time.Minute))
-					time.Sleep(time.Minute - time.Since(began))
+					time.Sleep(time.Minute - time.Since(startedAt))
 					require.EqualValues(t, 2, first.Status().Handled+second.Status().Handled)
 				})
 			})
@@ -71,10 +71,10 @@ func TestACheckpointPastTheEndLeavesTheClientOnItsNode(t *testing.T) {
 			node := c.State().Addr
 			store := listener.MemoryStore()
 			require.NoError(t, store.Save(t.Context(), "s", eventstore.After(100)))
-			began := time.Now()
+			startedAt := time.Now()
 			err := runDuring(t, newOfKind(t, "plain", c, listener.Config{Stream: "s", Store: store}, succeed), time.Hour)
 			require.ErrorIs(t, err, listener.ErrBeyondEnd)
-			require.WithinDuration(t, began.Add(limit), time.Now(), 2*time.Second)
+			require.WithinDuration(t, startedAt.Add(limit), time.Now(), 2*time.Second)
 			require.Equal(t, node, c.State().Addr)
 		})
 	}

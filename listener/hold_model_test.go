@@ -27,22 +27,22 @@ type poisonRun struct {
 	db    *leasedTxStore
 	kind  string
 	cfg   listener.Config
-	alive []*mortalProcess
+	alive []*crashableProcess
 
 	luck     *luck
 	mostHeld int
 }
 
 func (r *poisonRun) start(release int) {
-	p := newMortalProcess(r.srv.Client(r.t), r.luck)
-	var store listener.TxStore[*txData] = mortalLeaser{mortalStore{r.db, p}}
+	p := newCrashableProcess(r.srv.Client(r.t), r.luck)
+	var store listener.TxStore[*txData] = crashableLeaser{crashableStore{r.db, p}}
 	inTx := func(_ context.Context, tx *txData, e eventstore.ResolvedEvent) error {
 		return listEvent(tx, &e, release, false)
 	}
 	var err error
 	switch r.kind {
 	case "tx without leases":
-		p.Listener, err = listener.NewTx(p.client, r.cfg, mortalStore{r.db, p}, inTx)
+		p.Listener, err = listener.NewTx(p.client, r.cfg, crashableStore{r.db, p}, inTx)
 	case "NewTx", "NewTxBatch":
 		p.Listener, err = txKinds[r.kind](p.client, r.cfg, store, inTx)
 	default:

@@ -281,9 +281,9 @@ func TestSlowRetriesLeaveTimeForOtherKeys(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		for number := range int64(100) {
 			writeTypes(t, c, "order-good", "changed")
-			began := time.Now()
+			startedAt := time.Now()
 			require.NoError(t, waitBriefly(t, l, "order-good", number))
-			require.LessOrEqual(t, time.Since(began), 4*time.Second, "it waits for one retry at most")
+			require.LessOrEqual(t, time.Since(startedAt), 4*time.Second, "it waits for one retry at most")
 			time.Sleep(3 * time.Second)
 		}
 	})

@@ -35,8 +35,8 @@ func TestIdlePartitionsWithTheLongestTTLSaveNothing(t *testing.T) {
 		require.NoError(t, err)
 
 		time.Sleep(time.Minute)
-		seat, err := store.Load(t.Context(), "s/instance-0")
+		member, err := store.Load(t.Context(), "s/instance-0")
 		require.NoError(t, err)
-		require.Equal(t, before, seat)
+		require.Equal(t, before, member)
 	})
 }

@@ -38,16 +38,16 @@ type lostRows struct {
 
 // handlerCall is a call of a handler that has not returned.
 type handlerCall struct {
-	instance *modelInstance
-	key      string
-	began    time.Time
-	isReplay bool
-	err      func() error // of its context
+	instance  *modelInstance
+	key       string
+	startedAt time.Time
+	isReplay  bool
+	err       func() error // of its context
 }
 
 // isAbandoned reports whether the process has died, or was away for so long that it has lost its lease.
 func (c *handlerCall) isAbandoned() bool {
-	isLate := c.err() != nil && c.instance.wasDelayedSince(c.began.Add(-modelTTL))
+	isLate := c.err() != nil && c.instance.wasDelayedSince(c.startedAt.Add(-modelTTL))
 	return isLate || c.instance.isDead.Load()
 }
 
@@ -140,11 +140,11 @@ func (r *partitionRun) checkConfirmed(what string, events []modelEvent, since ti
 }
 
 func (r *partitionRun) catchUp(ctx context.Context, p *modelInstance) error {
-	began := time.Now()
+	startedAt := time.Now()
 	events := slices.DeleteFunc(slices.Clone(r.written()), func(e modelEvent) bool { return r.mayBeSkipped(&e) })
 	err := p.CatchUp(context.WithValue(ctx, probeKey{}, true))
 	if err == nil {
-		r.checkConfirmed("CatchUp of "+p.name, events, began)
+		r.checkConfirmed("CatchUp of "+p.name, events, startedAt)
 	}
 	return err
 }
@@ -187,7 +187,7 @@ func (r *partitionRun) excludes(call, other *handlerCall) bool {
 	if r.hasTransactions() || call.isAbandoned() {
 		return false
 	}
-	return !call.isReplay || r.binds(&modelPause{call.instance, call.began}, other.instance)
+	return !call.isReplay || r.binds(&modelPause{call.instance, call.startedAt}, other.instance)
 }
 
 // binds reports whether an instance must observe the pause. One that was away for long counts as dead until its next look.
@@ -195,7 +195,7 @@ func (r *partitionRun) binds(pause *modelPause, p *modelInstance) bool {
 	isPresent := func(p *modelInstance) bool {
 		return p.hasPartitions && p.isUp() && !p.wasDelayedSince(pause.called.Add(-modelTTL))
 	}
-	return isPresent(pause.instance) && isPresent(p) && time.Since(r.lateSeatWrite) > modelTTL/3
+	return isPresent(pause.instance) && isPresent(p) && time.Since(r.lateMemberWrite) > modelTTL/3
 }
 
 // owners returns the instance that has last handled an event of each partition.

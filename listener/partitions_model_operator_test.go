@@ -62,7 +62,7 @@ func (r *partitionRun) reset(ctx context.Context, p *modelInstance) error {
 	if !r.hasTransactions() {
 		return nil
 	}
-	began, outcome := time.Now(), r.luck.intN(6)
+	startedAt, outcome := time.Now(), r.luck.intN(6)
 	r.isResetting.Store(true)
 	err := listener.Reset(ctx, p.Listener, func(ctx context.Context, tx *txData) error {
 		time.Sleep(time.Duration(r.luck.intN(1000)) * time.Millisecond)
@@ -76,11 +76,11 @@ func (r *partitionRun) reset(ctx context.Context, p *modelInstance) error {
 		return nil
 	})
 	r.isResetting.Store(false)
-	wasAway := p.isDead.Load() || p.wasDelayedSince(began)
+	wasAway := p.isDead.Load() || p.wasDelayedSince(startedAt)
 	if err != nil && wasAway {
 		r.mayNeedReset.Store(true)
 	}
-	if r.skips() { // an older backup has passed events whose records are now void
+	if r.skips() { // an older backup has passed events whose records are now obsolete
 		r.backUp()
 	}
 	return err
@@ -110,8 +110,8 @@ func (r *partitionRun) restore() {
 			r.mayNeedReset.Store(true)
 		}
 	})
-	for _, p := range r.instances { // their seats are gone too, so they cannot know of a pause
-		p.noteDelay(0)
+	for _, p := range r.instances { // their membership records are gone too, so they cannot know of a pause
+		p.recordDelay(0)
 	}
 }
 

@@ -66,12 +66,12 @@ func (s modelStore) travel() { time.Sleep(time.Duration(s.run.luck.intN(10_000))
 
 func (s modelStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	s.travel()
-	began := time.Now()
+	startedAt := time.Now()
 	err := s.TxStore.Save(ctx, name, at)
-	if isSeat(name) && time.Since(began) > modelTTL/2 {
+	if isSeat(name) && time.Since(startedAt) > modelTTL/2 {
 		s.run.mu.Lock()
 		defer s.run.mu.Unlock()
-		s.run.lateSeatWrite = time.Now()
+		s.run.lateMemberWrite = time.Now()
 	}
 	return err
 }

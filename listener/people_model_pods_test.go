@@ -23,7 +23,7 @@ import (
 type pod struct {
 	release  *release
 	listener atomic.Pointer[listener.Listener]
-	process  atomic.Pointer[mortalProcess]
+	process  atomic.Pointer[crashableProcess]
 	stop     func()
 }
 
@@ -74,14 +74,14 @@ func (p *pod) crash() {
 // It waits as long as the manual's Deployment does. A new pod that is stuck on a poison event returns the lease to the slow old pods,
 // and each of those gives way only once in ten minutes. That can happen more than once, because poison events keep arriving.
 func (p *pod) awaitReady() (err error) {
-	for began := time.Now(); time.Since(began) < time.Hour; time.Sleep(15 * time.Second) {
+	for startedAt := time.Now(); time.Since(startedAt) < time.Hour; time.Sleep(15 * time.Second) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		err = p.listener.Load().CatchUp(ctx)
 		cancel()
 		if err == nil || errors.Is(err, listener.ErrHeld) {
 			return nil
 		}
-		if errors.Is(err, eventstore.ErrArgument) && time.Since(began) > time.Minute {
+		if errors.Is(err, eventstore.ErrArgument) && time.Since(startedAt) > time.Minute {
 			break
 		}
 	}
@@ -89,24 +89,24 @@ func (p *pod) awaitReady() (err error) {
 }
 
 // newProcess has no faults of its own, because TestPartitionsUnderFire covers those.
-func (m *people) newProcess() *mortalProcess {
+func (m *people) newProcess() *crashableProcess {
 	calm := newLuck(0, 1)
 	calm.isCalm.Store(true)
-	return newMortalProcess(m.srv.Client(m.t), calm)
+	return newCrashableProcess(m.srv.Client(m.t), calm)
 }
 
 // job returns a listener of the current release that never runs.
 func (m *people) job() *listener.Listener { return m.newListener(m.current, m.newProcess(), true) }
 
-func (m *people) newListener(r *release, process *mortalProcess, isJob bool) *listener.Listener {
+func (m *people) newListener(r *release, process *crashableProcess, isJob bool) *listener.Listener {
 	var base listener.Store = lateStore{m.db, m}
 	if !r.isTx() {
 		base = listener.StreamStore(process.client, "checkpoint-")
 	}
-	var store listener.TxStore[*txData] = mortalLeaser{mortalStore{base, process}}
+	var store listener.TxStore[*txData] = crashableLeaser{crashableStore{base, process}}
 	switch {
 	case m.bug == patchesWithoutLease && isJob:
-		store = mortalStore{base, process}
+		store = crashableStore{base, process}
 	case m.bug == forgetsTheKey && r.isTx():
 		m.db.locked(m.t, func() {
 			state, _ := checkpoints.Decode(m.db.data.checkpoints["l"])
@@ -119,7 +119,7 @@ func (m *people) newListener(r *release, process *mortalProcess, isJob bool) *li
 	return m.newListenerOn(store, r, process)
 }
 
-func (m *people) newListenerOn(store listener.TxStore[*txData], r *release, process *mortalProcess) *listener.Listener {
+func (m *people) newListenerOn(store listener.TxStore[*txData], r *release, process *crashableProcess) *listener.Listener {
 	takeTime := func(ctx context.Context) {
 		if r.isSlow.Load() {
 			listener.AfterCommit(ctx, func() { time.Sleep(time.Duration(max(r.cfg.Partitions, 1)) * 2 * eventEvery) }) // the database stays free

@@ -54,12 +54,12 @@ func (m *people) damageAndRepair() error {
 		return nil
 	})
 	m.logf("these rows are damaged: %v", m.damaged())
-	for began := time.Now(); err == nil; time.Sleep(10 * time.Second) {
+	for startedAt := time.Now(); err == nil; time.Sleep(10 * time.Second) {
 		err = m.verifyAndRepair()
 		if len(m.damaged()) == 0 {
 			break
 		}
-		if time.Since(began) > time.Hour {
+		if time.Since(startedAt) > time.Hour {
 			return fmt.Errorf("the rows of %v are never repaired", m.damaged())
 		}
 	}
@@ -81,7 +81,7 @@ func (m *people) damaged() (streams []string) {
 func (m *people) verifyAndRepair() error {
 	follower := m.srv.Followers()[0]
 	client := m.srv.ClientOf(m.t, follower, eventstore.WithRequireLeader(false), eventstore.WithDialer(m.dialLateLog))
-	process := newMortalProcess(client, nil)
+	process := newCrashableProcess(client, nil)
 	if m.random.IntN(2) == 0 {
 		m.srv.Partition(follower)
 		healing := time.AfterFunc(time.Duration(m.random.IntN(30))*time.Second, m.srv.Heal)
@@ -140,7 +140,7 @@ func namesRightRow(d listener.Difference) error {
 type unluckyStore struct {
 	listener.Store
 	model   *people
-	process *mortalProcess
+	process *crashableProcess
 }
 
 //nolint:contextcheck // the helpers use the context of the test

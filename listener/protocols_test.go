@@ -34,7 +34,7 @@ func TestACheckpointContinuesOverTheOtherProtocol(t *testing.T) {
 	}
 }
 
-func changeProtocols(t *testing.T, dialect server.Dialect, filter eventstore.Filter, turn int) {
+func changeProtocols(t *testing.T, dialect server.Dialect, filter eventstore.Filter, iteration int) {
 	t.Helper()
 	dialect.TLS = false
 	srv := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: dialect}))
@@ -55,7 +55,7 @@ func changeProtocols(t *testing.T, dialect server.Dialect, filter eventstore.Fil
 		t.Helper()
 		var l *listener.Listener
 		cfg := listener.Config{Name: "l", Stream: eventstore.AllStreams, Where: filter, Store: store, PageSize: 2}
-		l, err := listener.New(clients[turn%2], cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
+		l, err := listener.New(clients[iteration%2], cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
 			if e.Event.Stream == "order" {
 				handled = append(handled, e.Event.Type)
 				if most--; most == 0 {
@@ -65,7 +65,7 @@ func changeProtocols(t *testing.T, dialect server.Dialect, filter eventstore.Fil
 			return nil
 		})
 		require.NoError(t, err)
-		turn++
+		iteration++
 		ended := make(chan error)
 		go func() { ended <- l.Run(t.Context()) }()
 		time.Sleep(time.Minute)

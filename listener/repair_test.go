@@ -478,9 +478,9 @@ func TestAStreamHasTheLockForASecond(t *testing.T) {
 			time.Sleep(90 * time.Millisecond) // it ignores its context
 			return s.listType(ctx, tx, e)
 		}
-		began := time.Now()
+		startedAt := time.Now()
 		require.ErrorContains(t, s.repair("order-long", "order-short"), `"order-long": it needs the lock of the checkpoint for more than 1s`)
-		require.Equal(t, 13*90*time.Millisecond, time.Since(began))
+		require.Equal(t, 13*90*time.Millisecond, time.Since(startedAt))
 		require.Equal(t, []string{"wrong", "placed"}, []string{s.row("order-long"), s.row("order-short")})
 	})
 }
@@ -524,11 +524,11 @@ func TestAJobEndsWhenTheStoreStaysAway(t *testing.T) {
 		s.write("order-2", "placed")
 		s.build()
 		s.db.before = func() error { return listener.ErrStoreUnavailable }
-		began := time.Now()
+		startedAt := time.Now()
 		err := s.repair("order-1", "order-2")
 		require.ErrorIs(t, err, listener.ErrStoreUnavailable)
 		require.ErrorContains(t, err, `stopped at "order-1", which is stream 1 of 2`)
-		require.InDelta(t, 11, time.Since(began).Seconds(), 1)
+		require.InDelta(t, 11, time.Since(startedAt).Seconds(), 1)
 
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -591,9 +591,9 @@ func TestARepairWaitsForAFollowerThatLacksTheCheckpoint(t *testing.T) {
 			require.NoError(t, catchUpWithin(t, l, time.Minute))
 			time.AfterFunc(time.Second, heal)
 		})})
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, listener.Repair(t.Context(), job, orderRows, "order-1"))
-		require.GreaterOrEqual(t, time.Since(began), time.Second)
+		require.GreaterOrEqual(t, time.Since(startedAt), time.Second)
 		require.Equal(t, "placed paid", s.row("order-1"))
 	})
 }

@@ -21,8 +21,8 @@ func TestACheckpointFileIsReplacedWhenNobodyReadsIt(t *testing.T) {
 			}
 			return nil
 		}))
-		began := time.Now()
+		startedAt := time.Now()
 		require.ErrorIs(t, retryWhileInUse(t.Context(), func() error { return denied }), fs.ErrPermission)
-		require.Less(t, time.Since(began), 2*time.Second)
+		require.Less(t, time.Since(startedAt), 2*time.Second)
 	})
 }

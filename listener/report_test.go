@@ -204,9 +204,9 @@ func TestAServerThatHangsDelaysTheEndOfRunByASecond(t *testing.T) {
 		srv.Pause()
 		defer srv.Resume()
 		time.Sleep(2500 * time.Millisecond)
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, stop())
-		require.Equal(t, time.Second, time.Since(began))
+		require.Equal(t, time.Second, time.Since(startedAt))
 	})
 }
 

@@ -25,10 +25,10 @@ func TestEmptiedTablesDoNotLengthenThePause(t *testing.T) {
 				require.NoError(t, err)
 				stop := start(t, l)
 				for test := range 15 {
-					began := time.Now()
+					startedAt := time.Now()
 					write(t, c, test, 1)
 					require.NoError(t, l.WaitFor(t.Context(), "s", int64(test)))
-					require.LessOrEqual(t, time.Since(began), limit, "test %d", test)
+					require.LessOrEqual(t, time.Since(startedAt), limit, "test %d", test)
 					store.locked(t, func() {
 						require.Len(t, store.data.applied, test+1)
 						store.data = newTxStore().data

@@ -134,15 +134,15 @@ func TestALiveEventDoesNotWaitForOthers(t *testing.T) {
 		stop := start(t, newTx(t, c, s, taking(100*time.Millisecond), func(cfg *listener.Config) {
 			cfg.Pick = func(e eventstore.ResolvedEvent) bool { return e.Event.Number < 2 }
 		}))
-		began := time.Now()
+		startedAt := time.Now()
 		write(t, c, 0, 1)
 		synctest.Wait()
 		write(t, c, 1, 2)
 		time.Sleep(time.Second / 2)
 		require.NoError(t, stop())
 		require.Len(t, s.times, 2)
-		require.Equal(t, began, s.times[0])
-		require.WithinDuration(t, began.Add(100*time.Millisecond), s.times[1], time.Millisecond)
+		require.Equal(t, startedAt, s.times[0])
+		require.WithinDuration(t, startedAt.Add(100*time.Millisecond), s.times[1], time.Millisecond)
 	})
 }
 

@@ -181,12 +181,12 @@ func (g *killTest) kill(t *testing.T, kind string) (inside bool) {
 	if after == 0 {
 		timer = time.AfterFunc(pause, p.Kill)
 	}
-	for begun := 0; p.Lines.Scan(); {
+	for started := 0; p.Lines.Scan(); {
 		inside = g.readLine(p.Lines.Text())
 		if !inside {
 			continue
 		}
-		if begun++; begun == after {
+		if started++; started == after {
 			timer = time.AfterFunc(pause, p.Kill)
 		}
 	}

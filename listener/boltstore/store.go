@@ -28,14 +28,14 @@ import (
 // the ID of each checkpoint (see [listener.CheckpointID]) under the key "$id:" followed by the name. A Store is safe
 // for concurrent use.
 type Store struct {
-	place
+	location
 	db     *bbolt.DB
 	bucket []byte
 }
 
-// place identifies the database and the bucket, so that listeners that share a checkpoint can be detected. The alias
+// location identifies the database and the bucket, so that listeners that share a checkpoint can be detected. The alias
 // keeps the embedded field unexported.
-type place = checkpoints.Place
+type location = checkpoints.Place
 
 var (
 	_ listener.TxStore[*bbolt.Tx] = (*Store)(nil)
@@ -53,7 +53,7 @@ func New(db *bbolt.DB, bucket string) (*Store, error) {
 		return nil, fmt.Errorf("boltstore: %w: the database is nil", eventstore.ErrArgument)
 	}
 
-	s := &Store{place: checkpoints.At([2]any{db, bucket}), db: db, bucket: []byte(bucket)}
+	s := &Store{location: checkpoints.At([2]any{db, bucket}), db: db, bucket: []byte(bucket)}
 	err := db.Update(func(tx *bbolt.Tx) error {
 		_, err := tx.CreateBucketIfNotExists(s.bucket)
 		return err

@@ -123,13 +123,13 @@ import (
 // Store is a [listener.TxStore] for *sql.Tx and a [listener.Leaser]. It is safe for concurrent use, and several stores
 // can share a table.
 type Store struct {
-	place
+	location
 	table *tables.Store[*sql.Tx]
 }
 
-// place identifies the database and the table, so that listeners that share a checkpoint can be detected. The alias
+// location identifies the database and the table, so that listeners that share a checkpoint can be detected. The alias
 // keeps the embedded field unexported.
-type place = tables.Place
+type location = tables.Place
 
 var (
 	_ listener.TxStore[*sql.Tx] = (*Store)(nil)
@@ -170,7 +170,7 @@ func New(ctx context.Context, db *sql.DB, d Dialect, table string) (*Store, erro
 	if err != nil {
 		return nil, fmt.Errorf("sqlstore: %w", err)
 	}
-	return &Store{place: opened.Place(), table: opened}, nil
+	return &Store{location: opened.Place(), table: opened}, nil
 }
 
 // Load returns the named checkpoint, or [listener.ErrNoCheckpoint].

@@ -38,8 +38,8 @@ func (l *luck) oneIn(n int) bool { return !l.isCalm.Load() && l.intN(n*l.rarity)
 
 var errKilled = errors.New("the process was killed")
 
-// mortalProcess runs a listener, and can hang or die.
-type mortalProcess struct {
+// crashableProcess runs a listener, and can hang or die.
+type crashableProcess struct {
 	*listener.Listener
 	luck   *luck
 	client *eventstore.Client
@@ -51,25 +51,25 @@ type mortalProcess struct {
 	delayedTo time.Time // the end of the last hang or slow call
 }
 
-func newMortalProcess(c *eventstore.Client, l *luck) *mortalProcess {
-	return &mortalProcess{luck: l, client: c, ended: make(chan struct{})}
+func newCrashableProcess(c *eventstore.Client, l *luck) *crashableProcess {
+	return &crashableProcess{luck: l, client: c, ended: make(chan struct{})}
 }
 
-func (p *mortalProcess) kill() error {
+func (p *crashableProcess) kill() error {
 	p.isDead.Store(true)
 	_ = p.client.Close()
 	return errKilled
 }
 
 // hang freezes all calls of the store, and the handlers that call thaw.
-func (p *mortalProcess) hang(d time.Duration) {
-	p.noteDelay(d)
+func (p *crashableProcess) hang(d time.Duration) {
+	p.recordDelay(d)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.hangsTo = time.Now().Add(d)
 }
 
-func (p *mortalProcess) noteDelay(d time.Duration) {
+func (p *crashableProcess) recordDelay(d time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Until(p.delayedTo) < d {
@@ -77,14 +77,14 @@ func (p *mortalProcess) noteDelay(d time.Duration) {
 	}
 }
 
-func (p *mortalProcess) wasDelayedSince(t time.Time) bool {
+func (p *crashableProcess) wasDelayedSince(t time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return !p.delayedTo.Before(t)
 }
 
 // thaw waits until the process does not hang.
-func (p *mortalProcess) thaw() (hasWaited bool) {
+func (p *crashableProcess) thaw() (hasWaited bool) {
 	for {
 		p.mu.Lock()
 		left := time.Until(p.hangsTo)
@@ -98,10 +98,10 @@ func (p *mortalProcess) thaw() (hasWaited bool) {
 }
 
 // call changes the store. The call can be slow, and the process can die or miss the reply on either side of it.
-func (p *mortalProcess) call(ctx context.Context, f func(context.Context) error) error {
+func (p *crashableProcess) call(ctx context.Context, f func(context.Context) error) error {
 	const slowCall = 20 * time.Second
 	if p.luck.oneIn(60) {
-		p.noteDelay(slowCall)
+		p.recordDelay(slowCall)
 		time.Sleep(slowCall)
 	}
 	if p.thaw() { // a process that wakes up can send a request before its timers fire
@@ -120,46 +120,48 @@ func (p *mortalProcess) call(ctx context.Context, f func(context.Context) error)
 	return err
 }
 
-// mortalStore is how a process sees a store.
-type mortalStore struct {
+// crashableStore is how a process sees a store.
+type crashableStore struct {
 	store   listener.Store
-	process *mortalProcess
+	process *crashableProcess
 }
 
-func (s mortalStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
+func (s crashableStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	s.process.thaw()
 	return s.store.Load(ctx, name)
 }
 
-func (s mortalStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
+func (s crashableStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	return s.process.call(ctx, func(ctx context.Context) error { return s.store.Save(ctx, name, at) })
 }
 
 // txFunc is the callback of InTx.
 type txFunc = func(*txData, eventstore.Checkpoint) (eventstore.Checkpoint, error)
 
-func (s mortalStore) InTx(ctx context.Context, name string, do txFunc) error {
+func (s crashableStore) InTx(ctx context.Context, name string, do txFunc) error {
 	return s.process.call(ctx, func(ctx context.Context) error { return s.store.(listener.TxStore[*txData]).InTx(ctx, name, do) })
 }
 
-type mortalLeaser struct{ mortalStore }
+type crashableLeaser struct{ crashableStore }
 
-func (s mortalLeaser) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
+func (s crashableLeaser) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
 	s.process.thaw()
 	lease, err := s.store.(listener.Leaser).Acquire(ctx, name, owner, ttl)
 	if err != nil {
 		return nil, err
 	}
-	return mortalLease{mortalStore{lease, s.process}, lease}, nil
+	return crashableLease{crashableStore{lease, s.process}, lease}, nil
 }
 
-type mortalLease struct {
-	mortalStore
+type crashableLease struct {
+	crashableStore
 	lease listener.Lease
 }
 
-func (l mortalLease) Renew(ctx context.Context) error   { return l.process.call(ctx, l.lease.Renew) }
-func (l mortalLease) Release(ctx context.Context) error { return l.process.call(ctx, l.lease.Release) }
+func (l crashableLease) Renew(ctx context.Context) error { return l.process.call(ctx, l.lease.Renew) }
+func (l crashableLease) Release(ctx context.Context) error {
+	return l.process.call(ctx, l.lease.Release)
+}
 
 // lastRelease can handle all events.
 const lastRelease = 4

@@ -79,7 +79,7 @@ func eachSkippingSource(t *testing.T, test func(t *testing.T, r *releases)) {
 	}
 }
 
-// A failure record is void once the listener starts before its event.
+// A failure record is obsolete once the listener starts before its event.
 func TestARebuildMakesFailuresVoid(t *testing.T) {
 	eachSkippingSource(t, func(t *testing.T, r *releases) {
 		r.run(r.failingFor(1, 2))

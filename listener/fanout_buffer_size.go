@@ -22,7 +22,7 @@ const (
 // share of fanoutSlots. Fanout.mu and c.mu must be locked.
 func (c *Consumer) hasUsedItsShare() bool {
 	slots := len(c.ring)
-	if !c.ofListener || c.stats.Buffered < slots {
+	if !c.feedsListener || c.stats.Buffered < slots {
 		return false
 	}
 
@@ -34,7 +34,7 @@ func (c *Consumer) hasUsedItsShare() bool {
 // they do not fit that size. So call it only if the buffer is empty, or if the consumer is about to be detached, after
 // which the listener reads the dropped events from the server. c.mu must be locked.
 func (c *Consumer) shrink() {
-	if !c.ofListener || len(c.ring) <= defaultConsumerBuffer {
+	if !c.feedsListener || len(c.ring) <= defaultConsumerBuffer {
 		return
 	}
 

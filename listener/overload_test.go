@@ -25,8 +25,8 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// strained has pods whose handlers take some time, while an event arrives every 3 s.
-type strained struct {
+// overloadScenario has pods whose handlers take some time, while an event arrives every 3 s.
+type overloadScenario struct {
 	t        *testing.T
 	srv      *eventstoretest.Server
 	store    *eventstoretest.Server
@@ -35,10 +35,10 @@ type strained struct {
 	broken   atomic.Int64  // calls whose context was canceled
 }
 
-func withSteadyWrites(t *testing.T, test func(t *testing.T, s *strained)) {
+func withSteadyWrites(t *testing.T, test func(t *testing.T, s *overloadScenario)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &strained{t: t, srv: eventstoretest.Run(t, eventstoretest.InMemory()), store: eventstoretest.Run(t, eventstoretest.InMemory())}
+		s := &overloadScenario{t: t, srv: eventstoretest.Run(t, eventstoretest.InMemory()), store: eventstoretest.Run(t, eventstoretest.InMemory())}
 		c := s.srv.Client(t)
 		var writer sync.WaitGroup
 		writer.Go(func() {
@@ -51,7 +51,7 @@ func withSteadyWrites(t *testing.T, test func(t *testing.T, s *strained)) {
 	})
 }
 
-func (s *strained) pod(c *eventstore.Client, partitions int, takes time.Duration) *listener.Listener {
+func (s *overloadScenario) pod(c *eventstore.Client, partitions int, takes time.Duration) *listener.Listener {
 	l, err := listener.New(c, listener.Config{
 		Name: "l", Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("order-"), Partitions: partitions, LeaseTTL: s.leaseTTL,
 		Store: listener.StreamStore(s.store.Client(s.t), "checkpoint-"), Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
@@ -67,7 +67,7 @@ func (s *strained) pod(c *eventstore.Client, partitions int, takes time.Duration
 	return l
 }
 
-func (s *strained) offers() int { return strings.Count(s.log.String(), "lets a standby try") }
+func (s *overloadScenario) offers() int { return strings.Count(s.log.String(), "lets a standby try") }
 
 func TestTheCureForLagBecomesReady(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -79,7 +79,7 @@ func TestTheCureForLagBecomesReady(t *testing.T) {
 		"a faster handler for partitions": {6, 6, 40 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withSteadyWrites(t, func(t *testing.T, s *strained) {
+			withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 				s.pod(s.srv.Client(t), c.before, c.takes)
 				s.pod(s.srv.Client(t), c.before, c.takes)
 				time.Sleep(time.Minute)
@@ -93,7 +93,7 @@ func TestTheCureForLagBecomesReady(t *testing.T) {
 
 func TestAnInstanceThatCannotKeepUpOffersItsLeaseBetweenCallsAndRarely(t *testing.T) {
 	for takes, want := range map[time.Duration]int{time.Second: 0, 4 * time.Second: 6, 10 * time.Minute: 2} {
-		withSteadyWrites(t, func(t *testing.T, s *strained) {
+		withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 			s.pod(s.srv.Client(t), 0, takes)
 			time.Sleep(time.Hour)
 			require.InDelta(t, want, s.offers(), float64(min(want, 1)), takes)
@@ -104,7 +104,7 @@ func TestAnInstanceThatCannotKeepUpOffersItsLeaseBetweenCallsAndRarely(t *testin
 
 // The age of the unhandled events grows for five minutes, because all were written at once.
 func TestARebuildKeepsItsLease(t *testing.T) {
-	withSteadyWrites(t, func(t *testing.T, s *strained) {
+	withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 		c := s.srv.Client(t)
 		writeTypes(t, c, "order-import", slices.Repeat([]string{"imported"}, 600)...)
 		l := s.pod(c, 0, 500*time.Millisecond)
@@ -115,7 +115,7 @@ func TestARebuildKeepsItsLease(t *testing.T) {
 }
 
 func TestAPausedInstanceKeepsItsLease(t *testing.T) {
-	withSteadyWrites(t, func(t *testing.T, s *strained) {
+	withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 		l := s.pod(s.srv.Client(t), 0, 90*time.Second)
 		time.Sleep(3*time.Minute - 10*time.Second) // the offer is due when this call returns
 		_, err := l.Pause(t.Context())
@@ -128,7 +128,7 @@ func TestAPausedInstanceKeepsItsLease(t *testing.T) {
 
 func TestOverloadedInstancesAllKeepWorking(t *testing.T) {
 	testenv.FullLaneOnly(t)
-	withSteadyWrites(t, func(t *testing.T, s *strained) {
+	withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 		var pods []*listener.Listener
 		for range 3 {
 			pods = append(pods, s.pod(s.srv.Client(t), 6, 40*time.Second))
@@ -160,7 +160,7 @@ func cuttable(t *testing.T, srv *eventstoretest.Server, opts ...eventstore.Optio
 
 func TestAnInstanceThatStaysCutOffAfterAnOutageGetsNoPartitions(t *testing.T) {
 	for _, row := range []struct{ partitions, recovers int }{{4, 0}, {4, 1}, {1, 0}, {1, 1}} {
-		withSteadyWrites(t, func(t *testing.T, s *strained) {
+		withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 			var pods [2]*listener.Listener
 			var cutOff [2]func(bool)
 			for i := range pods {
@@ -181,7 +181,7 @@ func TestAnInstanceThatStaysCutOffAfterAnOutageGetsNoPartitions(t *testing.T) {
 
 func TestAnInstanceWithoutTheEventStoreSaysSoAndMakesWay(t *testing.T) {
 	for _, n := range []int{0, 4} {
-		withSteadyWrites(t, func(t *testing.T, s *strained) {
+		withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 			c, cutOff := cuttable(t, s.srv)
 			unlucky := s.pod(c, n, 0)
 			time.Sleep(5 * time.Second)
@@ -223,7 +223,7 @@ func TestAStandbyWithoutItsStoreSaysSo(t *testing.T) {
 func TestTheCureGetsItsTurnWithAnotherLeaseTTL(t *testing.T) {
 	for _, ttls := range [][2]time.Duration{{15 * time.Second, 5 * time.Minute}, {5 * time.Second, 15 * time.Second}, {time.Minute, 5 * time.Second}} {
 		for phase := range 5 {
-			withSteadyWrites(t, func(t *testing.T, s *strained) {
+			withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 				s.leaseTTL = ttls[0]
 				s.pod(s.srv.Client(t), 0, 4*time.Second)
 				time.Sleep(time.Minute + time.Duration(phase)*300*time.Millisecond)
@@ -237,7 +237,7 @@ func TestTheCureGetsItsTurnWithAnotherLeaseTTL(t *testing.T) {
 }
 
 func TestAnInstanceThatIsCutOffOffersItsLeaseAgain(t *testing.T) {
-	withSteadyWrites(t, func(t *testing.T, s *strained) {
+	withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 		c, cutOff := cuttable(t, s.srv)
 		s.pod(c, 0, 0)
 		cutOff(true)
@@ -267,7 +267,7 @@ func TestOnInitIsRareWhileAllInstancesAreCutOff(t *testing.T) {
 
 // OnInit empties a cache, which takes five minutes to fill. Meanwhile the lag grows.
 func TestALoneInstanceGetsTimeToWarmUp(t *testing.T) {
-	withSteadyWrites(t, func(t *testing.T, s *strained) {
+	withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 		cached := map[string]bool{}
 		cfg := holding()
 		cfg.OnInit = func(context.Context) error {
@@ -290,18 +290,18 @@ func TestALoneInstanceGetsTimeToWarmUp(t *testing.T) {
 // The old pod is left with three of six partitions. It keeps up with all of them but those in which its handler is slow.
 func TestTwoLaggingPartitionsAreAnOverload(t *testing.T) {
 	for lagging, stepsAside := range map[int]bool{1: false, 2: true} {
-		withSteadyWrites(t, func(t *testing.T, s *strained) {
+		withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 			cfg := holding()
 			cfg.Partitions = 6
 			cfg.Logger = slog.New(slog.NewTextHandler(&s.log, nil))
-			began := time.Now()
+			startedAt := time.Now()
 			var mu sync.Mutex
 			slow := map[uint32]bool{}
 			isSlow := func(stream string) bool {
 				mu.Lock()
 				defer mu.Unlock()
 				partition := crc32.ChecksumIEEE([]byte(stream)) % 6
-				if len(slow) < lagging && time.Since(began) > time.Minute {
+				if len(slow) < lagging && time.Since(startedAt) > time.Minute {
 					slow[partition] = true
 				}
 				return slow[partition]

@@ -28,12 +28,12 @@ func TestAStuckInstanceLetsAStandbyTry(t *testing.T) {
 					cfg := listener.Config{Name: "l", Stream: "s", Store: newLeasedTxStore()}
 					stuck := newOfKind(t, kind, c, cfg, failingWith(failure))
 					keepRunning(t, stuck)
-					began := time.Now()
+					startedAt := time.Now()
 					for range 600 { // alone, it keeps naming its problem while it offers the lease
 						time.Sleep(time.Second)
 						s := stuck.Status()
 						require.Equal(t, "0@s", s.Stuck)
-						require.Equal(t, began, s.ProblemSince)
+						require.Equal(t, startedAt, s.ProblemSince)
 					}
 
 					fixed := newOfKind(t, kind, c, cfg, succeed)
@@ -80,7 +80,7 @@ func TestAttemptsWithALimitAreNotInterrupted(t *testing.T) {
 }
 
 func TestAStuckListenerNamesItsEvent(t *testing.T) {
-	for name, trouble := range map[string]func(ctx context.Context) error{
+	for name, problem := range map[string]func(ctx context.Context) error{
 		"fails":  func(context.Context) error { return errors.New("poison") },
 		"panics": func(context.Context) error { panic("poison") },
 		"hangs": func(ctx context.Context) error {
@@ -97,7 +97,7 @@ func TestAStuckListenerNamesItsEvent(t *testing.T) {
 					cfg := listener.Config{Name: "l", Stream: eventstore.AllStreams, Where: eventstore.Category("order")}
 					l := newOfKind(t, kind, c, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
 						if e.Event.Type == "bad" {
-							return trouble(ctx)
+							return problem(ctx)
 						}
 						return nil
 					})
