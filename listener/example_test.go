@@ -180,7 +180,8 @@ func ExampleNewBatch() {
 
 	var l *listener.Listener
 	l, err := listener.NewBatch(client, listener.Config{
-		Stream: "steps", SaveEvery: 2,
+		Stream:     "steps",
+		SaveEvery:  2,
 		OnCaughtUp: func(context.Context) { l.Stop() },
 	}, func(_ context.Context, batch []eventstore.ResolvedEvent) error {
 		fmt.Println(len(batch), "from", batch[0].Event.Type)
@@ -212,7 +213,9 @@ func ExampleNew_parallel() {
 	accounts := map[string][]string{}
 	var l *listener.Listener
 	l, err := listener.New(client, listener.Config{
-		Name: "accounts", Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("account-"),
+		Name:       "accounts",
+		Stream:     eventstore.AllStreams,
+		Where:      eventstore.StreamPrefix("account-"),
 		Parallel:   8,
 		OnCaughtUp: func(context.Context) { l.Stop() },
 	}, func(_ context.Context, e eventstore.ResolvedEvent) error {
@@ -284,7 +287,8 @@ func ExampleListener_ReplayFailed() {
 	supported := map[string]bool{"placed": true, "shipped": true}
 	var l *listener.Listener
 	l, err := listener.New(client, listener.Config{
-		Name: "billing", Stream: "orders",
+		Name:       "billing",
+		Stream:     "orders",
 		OnFailure:  listener.RetryThenSkip(1),
 		OnCaughtUp: func(context.Context) { l.Stop() },
 	}, func(_ context.Context, e eventstore.ResolvedEvent) error {
@@ -332,7 +336,8 @@ func ExampleListener_Patch() {
 	caughtUp, done := make(chan struct{}), make(chan error)
 	var once sync.Once
 	l, err := listener.New(client, listener.Config{
-		Stream: "steps", OnCaughtUp: func(context.Context) { once.Do(func() { close(caughtUp) }) }, // it is called again after the patch
+		Stream:     "steps",
+		OnCaughtUp: func(context.Context) { once.Do(func() { close(caughtUp) }) }, // it is called again after the patch
 	}, func(_ context.Context, e eventstore.ResolvedEvent) error {
 		fmt.Println("handled", e.Event.Type)
 		return nil

@@ -71,10 +71,12 @@ func (s *Store) Load(ctx context.Context, name string) (at eventstore.Checkpoint
 	}
 
 	err = s.db.View(func(tx *bbolt.Tx) error {
-		if at, err = s.read(tx, name); err == nil {
-			listener.ReportCheckpointID(ctx, string(tx.Bucket(s.bucket).Get(idKey(name))))
+		at, err = s.read(tx, name)
+		if err != nil {
+			return err
 		}
-		return err
+		listener.ReportCheckpointID(ctx, string(tx.Bucket(s.bucket).Get(idKey(name))))
+		return nil
 	})
 	return at, err
 }
@@ -108,7 +110,9 @@ func (s *Store) Remove(ctx context.Context, name string) error {
 }
 
 // InTx implements [listener.TxStore]. It waits for any other write transaction to finish, even if ctx is done.
-func (s *Store) InTx(ctx context.Context, name string, do func(tx *bbolt.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
+func (s *Store) InTx(
+	ctx context.Context, name string, do func(tx *bbolt.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error),
+) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -128,9 +132,11 @@ func (s *Store) InTx(ctx context.Context, name string, do func(tx *bbolt.Tx, at 
 			return err
 		}
 
-		// An unchanged checkpoint keeps its stored ID.
-		if err := s.write(tx, name, next); err != nil || next == at {
+		if err := s.write(tx, name, next); err != nil {
 			return err
+		}
+		if next == at {
+			return nil // an unchanged checkpoint keeps its stored ID
 		}
 		return s.writeID(ctx, tx, name)
 	})
@@ -147,7 +153,8 @@ func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err e
 	}
 
 	if err := at.UnmarshalText(value); err != nil {
-		return at, fmt.Errorf("key %q in bucket %q is not a valid checkpoint; remove the key to start over, which gives the handler each event again: %w", name, s.bucket, err)
+		return at, fmt.Errorf("key %q in bucket %q is not a valid checkpoint; "+
+			"remove the key to start over, which gives the handler each event again: %w", name, s.bucket, err)
 	}
 	return at, nil
 }
@@ -158,7 +165,6 @@ func (s *Store) write(tx *bbolt.Tx, name string, at eventstore.Checkpoint) error
 	if err != nil {
 		return err
 	}
-
 	if err := bucket.Put([]byte(name), []byte(at.String())); err != nil {
 		return fmt.Errorf("key %q in bucket %q: %w", name, s.bucket, err)
 	}
