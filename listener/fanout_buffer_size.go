@@ -13,13 +13,14 @@ const (
 	// listenerBuffer is the maximum number of events that a fan-out buffers for one listener. The consumer's limit in
 	// bytes applies too.
 	listenerBuffer = 16 << 10
-	// fanoutSlots is the number of buffer slots that a fan-out divides among its consumers when buffers grow beyond the
-	// default size. That many slots take 20 MiB, not counting the data of the events.
+	// fanoutSlots limits the total number of slots in a fan-out's listener buffers that have grown beyond the default
+	// size. That many slots take 20 MiB, not counting the data of the events.
 	fanoutSlots = 32 * listenerBuffer
 )
 
 // hasUsedItsShare reports whether c feeds a listener and has a full buffer that cannot double without exceeding its
-// share of fanoutSlots. Fanout.mu and c.mu must be locked.
+// share. The share is fanoutSlots divided by the number of attached consumers, but at least the default size. Fanout.mu
+// and c.mu must be locked.
 func (c *Consumer) hasUsedItsShare() bool {
 	slots := len(c.ring)
 	if !c.feedsListener || c.stats.Buffered < slots {

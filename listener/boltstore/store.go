@@ -25,8 +25,9 @@ import (
 )
 
 // Store is a [listener.TxStore] for *bbolt.Tx. Its bucket maps checkpoint names to checkpoints in text form, and holds
-// the ID of each checkpoint (see [listener.CheckpointID]) under the key "$id:" followed by the name. A Store is safe
-// for concurrent use.
+// the ID of each checkpoint (see [listener.CheckpointID]) under the key "$id:" followed by the name. Names that
+// begin with "$id:" are therefore reserved, because such a key holds the ID of another checkpoint. The store does not
+// reject them. A Store is safe for concurrent use.
 type Store struct {
 	location
 	db     *bbolt.DB

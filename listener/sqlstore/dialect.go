@@ -54,8 +54,9 @@ func (d database) Connections() (inUse, limit int) {
 	return stats.InUse, stats.MaxOpenConnections
 }
 
-// Do runs f in a transaction, and commits if f succeeds. If f fails with sql.ErrTxDone because it has committed or
-// rolled back the transaction itself, Do returns table.ErrEnded.
+// Do runs f in a transaction, and commits if f succeeds. It may call f again in a new transaction, for example if
+// SQLite is busy. If f fails with sql.ErrTxDone because it has committed or rolled back the transaction itself, Do
+// returns table.ErrEnded.
 func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 	return d.db.Do(ctx, 0, func(tx *sql.Tx) error {
 		err := f(tx)
@@ -63,8 +64,8 @@ func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 			return err
 		}
 
-		// The error may be about another transaction. Rollback tells, because it returns ErrTxDone only if tx is
-		// finished. A canceled context also finishes tx, which is not the fault of f.
+		// The error may be about another transaction. Call Rollback to find out, because it returns ErrTxDone only if
+		// tx is finished. A canceled context also finishes tx, which is not the fault of f.
 		failure := tx.Rollback()
 		if errors.Is(failure, sql.ErrTxDone) && ctx.Err() == nil {
 			return sqltx.NotBusy{Err: table.ErrEnded}
