@@ -9,15 +9,17 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// gaps warns when the server has removed events before a run could read them. Only the event numbers show that, so the run must receive
-// all events of one stream. The subscription cannot warn, because many of its readers start before the first kept event on purpose.
+// gaps warns when the server has removed events before a run could read them. Only the event numbers show that, so the
+// run must receive all events of one stream. The subscription cannot warn, because many of its readers start before the
+// first kept event on purpose.
 type gaps struct {
 	cfg      *settings.Settings
-	next     int64             // the number that the next event should have; 0 at the start of the stream, where any will do
-	reminder throttle.Reminder // a slow listener of a stream with $maxCount meets a gap in every page
+	next     int64             // the expected number of the next event; 0 at the start, where any will do
+	reminder throttle.Reminder // limits the warnings: with $maxCount, a slow listener meets a gap in every page
 }
 
-// check is called with each event of the subscription.
+// check logs a warning if events are missing between the previous event and e. It must be called with each event of the
+// subscription.
 func (g *gaps) check(ctx context.Context, e *eventstore.ResolvedEvent) {
 	if e.All || g.cfg.Filter != nil || g.cfg.IsPartition() {
 		return
@@ -26,11 +28,13 @@ func (g *gaps) check(ctx context.Context, e *eventstore.ResolvedEvent) {
 	if record.Type == "$streamDeleted" { // a tombstone has the highest possible number
 		return
 	}
+
 	expected := g.next
 	g.next = record.Number + 1
 	if expected == 0 || record.Number <= expected {
 		return
 	}
+
 	isDue, _ := g.reminder.Due()
 	g.reminder.Over()
 	if isDue {

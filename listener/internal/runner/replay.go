@@ -33,24 +33,28 @@ func (r *Runner) Replay(ctx context.Context) (handled int, err error) {
 type replay struct {
 	*Runner
 	sink           sink
-	point          history.Point // after the last replayed record
+	point          history.Point // the position after the last replayed failure record
 	next           int64         // the number of the record that is expected next
 	handled        int
 	unsaved        int   // records replayed since point was saved
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
-	hasForeign     bool  // a record of another listener was found, and the stream must not be truncated after it
+	hasForeign     bool  // another listener's record was found, so truncation must stop before it
 }
 
+// run passes the skipped events in the failure stream to the handler again. It stops at records that were added after
+// it started, and at the first event that the listener itself is still going to apply.
 func (r *replay) run(ctx context.Context) (err error) {
 	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
 	if err != nil {
 		return err
 	}
+
 	end, err := r.cfg.EndOf(ctx, r.failures.Stream())
 	if err != nil || end.IsStart() {
 		return err
 	}
 	last, _ := end.Number()
+
 	err = r.load(ctx, end)
 	if err != nil {
 		return err
@@ -63,12 +67,14 @@ func (r *replay) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	for record, err := range r.records(ctx) {
 		isNew := err == nil && record.Event.Link.Number > last
 		isAhead := record.Listener == r.cfg.Name && !record.IsVoid && record.IsAfter(passed(record.Partition))
 		if isNew || isAhead {
 			break
 		}
+
 		if err == nil {
 			isReplaced := record.Event.Link.Number < newest[identify(&record.Failure)]
 			err = r.replayNext(ctx, &record, record.IsVoid || isReplaced)
@@ -80,7 +86,8 @@ func (r *replay) run(ctx context.Context) (err error) {
 	return r.saveAndTruncate(ctx)
 }
 
-// load continues at the checkpoint of the last replay, if that belongs to the records up to end.
+// load reads the checkpoint of the previous replay, so that this replay continues there. It fails if that checkpoint
+// does not fit the failure stream, which ends at end.
 func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	stored, err := r.keeper.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
 	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
@@ -88,6 +95,7 @@ func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	}
 	r.point = stored.Point()
 	r.next = ordering.NextNumber(r.point.Checkpoint)
+
 	number, isNumber := r.point.Checkpoint.Number()
 	last, _ := end.Number()
 	if isNumber && number > last {
@@ -96,20 +104,23 @@ func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	return r.checkStored(ctx, r.failures.Stream(), r.cfg.ReplayName(), r.point)
 }
 
+// records reads the failure stream from its start.
 func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), eventstore.Start, r.cfg.ReadOptions())
 }
 
-// failedEvent identifies a failed event. It takes both names, because a stream can have two links to one target, and a move to
-// another server can give the number of a link to another event.
+// failedEvent identifies a failed event by two names: the event as it was received, which may be a link, and the link's
+// target. Both are needed, because a stream can have two links to one target, and a move to another server can give the
+// number of a link to another event.
 type failedEvent struct{ received, target eventinfo.Name }
 
 func identify(f *skipped.Failure) failedEvent {
 	return failedEvent{received: eventinfo.Name{Stream: f.Stream, Number: f.Number}, target: eventinfo.Target(&f.Event)}
 }
 
-// newestRecords returns the number of the newest valid record of each event, up to last. Only that one is replayed. An event has
-// two if a replay has recorded it anew, and has ended before its checkpoint passed the old record.
+// newestRecords returns the number of the newest valid failure record of each event, up to the record last. Only the
+// newest record is replayed. An event has two if a replay has recorded it again, and has stopped before its checkpoint
+// passed the old record.
 func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent]int64, error) {
 	newest := make(map[failedEvent]int64)
 	for record, err := range r.records(ctx) {
@@ -123,13 +134,15 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 	return newest, nil
 }
 
-// passedByListener returns the checkpoint after which no event may be replayed, because a listener with transactions is still
-// going to apply it, for the partition of any record. For other listeners that is End, because they may repeat events.
+// passedByListener returns a function that gives the listener's stored checkpoint for a partition. Events after that
+// checkpoint must not be replayed, because a listener with transactions is still going to apply them. For other
+// listeners the function returns End, because they may repeat events.
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
 	stored, err := []eventstore.Checkpoint{eventstore.End}, error(nil)
 	if r.cfg.IsTx {
 		stored, err = r.keeper.Positions(ctx)
 	}
+
 	return func(partition string) eventstore.Checkpoint {
 		for number, at := range stored {
 			if partition == settings.PartitionName(number) {
@@ -140,7 +153,7 @@ func (r *replay) passedByListener(ctx context.Context) (func(partition string) e
 	}, err
 }
 
-// warnOfOrder logs that an event was replayed after later ones, unless it is the last of its key.
+// warnOfOrder warns that a replayed event was handled out of order, unless it is known to be the last event of its key.
 func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 	name := eventinfo.Target(&f.Event)
 	end, err := r.cfg.EndOf(ctx, name.Stream)
@@ -150,11 +163,14 @@ func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 	}
 }
 
+// replayNext processes one failure record. It passes the record's event to the handler, unless the record is obsolete,
+// was replayed before, or belongs to another listener. After replayBatch records it saves the progress.
 func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid bool) error {
 	f := &record.Failure
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
+
 	if f.Event.Link.Number > r.next {
 		err := r.failures.NoteLost(ctx, f.Event.Link)
 		if err != nil {
@@ -162,10 +178,12 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid 
 		}
 	}
 	r.next = max(r.next, f.Event.Link.Number+1)
+
 	if f.Listener != r.cfg.Name {
 		r.hasForeign = true
 		return nil
 	}
+
 	order, err := f.Event.Checkpoint().Compare(r.point.Checkpoint)
 	if err == nil && order > 0 && !isVoid {
 		isVoid, err = r.failures.PrepareReplay(ctx, record)
@@ -186,6 +204,7 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid 
 		if err != nil {
 			return err
 		}
+
 		if s.result.handled > 0 {
 			if f.Event.Event != nil { // otherwise the handler has only got the record
 				failed := identify(f)
@@ -193,10 +212,12 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid 
 			}
 			r.warnOfOrder(ctx, f)
 		}
+
 		r.point = s.result.point
 		r.handled += s.result.handled
 		r.unsaved++
 	}
+
 	if !r.hasForeign {
 		r.truncateBefore = f.Event.Link.Number + 1
 	}
@@ -206,16 +227,18 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid 
 	return r.saveAndTruncate(ctx)
 }
 
-// saveAndTruncate saves the checkpoint and truncates the stream. It does so also when ctx has ended.
+// saveAndTruncate saves the replay's checkpoint and removes the replayed records from the failure stream, even if ctx
+// is done.
 func (r *replay) saveAndTruncate(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
+
 	if r.unsaved > 0 {
 		err := r.sink.save(last, states.Plain(r.point))
 		if err != nil {
 			return err
 		}
-		if r.hasForeign { // truncation cannot remove them
+		if r.hasForeign { // truncation cannot remove the replayed records, so invalidate them
 			_, err := r.failures.MakeVoid(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {
 				return err
@@ -223,6 +246,7 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		}
 		r.unsaved = 0
 	}
+
 	if r.truncateBefore == 0 {
 		return nil
 	}

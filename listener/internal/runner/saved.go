@@ -18,14 +18,14 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// lastSaved is the last checkpoint that a run has loaded or saved. If the store has an older one, it has lost its last
-// commits, and probably the rows of those events too.
+// lastSaved remembers the last checkpoint that a run has loaded or saved, to detect data loss in the store. If the
+// store has an older checkpoint, it has lost its last commits, and probably the rows of those events too.
 type lastSaved struct {
 	cfg    *settings.Settings
 	layout checkpoints.Layout
 	store  settings.Store
 	holder *holder
-	at     atomic.Pointer[eventstore.Checkpoint] // nil while there is none to compare with
+	at     atomic.Pointer[eventstore.Checkpoint] // nil while there is no checkpoint to compare with
 
 	// Only the goroutine of the run uses these fields:
 	hasSaved, forgetsSaves bool
@@ -33,12 +33,14 @@ type lastSaved struct {
 
 func (s *lastSaved) set(at eventstore.Checkpoint) { s.at.Store(&at) }
 
-// noteSave is called after Store.Save. It reads the first save back, because a store may ignore saves and derive its
-// checkpoint from the read model. The listener would then go back forever.
+// noteSave remembers a checkpoint that Store.Save has accepted. It reads the first save back, because a store may
+// ignore saves and derive its checkpoint from the read model. Such a store is not checked any more, or the listener
+// would keep restarting from an older checkpoint.
 func (s *lastSaved) noteSave(ctx context.Context, at eventstore.Checkpoint) {
 	if s.forgetsSaves {
 		return
 	}
+
 	s.set(at)
 	if !s.hasSaved {
 		s.hasSaved = true
@@ -51,14 +53,17 @@ func (s *lastSaved) noteSave(ctx context.Context, at eventstore.Checkpoint) {
 	}
 }
 
-// check returns errkind.ErrCheckpointMoved if the store has an older state, or one of another layout.
+// check reloads the stored state, and returns errkind.ErrCheckpointMoved if it is older than the last save or belongs
+// to another partition layout.
 func (s *lastSaved) check(ctx context.Context) error {
-	// A save may happen during this call. So the expectation is taken before the load, and can only be older than the store.
+	// A save may happen during this call. So the expectation is taken before the load, and can only be older than the
+	// store.
 	at := s.at.Load()
 	if at == nil {
 		return nil
 	}
 	ref := s.holder.storedRef.Load()
+
 	ctx = bookkeeping.Mark(ctx)
 	stored, err := states.Reload(ctx, s.store, s.cfg.CheckpointName())
 	if errors.Is(err, errkind.ErrNoCheckpoint) {
@@ -67,7 +72,9 @@ func (s *lastSaved) check(ctx context.Context) error {
 	if err != nil {
 		return errkind.FromStore(fmt.Errorf("load the checkpoint: %w", err))
 	}
-	// References to held events have no order. They can be compared only if no save was under way since before the load.
+
+	// References to held events have no order. They can be compared only if no save was under way since before the
+	// load.
 	expectedRef := stored.Held
 	if ref != nil && ref == s.holder.storedRef.Load() {
 		expectedRef = *ref
@@ -76,6 +83,7 @@ func (s *lastSaved) check(ctx context.Context) error {
 	if !errors.Is(err, errkind.ErrCheckpointMoved) {
 		return nil
 	}
+
 	leased, isLeased := s.store.(settings.Lease)
 	if isLeased { // the state may be that of another instance
 		fenced := leased.Renew(ctx)
@@ -86,9 +94,10 @@ func (s *lastSaved) check(ctx context.Context) error {
 	return err
 }
 
-// watch repeats check, so that an idle listener notices it too. It returns errkind.ErrCheckpointMoved, or nil when ctx ends. If the
-// store has lost the lease as well, it returns errkind.ErrNoLease, because an idle partition does not renew and would never find out. Saves
-// and renewals report other errors of the store.
+// watch polls the store, so that even an idle listener notices when the store has lost commits. It then returns
+// errkind.ErrCheckpointMoved, and otherwise nil once ctx is done. If the store has lost the lease as well, it returns
+// errkind.ErrNoLease, because an idle partition does not renew its lease and would never find out. Other errors of the
+// store are left to saves and renewals to report.
 func (s *lastSaved) watch(ctx context.Context, every time.Duration) error {
 	for pause.For(ctx, every) == nil {
 		err := invoke.Handler(func() error { return s.check(ctx) })

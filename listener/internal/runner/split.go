@@ -13,26 +13,28 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// split gives the listener its partitions, in place of handling events. It runs under the lease of Config.Name.
+// split creates the partitions of a listener that has none yet. It runs under the lease of Config.Name, instead of the
+// event loop.
 //
-// It copies the listener's state to each partition with a new epoch, and then stores the layout under Config.Name. That last write
-// is the one that counts: before it no partition runs, and after it no listener without partitions does.
+// It copies the listener's state to each partition with a new epoch, and then stores the layout under Config.Name. That
+// last write is the commit point: before it no partition runs, and after it no listener without partitions does.
 func (r *run) split(ctx context.Context) error {
 	err := r.holder.probe(ctx)
 	if err != nil {
 		return err
 	}
-	// Partitions of an earlier split may still be running, for example if a failover has lost its layout. They have an epoch that
-	// was stored with them, and also accept the one after it. So the new epoch skips that one.
+
+	// Partitions of an earlier split may still be running, for example if a failover has lost its layout. They accept
+	// the epoch that was stored with them, and also the next epoch. So the new epoch is two higher.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
 	}
 	epoch := slices.Max(epochs) + 2
 
-	// Without a lease, another instance may have finished a split before the epochs were read, and its partitions may have handled
-	// events. This split would set them back. So it makes sure that the listener is still whole. Any other split then has this
-	// epoch or a later one, which no write below replaces.
+	// Without a lease, another instance may have finished a split before the epochs were read, and its partitions may
+	// have handled events. This split would set them back. So it makes sure that the listener still has no partitions.
+	// Any other split then has this epoch or a later one, which no write below replaces.
 	whole := checkpoints.State{At: r.point.Checkpoint, Held: r.holder.ref()}
 	isWhole := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -42,6 +44,7 @@ func (r *run) split(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for number := range r.cfg.Partitions {
 		err = r.createPartition(ctx, number, epoch)
 		if err != nil {
@@ -57,19 +60,21 @@ func (r *run) split(ctx context.Context) error {
 	if slices.Min(epochs) != epoch || slices.Max(epochs) != epoch {
 		return errkind.ErrCheckpointMoved
 	}
+
 	layout := checkpoints.Layout{Partitions: r.cfg.Partitions, First: epoch, Last: epoch + 1}
 	split := checkpoints.State{At: whole.At, Layout: layout, Key: r.cfg.KeyKind()}
 	err = r.sink.replace(ctx, states.Entry{State: split, Mark: r.point.Mark}, isWhole)
 	if err != nil {
 		return err
 	}
+
 	r.cfg.Logger.InfoContext(ctx, "a listener now has partitions", slog.String("listener", r.cfg.Name),
 		slog.Int("partitions", r.cfg.Partitions), slog.String("from", whole.At.String()))
 	return nil
 }
 
-// storedEpochs returns the epoch of each partition, which is 0 if it has no state. While the listener is whole, those states are
-// only left over, so it does not matter if they are partial.
+// storedEpochs returns the stored epoch of each partition, or 0 for a partition without a state. Until the split is
+// complete, those states are only leftovers, so it does not matter if they are partial.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
@@ -89,6 +94,7 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	if err != nil {
 		return err
 	}
+
 	to, err := r.sinks.open(part.CheckpointName(), r.cfg.Store)
 	if err != nil {
 		return err
@@ -99,10 +105,11 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 
 // raiseEpoch gives a new partition the epoch in which it commits events, and loads its state again.
 //
-// A failover can lose the last write of the split after the partition has read it. The listener is then whole again, and the next
-// split delivers all events after its position. If the partition had committed some in between, they would be applied twice. So it
-// first raises its epoch, and then reads the layout again. A failover before that read is noticed. One after it that loses the
-// layout also loses the later write of the epoch, and the partition's commits are refused.
+// A failover can lose the last write of the split after the partition has read it. The listener then has no partitions
+// again, and the next split delivers all events after its position. If the partition had committed some in between,
+// they would be applied twice. So it first raises its epoch, and then reads the layout again. A failover before that
+// read is noticed. A later failover that loses the layout also loses the raised epoch, and the partition's commits are
+// rejected.
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	err := to.replace(ctx, own.Expected().Next(own.At, own.Held), func(stored checkpoints.State) bool { return stored == created })
