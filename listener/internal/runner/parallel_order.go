@@ -7,14 +7,14 @@ import "container/heap"
 // second event of the first key would wait for all other keys in memory, and a deployment would repeat hundreds of
 // events.
 type readyQueues struct {
-	queues   byTurn
-	lastTurn int64
+	queues       bySequence
+	lastSequence int64
 }
 
-// newTurn returns a sequence number that is higher than all earlier ones, so its event is served last.
-func (r *readyQueues) newTurn() int64 {
-	r.lastTurn++
-	return r.lastTurn
+// nextSequence returns a sequence number that is higher than all earlier ones, so its event is served last.
+func (r *readyQueues) nextSequence() int64 {
+	r.lastSequence++
+	return r.lastSequence
 }
 
 func (r *readyQueues) len() int            { return len(r.queues) }
@@ -27,20 +27,22 @@ func (r *readyQueues) next() *keyQueue     { return heap.Pop(&r.queues).(*keyQue
 func (r *readyQueues) addRetry(queue *keyQueue) {
 	first := queue.events[0]
 	if first.step.attempts > 1 {
-		first.turn = r.newTurn()
+		first.sequence = r.nextSequence()
 	}
 	r.add(queue)
 }
 
-// byTurn is a heap of queues, ordered by the sequence number of their first event. It implements heap.Interface.
-type byTurn []*keyQueue
+// bySequence is a heap of queues, ordered by the sequence number of their first event. It implements heap.Interface.
+type bySequence []*keyQueue
 
-func (h *byTurn) Len() int           { return len(*h) }
-func (h *byTurn) Less(i, j int) bool { return (*h)[i].events[0].turn < (*h)[j].events[0].turn }
-func (h *byTurn) Swap(i, j int)      { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
-func (h *byTurn) Push(queue any)     { *h = append(*h, queue.(*keyQueue)) }
+func (h *bySequence) Len() int { return len(*h) }
+func (h *bySequence) Less(i, j int) bool {
+	return (*h)[i].events[0].sequence < (*h)[j].events[0].sequence
+}
+func (h *bySequence) Swap(i, j int)  { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
+func (h *bySequence) Push(queue any) { *h = append(*h, queue.(*keyQueue)) }
 
-func (h *byTurn) Pop() any {
+func (h *bySequence) Pop() any {
 	last := len(*h) - 1
 	queue := (*h)[last]
 	(*h)[last] = nil

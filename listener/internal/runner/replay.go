@@ -89,7 +89,7 @@ func (r *replay) run(ctx context.Context) (err error) {
 // load reads the checkpoint of the previous replay, so that this replay continues there. It fails if that checkpoint
 // does not fit the failure stream, which ends at end.
 func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
-	stored, err := r.keeper.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
+	stored, err := r.stateStore.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
 	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
 		return fmt.Errorf("load the checkpoint: %w", err)
 	}
@@ -140,7 +140,7 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
 	stored, err := []eventstore.Checkpoint{eventstore.End}, error(nil)
 	if r.cfg.IsTx {
-		stored, err = r.keeper.Positions(ctx)
+		stored, err = r.stateStore.Positions(ctx)
 	}
 
 	return func(partition string) eventstore.Checkpoint {
@@ -165,7 +165,7 @@ func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 
 // replayNext processes one failure record. It passes the record's event to the handler, unless the record is obsolete,
 // was replayed before, or belongs to another listener. After replayBatch records it saves the progress.
-func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid bool) error {
+func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsolete bool) error {
 	f := &record.Failure
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
@@ -185,13 +185,13 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isVoid 
 	}
 
 	order, err := f.Event.Checkpoint().Compare(r.point.Checkpoint)
-	if err == nil && order > 0 && !isVoid {
-		isVoid, err = r.failures.PrepareReplay(ctx, record)
+	if err == nil && order > 0 && !isObsolete {
+		isObsolete, err = r.failures.PrepareReplay(ctx, record)
 	}
 	switch {
 	case err != nil:
 		return err
-	case order > 0 && isVoid:
+	case order > 0 && isObsolete:
 		p, err := r.sink.skipTo(ctx, states.Expected{At: r.point.Checkpoint}, history.After(&f.Event), nil)
 		if err != nil {
 			return err

@@ -19,7 +19,7 @@ import (
 // It copies the listener's state to each partition with a new epoch, and then stores the layout under Config.Name. That
 // last write is the commit point: before it no partition runs, and after it no listener without partitions does.
 func (r *run) split(ctx context.Context) error {
-	err := r.holder.probe(ctx)
+	err := r.heldQueue.probe(ctx)
 	if err != nil {
 		return err
 	}
@@ -35,12 +35,12 @@ func (r *run) split(ctx context.Context) error {
 	// Without a lease, another instance may have finished a split before the epochs were read, and its partitions may
 	// have handled events. This split would set them back. So it makes sure that the listener still has no partitions.
 	// Any other split then has this epoch or a later one, which no write below replaces.
-	whole := checkpoints.State{At: r.point.Checkpoint, Held: r.holder.ref()}
-	isWhole := func(stored checkpoints.State) bool {
+	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
+	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
-		return stored == whole || isUnsaved
+		return stored == unsplit || isUnsaved
 	}
-	err = r.sink.replace(ctx, states.Entry{State: whole, Mark: r.point.Mark}, isWhole)
+	err = r.sink.replace(ctx, states.Entry{State: unsplit, Mark: r.point.Mark}, isUnsplit)
 	if err != nil {
 		return err
 	}
@@ -62,14 +62,14 @@ func (r *run) split(ctx context.Context) error {
 	}
 
 	layout := checkpoints.Layout{Partitions: r.cfg.Partitions, First: epoch, Last: epoch + 1}
-	split := checkpoints.State{At: whole.At, Layout: layout, Key: r.cfg.KeyKind()}
-	err = r.sink.replace(ctx, states.Entry{State: split, Mark: r.point.Mark}, isWhole)
+	split := checkpoints.State{At: unsplit.At, Layout: layout, Key: r.cfg.KeyKind()}
+	err = r.sink.replace(ctx, states.Entry{State: split, Mark: r.point.Mark}, isUnsplit)
 	if err != nil {
 		return err
 	}
 
 	r.cfg.Logger.InfoContext(ctx, "a listener now has partitions", slog.String("listener", r.cfg.Name),
-		slog.Int("partitions", r.cfg.Partitions), slog.String("from", whole.At.String()))
+		slog.Int("partitions", r.cfg.Partitions), slog.String("from", unsplit.At.String()))
 	return nil
 }
 
@@ -90,7 +90,7 @@ func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 // createPartition stores the first state of a partition, with its share of the held events.
 func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	part := r.cfg.ForPartition(number)
-	ref, err := held.NewLog(part).Inherit(ctx, r.holder.set.Load())
+	ref, err := held.NewLog(part).Inherit(ctx, r.heldQueue.set.Load())
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ func TestFrequentDeadlocksKeepTransactionsSmallWithACoarseClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		size := txSize{maxEvents: 100, time: time.Second, safeTime: time.Second}
 		for range 2 {
-			size.noteFailure(deadlockError{}, time.Second)
+			size.recordFailure(deadlockError{}, time.Second)
 			size.adapt(1, 0)
 		}
 		require.Equal(t, 1, size.events)

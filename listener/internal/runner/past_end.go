@@ -68,8 +68,8 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 // checkStored verifies that the server's history still contains p, the position that a patch or a replay has stored
 // under name. It returns eventstore.ErrHistoryChanged or a *BeyondEndError if the work must not continue there.
 func (r *Runner) checkStored(ctx context.Context, stream, name string, p history.Point) error {
-	verdict, err := r.cfg.History(stream).Check(ctx, p.Mark)
-	switch verdict {
+	checkResult, err := r.cfg.History(stream).Check(ctx, p.Mark)
+	switch checkResult {
 	case history.Changed:
 		return errkind.Changed(err, name)
 	case history.Unreached:
