@@ -74,11 +74,12 @@ func (r *replay) run(ctx context.Context) (err error) {
 		if isNew || isAhead {
 			break
 		}
-
-		if err == nil {
-			isReplaced := record.Event.Link.Number < newest[identify(&record.Failure)]
-			err = r.replayNext(ctx, &record, record.IsVoid || isReplaced)
+		if err != nil {
+			return errors.Join(err, r.saveAndTruncate(ctx))
 		}
+
+		isReplaced := record.Event.Link.Number < newest[identify(&record.Failure)]
+		err = r.replayNext(ctx, &record, record.IsVoid || isReplaced)
 		if err != nil {
 			return errors.Join(err, r.saveAndTruncate(ctx))
 		}
@@ -138,7 +139,8 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 // checkpoint must not be replayed, because a listener with transactions is still going to apply them. For other
 // listeners the function returns End, because they may repeat events.
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
-	stored, err := []eventstore.Checkpoint{eventstore.End}, error(nil)
+	stored := []eventstore.Checkpoint{eventstore.End}
+	var err error
 	if r.cfg.IsTx {
 		stored, err = r.stateStore.Positions(ctx)
 	}
@@ -159,7 +161,8 @@ func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 	end, err := r.cfg.EndOf(ctx, name.Stream)
 	if err != nil || !r.cfg.HasDefaultKey || ordering.After(end, eventstore.After(name.Number)) {
 		r.cfg.Logger.WarnContext(ctx, "a listener replayed an event out of order", slog.String("listener", r.cfg.Name),
-			slog.String("event", name.String()), slog.String("advice", "check what it has overwritten; RetryThenHold keeps the order"))
+			slog.String("event", name.String()),
+			slog.String("advice", "check what it has overwritten; RetryThenHold keeps the order"))
 	}
 }
 

@@ -112,7 +112,8 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 // rejected.
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
-	err := to.replace(ctx, own.Expected().Next(own.At, own.Held), func(stored checkpoints.State) bool { return stored == created })
+	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
+	err := to.replace(ctx, own.Expected().Next(own.At, own.Held), isUnchanged)
 	if err != nil {
 		return states.Own{}, err
 	}
