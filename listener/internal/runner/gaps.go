@@ -14,7 +14,7 @@ import (
 // first kept event on purpose.
 type gaps struct {
 	cfg      *settings.Settings
-	next     int64             // the expected number of the next event; 0 at the start, where any will do
+	next     int64             // the next event's expected number; 0 at the stream's start, where any will do
 	reminder throttle.Reminder // limits the warnings: with $maxCount, a slow listener meets a gap in every page
 }
 

@@ -42,7 +42,7 @@ type replay struct {
 }
 
 // run passes the skipped events in the failure stream to the handler again. It stops at records that were added after
-// it started, and at the first event that the listener itself is still going to apply.
+// it started. With transactions, it also stops at the first event that the listener itself is still going to apply.
 func (r *replay) run(ctx context.Context) (err error) {
 	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
 	if err != nil {
@@ -230,8 +230,8 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 	return r.saveAndTruncate(ctx)
 }
 
-// saveAndTruncate saves the replay's checkpoint and removes the replayed records from the failure stream, even if ctx
-// is done.
+// saveAndTruncate saves the replay's checkpoint and truncates the failure stream, even if ctx is done. Truncation
+// removes the replayed records, but only up to the first record of another listener.
 func (r *replay) saveAndTruncate(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()

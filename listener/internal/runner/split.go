@@ -25,7 +25,8 @@ func (r *run) split(ctx context.Context) error {
 	}
 
 	// Partitions of an earlier split may still be running, for example if a failover has lost its layout. They accept
-	// the epoch that was stored with them, and also the next epoch. So the new epoch is two higher.
+	// the epoch that was stored with them, and also the next epoch. So the new epoch is two above the highest stored
+	// epoch.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
