@@ -11,21 +11,24 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// If each instance read all seats in each step, the load on the store would grow with the square of their number. So only the
-// first one does, and puts a checksum of what it has read into its own seat. The others read everything only when that differs from
-// their own checksum, or when the seat of the lookout has stopped changing.
+// If each instance read all membership records in each step, the load on the store would grow with the square of their
+// number. So only the first instance, the observer, does, and puts a checksum of what it has read into its own record.
+// The others read everything only when that differs from their own checksum, or when the observer's record has stopped
+// changing.
 
-// lookout returns the index of the first seat before the own one that has a checksum. If there is none, it returns -1, and this
-// instance is the lookout.
+// lookout returns the index of the instance that reads all membership records for the others. That is the first record
+// with a checksum before this instance's record. If there is none, it returns -1, and this instance has the job.
 func (s *seats) lookout() int {
 	return slices.IndexFunc(s.all[:s.index], func(other seenSeat) bool { return other.ID != "" && other.View != "" })
 }
 
-// view returns the checksum of all that the decisions of an instance depend on.
+// view returns a checksum of the layout and the membership records, which are all that an instance's decisions depend
+// on. Instances compare checksums to learn whether they have seen the same.
 func (s *seats) view(in checkpoints.Layout) string {
 	if !s.cfg.HasLeases() {
 		return ""
 	}
+
 	sum := sha256.New()
 	_, _ = fmt.Fprint(sum, in)
 	for i := range s.all {
@@ -38,12 +41,14 @@ func (s *seats) view(in checkpoints.Layout) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }
 
-// isConfirmed reads the seat of the lookout, and reports whether that has seen the same layout and seats as this instance.
+// isConfirmed reports whether the layout and the membership records that this instance knows are still current. It
+// reads only the record of the observer, the instance that reads all records, and compares checksums.
 func (s *seats) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
 	index := s.lookout()
 	if index < 0 {
 		return false, nil
 	}
+
 	stored, err := s.cfg.Store.Load(ctx, s.name(index))
 	if errors.Is(err, errkind.ErrNoCheckpoint) {
 		return false, nil
@@ -51,6 +56,7 @@ func (s *seats) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, e
 	if err != nil {
 		return false, fmt.Errorf("look for other instances: %w", err)
 	}
+
 	s.all[index] = s.see(index, stored)
 	seen := &s.all[index]
 	return seen.View == s.view(in) && !seen.hasExpired(seen.since), nil

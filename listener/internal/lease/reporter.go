@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// waitReporter collects the facts of one call of Acquire, and publishes the result of explainWait. It decides nothing
-// and makes no request.
+// waitReporter keeps the log and Status up to date while an instance waits for the lease. It collects the facts of one
+// call of Acquire, and publishes the result of explainWait. It decides nothing and makes no request.
 type waitReporter struct {
 	cfg     *settings.Settings
 	tracker *progress.Tracker
@@ -37,21 +37,24 @@ func newWaitReporter(cfg *settings.Settings, tracker *progress.Tracker) *waitRep
 	}
 }
 
-// noteOwner is called when the store says who has the lease.
+// noteOwner records that, according to the store, owner has the lease until the given time. It wakes run.
 func (w *waitReporter) noteOwner(owner string, until time.Time) {
 	w.tracker.Problems().SetLeaseOwner(owner, until)
+
 	w.mu.Lock()
 	w.state = stateTaken
 	w.reportedAt = time.Now()
 	w.left = time.Until(until)
 	w.mu.Unlock()
+
 	select {
 	case w.changed <- struct{}{}:
 	default:
 	}
 }
 
-// noteFree is called each time the store tries to take the lease. The age of that state counts from the first time.
+// noteFree records that the store has found the lease free and is trying to take it. Repeated calls do not reset the
+// age of that state.
 func (w *waitReporter) noteFree() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -61,7 +64,7 @@ func (w *waitReporter) noteFree() {
 	}
 }
 
-// noteCheck passes the result of checkStore to run.
+// noteCheck sends the result of a check of the store to the goroutine that publishes the reason for the wait.
 func (w *waitReporter) noteCheck(ctx context.Context, err error) {
 	select {
 	case w.checked <- err:
@@ -81,8 +84,8 @@ func (w *waitReporter) facts(checkErr error) waitFacts {
 	}
 }
 
-// run publishes the reason when it changes, and after each check so that reminders are logged. It begins with the first
-// check, and returns when ctx is done.
+// run publishes why the instance is waiting: whenever the reason changes, and after each check of the store, so that
+// reminders are logged. It publishes nothing before the first check, and returns when ctx is done.
 func (w *waitReporter) run(ctx context.Context) {
 	var checkErr error
 	select {
@@ -90,8 +93,10 @@ func (w *waitReporter) run(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+
 	clock := time.NewTicker(shortWait)
 	defer clock.Stop()
+
 	var previous waitReason
 	isAfterCheck := true
 	for ctx.Err() == nil {
@@ -101,6 +106,7 @@ func (w *waitReporter) run(ctx context.Context) {
 		}
 		previous = reason
 		isAfterCheck = false
+
 		select {
 		case checkErr = <-w.checked:
 			isAfterCheck = true
@@ -111,6 +117,7 @@ func (w *waitReporter) run(ctx context.Context) {
 	}
 }
 
+// publish reports the reason for the wait as a problem of the runner, and removes the problems that it supersedes.
 func (w *waitReporter) publish(reason waitReason) {
 	list := w.tracker.Problems()
 	if reason.err != nil {
@@ -118,6 +125,7 @@ func (w *waitReporter) publish(reason waitReason) {
 		w.tracker.NoteProblem(problems.LeaseFails, reason.err)
 		return
 	}
+
 	list.Forget(problems.StoreFails)
 	if reason.clearsError {
 		list.Solved(problems.LeaseFails)

@@ -1,7 +1,7 @@
-// Package recent remembers the last events that a runner has handled or given up on in this process. With them, WaitFor has an
-// answer although the server has removed an event, its link, or the record of its failure.
+// Package recent remembers the last events that a runner has handled or given up on in this process. With them, WaitFor
+// has an answer although the server has removed an event, its link, or the record of its failure.
 //
-// Each subscription first makes it forget the events that come again. It keeps no page of events in memory.
+// Each new subscription first removes the events that it delivers again. No entry keeps a page of events in memory.
 package recent
 
 import (
@@ -18,9 +18,9 @@ import (
 // limit is how many events are remembered. Each takes 72 bytes.
 const limit = 4096
 
-// Events is safe for concurrent use.
+// Events is a ring buffer of the most recent events. It is safe for concurrent use.
 type Events struct {
-	stream string // that the listener follows
+	stream string // the stream that the listener follows
 
 	mu     sync.Mutex
 	ring   []entry // it wraps around once it has reached the limit
@@ -32,15 +32,16 @@ func New(stream string) *Events { return &Events{stream: stream} }
 
 // Event is what is remembered of an event.
 type Event struct {
-	Place     eventstore.Checkpoint // in the followed stream
+	Place     eventstore.Checkpoint // the event's position in the followed stream
 	Created   time.Time
 	IsGivenUp bool
 }
 
-// entry has a hash of the stream, because the name shares its memory with a whole page of events.
+// entry is one remembered event. It has only a hash of the stream's name, because the name shares its memory with a
+// whole page of events.
 type entry struct {
-	place     eventstore.Checkpoint // in the followed stream
-	stream    uint64                // 0 for a link that was not resolved
+	place     eventstore.Checkpoint // the event's position in the followed stream
+	stream    uint64                // the hash of the stream's name; 0 for a link that was not resolved
 	number    int64
 	created   int64 // in Unix nanoseconds
 	givenUpAt int64 // in Unix nanoseconds; 0 if the event was handled
@@ -54,11 +55,13 @@ func hashOf(stream string) uint64 { return maphash.String(streamSeed, stream) | 
 func (r *Events) Add(events []eventstore.ResolvedEvent, areGivenUp bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for i := range events {
 		next := newEntry(&events[i])
 		if areGivenUp {
 			next.givenUpAt = time.Now().UnixNano()
 		}
+
 		if len(r.ring) < limit {
 			r.ring = append(r.ring, next)
 			continue
@@ -79,8 +82,8 @@ func newEntry(e *eventstore.ResolvedEvent) entry {
 	return entry{place: eventinfo.Place(e), stream: hashOf(named.Stream), number: named.Number, created: named.Created.UnixNano()}
 }
 
-// ForgetFrom forgets the events that a subscription from this checkpoint delivers. The read model may be rebuilt, or the
-// server may have other events in their places.
+// ForgetFrom forgets the events that a subscription from this checkpoint delivers. The read model may be rebuilt, or
+// the server may have other events at their positions.
 func (r *Events) ForgetFrom(at eventstore.Checkpoint) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,14 +92,17 @@ func (r *Events) ForgetFrom(at eventstore.Checkpoint) {
 	r.oldest = 0
 }
 
-// NoteReplayed notes that ReplayFailed has passed an event to the handler with success. The two names differ for a link.
+// NoteReplayed records that ReplayFailed has passed an event to the handler with success. The two names differ for a
+// link.
 func (r *Events) NoteReplayed(received, target eventinfo.Name) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	e := r.newest(r.isNamed(received, time.Time{}))
 	if e == nil {
 		return
 	}
+
 	// After a move to another server, the number of the link can belong to another event.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
 	wasUnresolved := e.stream == 0
@@ -109,6 +115,7 @@ func (r *Events) NoteReplayed(received, target eventinfo.Name) {
 func (r *Events) Recall(name eventinfo.Name, created time.Time) (_ Event, isKnown bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	e := r.newest(r.isNamed(name, created))
 	if e == nil {
 		return Event{}, false
@@ -116,13 +123,14 @@ func (r *Events) Recall(name eventinfo.Name, created time.Time) (_ Event, isKnow
 	return Event{Place: e.place, Created: time.Unix(0, e.created), IsGivenUp: e.givenUpAt != 0}, true
 }
 
-// RecallGivenUp returns the number of an event that the listener has given up on, if that is the named event, or an earlier
-// one of its stream since the named one was created.
+// RecallGivenUp returns the number of an event that the listener has given up on, if that is the named event, or an
+// earlier one of its stream since the named one was created.
 func (r *Events) RecallGivenUp(name eventinfo.Name, created time.Time) (number int64, isFound bool) {
 	stream, isEvent := hashOf(name.Stream), r.isNamed(name, created)
 	mayBeSameWrite := func(e *entry) bool {
 		return e.stream == stream && e.number < name.Number && !created.IsZero() && e.givenUpAt >= created.UnixNano()
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	found := r.newest(func(e *entry) bool {
@@ -131,6 +139,7 @@ func (r *Events) RecallGivenUp(name eventinfo.Name, created time.Time) (number i
 		}
 		return isEvent(e) || mayBeSameWrite(e)
 	})
+
 	switch {
 	case found == nil:
 		return 0, false
@@ -152,12 +161,14 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 	return nil
 }
 
-// isNamed returns a function that recognizes an event. created is zero if it is not known.
+// isNamed returns a function that reports whether an entry is the named event. created is when that event was created,
+// or zero if that is not known.
 func (r *Events) isNamed(name eventinfo.Name, created time.Time) func(*entry) bool {
 	if name.Stream == r.stream { // the event can be a link
 		place := eventstore.At(name.Number)
 		return func(e *entry) bool { return e.place == place }
 	}
+
 	stream := hashOf(name.Stream)
 	return func(e *entry) bool {
 		hasTime := created.IsZero() || e.created == created.UnixNano()

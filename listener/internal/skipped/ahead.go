@@ -13,17 +13,18 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// Ahead describes the valid records whose events a run is going to get.
+// Ahead describes the valid records whose events are after a run's starting checkpoint, and so are delivered again.
 type Ahead struct {
 	Count int
-	End   int64 // the number after the last record that must become void; 0 if there is none
+	End   int64 // the number after the last record that must be invalidated; 0 if there is none
 }
 
-// FindAhead is called before a run from a checkpoint handles anything.
+// FindAhead finds the records whose events a run from the checkpoint gets again. Call it before the run handles
+// anything.
 //
-// A record has the place of its event, but a copy to another server keeps the places of the old one. So a record that seems to be
-// ahead counts only if its event really follows the checkpoint. Otherwise it is stored again with the checkpoint as its place,
-// before the old one becomes void.
+// A record has the position of its event, but a copy to another server keeps the positions of the old server. So a
+// record that seems to be ahead counts only if its event really follows the checkpoint. Otherwise it is stored again
+// with the checkpoint as its position, before the old record is invalidated.
 func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead, error) {
 	own := void{Listener: l.cfg.Name, Partition: l.cfg.PartitionName()}
 	var seeming []Record
@@ -38,6 +39,7 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	if len(seeming) == 0 {
 		return Ahead{}, nil
 	}
+
 	behind, err := l.notAfter(ctx, from, seeming)
 	if err != nil {
 		return Ahead{}, err
@@ -46,10 +48,13 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	if err != nil {
 		return Ahead{}, err
 	}
+
 	for _, record := range behind {
-		if record.Event.Link.Number < ordering.NextNumber(replayed) { // a replay has handled it, and ended before it could remove it
+		// A replay has handled this record, and stopped before it could remove it.
+		if record.Event.Link.Number < ordering.NextNumber(replayed) {
 			continue
 		}
+
 		m := record.stored
 		m.At = from
 		id := uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "%q again %d %v", l.stream, record.Event.Link.Number, from))
@@ -61,19 +66,21 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	return Ahead{Count: len(seeming) - len(behind), End: seeming[len(seeming)-1].Event.Link.Number + 1}, nil
 }
 
-// withoutData returns a record that keeps no page of events in memory.
+// withoutData returns a copy of the record whose Event has only the number and the data of the link, so that the copy
+// does not keep a whole page of events in memory.
 func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	r.Event = eventstore.ResolvedEvent{Link: &eventstore.Event{Number: r.Event.Link.Number, Data: slices.Clone(r.Event.Link.Data)}}
 	return r
 }
 
-// notAfter returns the records whose events the followed stream does not have after a checkpoint. It reads until it has found all
-// others, which after a crash are among the first events.
+// notAfter returns the records whose events are not in the followed stream after the checkpoint. It stops reading once
+// it has found the events of all records, which after a crash are among the first.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil
 	}
-	// The numbers of links differ between servers too, so outside $all an event goes by the name of its target.
+
+	// The numbers of links differ between servers too, so outside $all an event is identified by its target.
 	isAll := l.cfg.Stream == eventstore.AllStreams
 	nameOf := func(r *Record) eventinfo.Name {
 		if isAll {
@@ -85,6 +92,7 @@ func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records 
 	for i := range records {
 		missing[nameOf(&records[i])] = true
 	}
+
 	for e, err := range l.cfg.Client.ReadStream(ctx, l.cfg.Stream, from, l.cfg.PageOptions()...) {
 		if errors.Is(err, eventstore.ErrStreamNotFound) && !isAll {
 			break
@@ -92,6 +100,7 @@ func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records 
 		if err != nil {
 			return nil, fmt.Errorf("look for the skipped events: %w", err)
 		}
+
 		name := eventinfo.Target(&e)
 		if isAll {
 			name = eventinfo.Name{Stream: e.Original().Stream, Number: e.Original().Number}

@@ -16,15 +16,15 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// Log is the stream in which a listener or a partition records the events that it gives up on. It keeps nothing in memory.
-// ReplayFailed has a checkpoint in that stream.
+// Log is the stream in which a listener or a partition records the events that it gives up on. It keeps nothing in
+// memory. ReplayFailed has a checkpoint in that stream.
 type Log struct {
 	cfg    *settings.Settings
 	stream string
 }
 
-// NewLog returns the log of Config.OnFailure. If that names no stream, it is the one for skipped events, because a listener that
-// holds events from an earlier policy may still have to skip them.
+// NewLog returns the log in the stream that Config.OnFailure names. If it names none, the default stream for skipped
+// events is used, because a listener that holds events from an earlier policy may still have to skip them.
 func NewLog(cfg *settings.Settings) *Log {
 	return &Log{cfg: cfg, stream: cmp.Or(cfg.OnFailure.Stream, StreamOf(cfg.Name))}
 }
@@ -32,17 +32,18 @@ func NewLog(cfg *settings.Settings) *Log {
 // Stream returns the name of the stream.
 func (l *Log) Stream() string { return l.stream }
 
-// Guard must succeed before the checkpoint passes a recorded event. It gets the stored position, which under NewTx no other
-// process can move during the call.
+// Guard checks that a new record is still valid. It must succeed before the checkpoint passes the record's event. at is
+// the stored position, which under NewTx no other process can move during the call.
 type Guard func(ctx context.Context, at eventstore.Checkpoint) error
 
-// Add stores a link to an event that is given up on, with the error and the number of attempts. The guard returns ErrVoid if
-// another process may have made the record void in the meantime.
+// Add stores a link to an event that is given up on, with the error and the number of attempts. The guard returns
+// ErrVoid if another process may have invalidated the record in the meantime.
 func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int, cause error) (Guard, error) {
 	current, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err != nil {
 		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
+
 	voidEnd := voidsOf(&current).end(l.cfg.Name, l.cfg.PartitionName())
 	id, err := l.idOf(ctx, e.Original(), current.TruncateBefore, voidEnd)
 	if err == nil {
@@ -51,6 +52,7 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	if err != nil {
 		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
+
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
 		if eventinfo.IsPassed(&e, at) { // whoever has passed it has handled it, or has a valid record
 			return nil
@@ -59,7 +61,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}, nil
 }
 
-// append stores a record that refers to an event, or to the target of a link, because a link to a link would not be resolved.
+// append stores a record that links to the event e. If e is a link itself, the record points to its target, because the
+// server would not resolve a link to a link.
 func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEvent, m metadata) (err error) { //nolint:gocritic // it is only encoded
 	record := eventstore.EventData{ID: id, Type: eventinfo.LinkType, Data: []byte(eventinfo.Target(e).String())}
 	if e.Event == nil {
@@ -68,6 +71,7 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	if l.isRemoved(ctx, eventinfo.Target(e)) {
 		record.Type = checkpoints.RemovedType
 	}
+
 	record.Metadata, err = json.Marshal(m)
 	if err == nil {
 		_, err = l.cfg.Client.AppendOne(ctx, l.stream, eventstore.Any, record, l.cfg.CallOptions...)
@@ -75,8 +79,9 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	return err
 }
 
-// isRemoved is true only if that is certain, because the server does not resolve such a record. A follower of a cluster that just
-// lacks the event reports a lower number for the end of the stream.
+// isRemoved reports whether the server has certainly removed the named event. It must be certain, because the record of
+// a removed event is not stored as a link, so the server never resolves it. A follower that merely lags is recognized
+// by a stream that ends before the event.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1, l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
 	switch {
@@ -90,7 +95,8 @@ func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	return page.Last >= name.Number
 }
 
-// describe returns the metadata of a new record. An event that ReplayFailed has read keeps the origin of its earlier record.
+// describe returns the metadata for a new record of the failed event e. If e comes from ReplayFailed, the metadata
+// keeps the stream, position and partition of the earlier record, and adds to its attempts.
 func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) metadata {
 	o := e.Original()
 	m, isRecord := parseMetadata(e)
@@ -101,6 +107,7 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 			m.At = e.Checkpoint()
 		}
 	}
+
 	m.Listener = l.cfg.Name
 	m.Attempts += attempts
 	m.Error = ErrorText(cause)
@@ -109,10 +116,10 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 
 // idOf returns the ID of the record of an event.
 //
-// When the run ends before the checkpoint is saved, the next run stores the same link again. Both have the same ID, so that the
-// server keeps only one. After ReplayFailed the event can fail again, for example because the listener has begun again from the
-// start. Then the link must be stored again although the server knows the ID. So the ID also depends on the checkpoint of
-// ReplayFailed, on where it has truncated the stream, and on which records are void.
+// When the run stops before the checkpoint is saved, the next run stores the same link again. Both have the same ID, so
+// that the server keeps only one. After ReplayFailed the event can fail again, for example because the listener has
+// begun again from the start. Then the link must be stored again although the server knows the ID. So the ID also
+// depends on the checkpoint of ReplayFailed, on where it has truncated the stream, and on which records are obsolete.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, voidEnd int64) (uuid.UUID, error) {
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())
@@ -122,6 +129,7 @@ func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, voi
 	case !errors.Is(err, errkind.ErrNoCheckpoint):
 		return uuid.Nil, fmt.Errorf("load the checkpoint of ReplayFailed: %w", err)
 	}
+
 	if voidEnd > 0 {
 		name = fmt.Appendf(name, " void %d", voidEnd)
 	}
@@ -140,12 +148,13 @@ func (l *Log) Replayed(ctx context.Context) (eventstore.Checkpoint, error) {
 	return at, nil
 }
 
-// setCustom replaces a value in the metadata of the stream.
+// setCustom replaces a custom value in the metadata of the stream. value computes it from the current metadata.
 func (l *Log) setCustom(ctx context.Context, key string, value func(*eventstore.StreamMetadata) any) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err != nil {
 		return err
 	}
+
 	if m.Custom == nil {
 		m.Custom = make(map[string]json.RawMessage)
 	}

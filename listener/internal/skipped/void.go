@@ -13,18 +13,20 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// A listener that starts before a skipped event gets it again, so ReplayFailed must not apply it too. Before the listener handles
-// anything, it notes in the metadata of the failure stream that such records are void. If the event fails again, it gets a new one.
+// A listener that starts before a skipped event gets it again, so ReplayFailed must not apply it too. Before the
+// listener handles anything, it stores in the metadata of the failure stream that such records are obsolete. If the
+// event fails again, it gets a new record.
 
-// voidKey is the key of a voidList in the metadata.
+// voidKey is the key in a failure stream's metadata under which the list of invalidations is stored.
 const voidKey = "voidFailures"
 
-// void covers the records of a listener that have a number below Before and an event after After.
+// void declares records of a listener obsolete, so that ReplayFailed ignores them. It covers the records whose number
+// is below Before and whose event is after the checkpoint After.
 type void struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`
 	After     eventstore.Checkpoint `json:"after"`
-	Partition string                `json:"partition,omitzero"` // empty for all
+	Partition string                `json:"partition,omitzero"` // empty for all partitions
 }
 
 func (v *void) concerns(listener, partition string) bool {
@@ -34,33 +36,38 @@ func (v *void) concerns(listener, partition string) bool {
 
 type voidList []void
 
+// voidsOf returns the invalidations in the metadata of a failure stream.
 func voidsOf(m *eventstore.StreamMetadata) (list voidList) {
-	_ = json.Unmarshal(m.Custom[voidKey], &list) // the key is missing as a rule
+	_ = json.Unmarshal(m.Custom[voidKey], &list) // the key is usually missing
 	return list
 }
 
-// readVoids is voidsOf for a caller that has only options for reads.
+// readVoids reads the invalidations of a failure stream from its metadata. It reads the metadata stream directly,
+// because the caller has only read options.
 func readVoids(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption) (voidList, error) {
 	e, err := c.ReadEvent(ctx, "$$"+stream, eventstore.End, append(slices.Clip(opts), eventstore.RawLinks())...)
-	if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) { // a user may be allowed to read only the records
+	// A user may be allowed to read the records, but not the metadata.
+	if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read which failures are void: %w", err)
 	}
+
 	var m eventstore.StreamMetadata
-	_ = m.UnmarshalJSON(e.Original().Data) // then it has no list
+	_ = m.UnmarshalJSON(e.Original().Data) // invalid metadata has no list
 	return voidsOf(&m), nil
 }
 
-// covers reports whether the record with this number is void.
+// covers reports whether the record with this metadata and number is obsolete.
 func (list voidList) covers(r *metadata, number int64) bool {
 	return slices.ContainsFunc(list, func(v void) bool {
 		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
 	})
 }
 
-// end returns a number that grows whenever a record of the listener becomes void that was added since the last time.
+// end returns the record number below which the invalidations of a listener or partition apply. It grows whenever a
+// newer record is invalidated, so comparing two results detects that.
 func (list voidList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -73,6 +80,7 @@ func (list voidList) end(listener, partition string) (end int64) {
 // ErrVoid is the error of a Guard whose event needs a new record.
 var ErrVoid = errors.New("another instance has started and made the record void")
 
+// checkVoidEnd returns ErrVoid if more records were invalidated since the caller got expected from voidList.end.
 func (l *Log) checkVoidEnd(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && voidsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {
@@ -84,7 +92,8 @@ func (l *Log) checkVoidEnd(ctx context.Context, expected int64) error {
 	return nil
 }
 
-// MakeVoid adds to the list of void records, and removes the entries that it no longer needs. It returns the list as it was.
+// MakeVoid invalidates the records whose number is below before and whose event is after the checkpoint. It drops the
+// entries of the stored list that are no longer needed, and returns the previous list as JSON.
 func (l *Log) MakeVoid(ctx context.Context, before int64, after eventstore.Checkpoint) (previous string, err error) {
 	err = l.setCustom(ctx, voidKey, func(m *eventstore.StreamMetadata) any {
 		previous = cmp.Or(string(m.Custom[voidKey]), "[]")

@@ -20,7 +20,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/txcontext"
 )
 
-// Entry is a state with the mark of the history before its position. The store keeps the mark as the checkpoint's ID.
+// Entry is a state together with its mark, the ID of the last event before its position, by which a restore of the
+// server is detected. The store keeps the mark as the checkpoint's ID.
 type Entry struct {
 	State checkpoints.State
 	Mark  history.Mark
@@ -34,22 +35,23 @@ func Plain(at history.Point) Entry {
 // Point returns the position with its mark.
 func (e *Entry) Point() history.Point { return history.Point{Checkpoint: e.State.At, Mark: e.Mark} }
 
-// encode returns the point for the store. Its ID begins with the whole checkpoint, so it needs the suffix too.
+// encode returns the entry in the form in which it is saved: a checkpoint that has the rest of the state as a suffix,
+// and the mark. The stored ID begins with the whole checkpoint, so it needs the suffix too.
 func (e *Entry) encode() history.Point {
 	return history.Point{Checkpoint: e.State.Encode(), Mark: e.Mark}
 }
 
-// TxStore is listener.TxStore.
+// TxStore is a store with transactions. It is the internal copy of listener.TxStore.
 type TxStore[T any] interface {
 	settings.Store
 	InTx(ctx context.Context, name string, do func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error
 }
 
-// Keeper makes the calls of the store for a listener and all its partitions. It remembers the IDs that the store does not keep.
-// Its methods are safe for concurrent use. Their store is Config.Store or a lease of it.
+// Keeper loads and saves the states of a listener and all its partitions. It remembers the checkpoint IDs that the
+// store does not keep. Its methods are safe for concurrent use. Their store argument is Config.Store or a lease of it.
 type Keeper struct {
-	cfg       *settings.Settings // of the whole listener
-	hasLogged atomic.Bool        // that the store does not keep IDs
+	cfg       *settings.Settings // the settings of the whole listener, never those of a partition
+	hasLogged atomic.Bool        // the message that the store does not keep IDs was logged
 
 	mu       sync.Mutex
 	unstored map[string]unstoredIDs // by the name of the checkpoint
@@ -67,6 +69,7 @@ func (k *Keeper) Load(ctx context.Context, store settings.Store, name string) (E
 	if err != nil {
 		return Entry{}, err
 	}
+
 	state, err := checkpoints.Decode(stored)
 	if err != nil {
 		return Entry{}, fmt.Errorf("under the name %q, %w", name, err)
@@ -82,7 +85,8 @@ func (k *Keeper) Save(ctx context.Context, store settings.Store, name string, e 
 	return err
 }
 
-// Reload returns the state that a caller is about to compare and replace, without its mark. It may be partial.
+// Reload returns the state that a caller is about to compare and replace, without its mark. A state that this release
+// does not fully understand is no error here, but has IsPartial set.
 func Reload(ctx context.Context, store settings.Store, name string) (checkpoints.State, error) {
 	stored, err := store.Load(ctx, name)
 	if err != nil {
@@ -92,8 +96,8 @@ func Reload(ctx context.Context, store settings.Store, name string) (checkpoints
 	return state, nil
 }
 
-// Change calls do in a transaction with the stored state, and commits the entry that do returns. The state is zero if there is none,
-// and may be partial.
+// Change calls do in a transaction with the stored state, and commits the entry that do returns. The state is zero if
+// there is none, and has IsPartial set if this release does not fully understand it.
 func Change[T any](
 	ctx context.Context, k *Keeper, store TxStore[T], name string, do func(tx T, stored checkpoints.State) (Entry, error),
 ) error {
@@ -106,23 +110,24 @@ func Change[T any](
 		isMoved = err == nil && next.State != state
 		return call.saving.Checkpoint, err
 	})
+
 	if isMoved {
 		k.noteSave(ctx, name, &call, err)
 	}
 	return err
 }
 
-// txContext returns the context for a transaction that the listener begins. A handler must not get it.
+// txContext adds the listener's transaction settings to ctx, for the store's InTx. A handler must not get the result.
 func (k *Keeper) txContext(ctx context.Context) context.Context {
 	return txcontext.With(ctx, txcontext.Listener{IdleLimit: k.cfg.LeaseTTL, HoldsEvents: k.cfg.OnFailure.Holds})
 }
 
-// remover is listener.Remover.
+// remover is a store that can delete a checkpoint. It is the internal copy of listener.Remover.
 type remover interface {
 	Remove(ctx context.Context, name string) error
 }
 
-// Remove removes a state from Config.Store. In a store that cannot do that, it becomes the zero State.
+// Remove removes a state from Config.Store. If the store cannot remove anything, it saves the zero State instead.
 func (k *Keeper) Remove(ctx context.Context, name string) error {
 	store, canRemove := k.cfg.Store.(remover)
 	if canRemove {
@@ -131,8 +136,8 @@ func (k *Keeper) Remove(ctx context.Context, name string) error {
 	return k.cfg.Store.Save(ctx, name, eventstore.Start)
 }
 
-// Probe returns an error if Config.Store drops the suffix of a checkpoint, which would lose held events and epochs. It saves a
-// sample next to the state with this name.
+// Probe returns an error if Config.Store drops the suffix of a checkpoint, which would lose held events and epochs. It
+// saves a sample next to the state with this name.
 func (k *Keeper) Probe(ctx context.Context, name string) error {
 	name += "/held"
 	sample := checkpoints.State{At: eventstore.At(0), Held: checkpoints.HeldRef{IsSet: true}, Epoch: k.cfg.Partitions}.Encode()
@@ -140,14 +145,16 @@ func (k *Keeper) Probe(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("save the checkpoint %q: %w", name, err)
 	}
+
 	loaded, err := k.cfg.Store.Load(ctx, name)
 	if err != nil || loaded != sample {
 		return errors.Join(err, fmt.Errorf("the store returned %q for %q; RetryThenHold and Partitions need one that keeps the result of MarshalText",
 			loaded, sample))
 	}
+
 	store, canRemove := k.cfg.Store.(remover)
 	if canRemove {
-		_ = store.Remove(ctx, name) // it does no harm if it stays
+		_ = store.Remove(ctx, name) // a sample that stays does no harm
 	}
 	return nil
 }

@@ -1,7 +1,7 @@
-// Package timing has the time limits that several parts of a listener share, and the contexts that end their work.
+// Package timing has the time limits that several parts of a listener share, and the contexts that cancel their work.
 //
-// Every wait of a listener ends with its context. So nothing but WhileOpen checks whether the client is closed. Work that must
-// outlast its context, such as the last save, always has a time limit.
+// Every wait of a listener returns when its context is done. So nothing but WhileOpen checks whether the client is
+// closed. Work that must outlast its context, such as the last save, always has a time limit.
 package timing
 
 import (
@@ -18,14 +18,16 @@ import (
 
 // Limits and intervals.
 const (
-	// LastSave is how long the save at the end of a run may take. A transaction that has begun by then has the same time.
+	// LastSave is how long the save at the end of a run may take. A transaction that has begun by then has the same
+	// time.
 	LastSave = 5 * time.Second
 	// Hang is how long a handler, a save or a consumer may block before that is reported.
 	Hang = time.Minute
 	// ResetCheck is how often an idle listener with transactions looks whether another process has reset it.
 	ResetCheck = time.Second
-	// PassOthers is the longest time between two saves of a checkpoint that has only passed events that are not picked. Such a save
-	// records no work, but the next run reads fewer events. On $all, each save of a StreamStore is such an event itself.
+	// PassOthers is the longest time between two saves of a checkpoint that has only passed events that the listener
+	// does not select. Such a save records no work, but the next run reads fewer events. On $all, each save of a
+	// StreamStore is such an event itself.
 	PassOthers = 30 * time.Second
 
 	// Turn is how long other instances get to try, once one has found that it cannot keep up or handle an event.
@@ -37,27 +39,27 @@ const (
 
 	// FollowerLag is how long a listener waits for a record that a follower of a cluster may not have yet.
 	FollowerLag = 10 * time.Second
-	// ElectionLag replaces FollowerLag where giving up would end a listener on a follower; see Settings.LagLimit.
+	// ElectionLag replaces FollowerLag where giving up would stop a listener on a follower; see Settings.LagLimit.
 	ElectionLag = time.Minute
-	// FollowerPoll is the longest pause between two reads of that record.
+	// FollowerPoll is the longest pause between two reads of a record that a follower may not have yet.
 	FollowerPoll = time.Second
 )
 
-// LeasePoll returns how often a standby looks at a lease. The limit is for a release with a long Config.LeaseTTL, which would otherwise
-// miss the moment in which an instance with the default offers the lease.
+// LeasePoll returns how often a standby looks at a lease. The interval is capped, or an instance with a long
+// Config.LeaseTTL would miss the moment in which an instance with the default offers the lease.
 func LeasePoll(ttl time.Duration) time.Duration {
 	return min(max(ttl/10, time.Millisecond), longestLeasePoll)
 }
 
-// LeaseOffer returns how long an instance leaves a lease free, so that each standby has looked at it. That includes one with the
-// default Config.LeaseTTL, unless ttl is as short as in a test.
+// LeaseOffer returns how long an instance leaves a lease free, so that each standby has looked at it. That includes a
+// standby with the default Config.LeaseTTL, unless ttl is as short as in a test.
 func LeaseOffer(ttl time.Duration) time.Duration {
 	return max(ttl/8, min(ttl/2, longestLeasePoll*5/4))
 }
 
 const longestLeasePoll = 1500 * time.Millisecond
 
-// WhileOpen calls work with a context that also ends when the client is closed. The error then matches
+// WhileOpen calls work with a context that is also canceled when the client is closed. The error then matches
 // eventstore.ErrClosed.
 func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Context) error) error {
 	open, end := context.WithCancel(ctx)
@@ -71,10 +73,12 @@ func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Cont
 	})
 	defer watcher.Wait()
 	defer end() // also if work panics
+
 	err := work(open)
 	wasEnded := open.Err() != nil
 	end()
 	watcher.Wait()
+
 	switch {
 	case !wasEnded || !isClosed || errors.Is(err, eventstore.ErrClosed):
 		return err
@@ -84,7 +88,7 @@ func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Cont
 	return fmt.Errorf("%w: %w", eventstore.ErrClosed, err)
 }
 
-// WithGrace returns a context that ends d after ctx, or with ctx if the reason is that the lease is lost.
+// WithGrace returns a context that is canceled d after ctx is done, or at once if the cause is a lost lease.
 func WithGrace(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
@@ -99,13 +103,14 @@ func WithGrace(ctx context.Context, d time.Duration) (context.Context, context.C
 	}
 }
 
-// UnlessEnded returns nil if err was caused by the end of ctx, which ends Run without an error. This includes a
-// connection that was lost at that moment. err can come from another context than ctx, for example when a pause has
-// cancelled one before the deadline of the other.
+// UnlessEnded returns err, or nil if ctx is done and has caused err, so that Run then stops without an error. This
+// includes a connection that was lost at that moment. err can come from another context than ctx, for example when a
+// pause has canceled one before the deadline of the other.
 func UnlessEnded(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil {
 		return err
 	}
+
 	for _, end := range []error{context.Canceled, context.DeadlineExceeded, eventstore.ErrConnectionLost} {
 		if errors.Is(err, end) {
 			return nil

@@ -1,5 +1,5 @@
-// Package txcontext tells an SQL store what it must know about the listener that calls its InTx or Acquire. That travels
-// in the context, so that it passes through stores that wrap another one.
+// Package txcontext tells an SQL store what it must know about the listener that calls its InTx or Acquire. That
+// travels in the context, so that it passes through stores that wrap another one.
 package txcontext
 
 import (
@@ -11,11 +11,13 @@ import (
 type Listener struct {
 	// IdleLimit is how long the transaction may send nothing before the database ends it, or 0 for no limit.
 	IdleLimit time.Duration
-	// StatementLimit is how long a statement may take once the checkpoint is locked, or 0 for the setting of the database.
+	// StatementLimit is how long a statement may take once the checkpoint is locked, or 0 for the setting of the
+	// database.
 	StatementLimit time.Duration
 	// HoldsEvents is true under RetryThenHold, where an event that is blamed by mistake is only delayed.
 	HoldsEvents bool
-	// HasTransactions tells Acquire that the handler's changes are committed together with the checkpoint. The other fields are for InTx.
+	// HasTransactions tells Acquire that the handler's changes are committed together with the checkpoint. The other
+	// fields are for InTx.
 	HasTransactions bool
 }
 
