@@ -13,11 +13,11 @@ import (
 // waitReporter keeps the log and Status up to date while an instance waits for the lease. It collects the facts of one
 // call of Acquire, and publishes the result of explainWait. It decides nothing and makes no request.
 type waitReporter struct {
-	cfg     *settings.Settings
-	tracker *progress.Tracker
-	began   time.Time
-	checked chan error    // standBy sends the result of each checkStore; never closed
-	changed chan struct{} // holds a value if run has not seen the last call of noteOwner; never closed
+	cfg       *settings.Settings
+	tracker   *progress.Tracker
+	startedAt time.Time
+	checked   chan error    // standBy sends the result of each checkStore; never closed
+	changed   chan struct{} // holds a value if run has not seen the last call of recordOwner; never closed
 
 	mu         sync.Mutex // guards the fields below
 	state      leaseState
@@ -30,15 +30,15 @@ func newWaitReporter(cfg *settings.Settings, tracker *progress.Tracker) *waitRep
 	return &waitReporter{
 		cfg:        cfg,
 		tracker:    tracker,
-		began:      now,
+		startedAt:  now,
 		checked:    make(chan error),
 		changed:    make(chan struct{}, 1),
 		reportedAt: now,
 	}
 }
 
-// noteOwner records that, according to the store, owner has the lease until the given time. It wakes run.
-func (w *waitReporter) noteOwner(owner string, until time.Time) {
+// recordOwner records that, according to the store, owner has the lease until the given time. It wakes run.
+func (w *waitReporter) recordOwner(owner string, until time.Time) {
 	w.tracker.Problems().SetLeaseOwner(owner, until)
 
 	w.mu.Lock()
@@ -53,9 +53,9 @@ func (w *waitReporter) noteOwner(owner string, until time.Time) {
 	}
 }
 
-// noteFree records that the store has found the lease free and is trying to take it. Repeated calls do not reset the
+// recordFree records that the store has found the lease free and is trying to take it. Repeated calls do not reset the
 // age of that state.
-func (w *waitReporter) noteFree() {
+func (w *waitReporter) recordFree() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.state != stateFree {
@@ -64,8 +64,8 @@ func (w *waitReporter) noteFree() {
 	}
 }
 
-// noteCheck sends the result of a check of the store to the goroutine that publishes the reason for the wait.
-func (w *waitReporter) noteCheck(ctx context.Context, err error) {
+// sendCheckResult sends the result of a check of the store to the goroutine that publishes the reason for the wait.
+func (w *waitReporter) sendCheckResult(ctx context.Context, err error) {
 	select {
 	case w.checked <- err:
 	case <-ctx.Done():
@@ -76,7 +76,7 @@ func (w *waitReporter) facts(checkErr error) waitFacts {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return waitFacts{
-		waited:   time.Since(w.began),
+		waited:   time.Since(w.startedAt),
 		state:    w.state,
 		age:      time.Since(w.reportedAt),
 		left:     w.left,

@@ -40,7 +40,7 @@ type Event struct {
 // entry is one remembered event. It has only a hash of the stream's name, because the name shares its memory with a
 // whole page of events.
 type entry struct {
-	place     eventstore.Checkpoint // the event's position in the followed stream
+	position  eventstore.Checkpoint // the event's position in the followed stream
 	stream    uint64                // the hash of the stream's name; 0 for a link that was not resolved
 	number    int64
 	created   int64 // in Unix nanoseconds
@@ -77,9 +77,9 @@ func newEntry(e *eventstore.ResolvedEvent) entry {
 		named = e.Original()
 	}
 	if named == nil {
-		return entry{place: eventinfo.Place(e), created: e.Link.Created.UnixNano()}
+		return entry{position: eventinfo.Place(e), created: e.Link.Created.UnixNano()}
 	}
-	return entry{place: eventinfo.Place(e), stream: hashOf(named.Stream), number: named.Number, created: named.Created.UnixNano()}
+	return entry{position: eventinfo.Place(e), stream: hashOf(named.Stream), number: named.Number, created: named.Created.UnixNano()}
 }
 
 // ForgetFrom forgets the events that a subscription from this checkpoint delivers. The read model may be rebuilt, or
@@ -88,7 +88,7 @@ func (r *Events) ForgetFrom(at eventstore.Checkpoint) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	inOrder := slices.Concat(r.ring[r.oldest:], r.ring[:r.oldest])
-	r.ring = slices.DeleteFunc(inOrder, func(e entry) bool { return !ordering.After(at, e.place) })
+	r.ring = slices.DeleteFunc(inOrder, func(e entry) bool { return !ordering.After(at, e.position) })
 	r.oldest = 0
 }
 
@@ -98,7 +98,7 @@ func (r *Events) NoteReplayed(received, target eventinfo.Name) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	e := r.newest(r.isNamed(received, time.Time{}))
+	e := r.newest(r.matcher(received, time.Time{}))
 	if e == nil {
 		return
 	}
@@ -116,17 +116,17 @@ func (r *Events) Recall(name eventinfo.Name, created time.Time) (_ Event, isKnow
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	e := r.newest(r.isNamed(name, created))
+	e := r.newest(r.matcher(name, created))
 	if e == nil {
 		return Event{}, false
 	}
-	return Event{Place: e.place, Created: time.Unix(0, e.created), IsGivenUp: e.givenUpAt != 0}, true
+	return Event{Place: e.position, Created: time.Unix(0, e.created), IsGivenUp: e.givenUpAt != 0}, true
 }
 
 // RecallGivenUp returns the number of an event that the listener has given up on, if that is the named event, or an
 // earlier one of its stream since the named one was created.
 func (r *Events) RecallGivenUp(name eventinfo.Name, created time.Time) (number int64, isFound bool) {
-	stream, isEvent := hashOf(name.Stream), r.isNamed(name, created)
+	stream, isEvent := hashOf(name.Stream), r.matcher(name, created)
 	mayBeSameWrite := func(e *entry) bool {
 		return e.stream == stream && e.number < name.Number && !created.IsZero() && e.givenUpAt >= created.UnixNano()
 	}
@@ -161,12 +161,12 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 	return nil
 }
 
-// isNamed returns a function that reports whether an entry is the named event. created is when that event was created,
+// matcher returns a function that reports whether an entry is the named event. created is when that event was created,
 // or zero if that is not known.
-func (r *Events) isNamed(name eventinfo.Name, created time.Time) func(*entry) bool {
+func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
 	if name.Stream == r.stream { // the event can be a link
-		place := eventstore.At(name.Number)
-		return func(e *entry) bool { return e.place == place }
+		position := eventstore.At(name.Number)
+		return func(e *entry) bool { return e.position == position }
 	}
 
 	stream := hashOf(name.Stream)

@@ -26,21 +26,21 @@ type Ahead struct {
 // record that seems to be ahead counts only if its event really follows the checkpoint. Otherwise it is stored again
 // with the checkpoint as its position, before the old record is invalidated.
 func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead, error) {
-	own := void{Listener: l.cfg.Name, Partition: l.cfg.PartitionName()}
-	var seeming []Record
+	own := invalidation{Listener: l.cfg.Name, Partition: l.cfg.PartitionName()}
+	var candidates []Record
 	for record, err := range Records(ctx, l.cfg.Client, l.stream, eventstore.Start, l.cfg.ReadOptions()) {
 		if err != nil {
 			return Ahead{}, err
 		}
 		if own.concerns(record.Listener, record.Partition) && !record.IsVoid && record.IsAfter(from) {
-			seeming = append(seeming, record.withoutData())
+			candidates = append(candidates, record.withoutData())
 		}
 	}
-	if len(seeming) == 0 {
+	if len(candidates) == 0 {
 		return Ahead{}, nil
 	}
 
-	behind, err := l.notAfter(ctx, from, seeming)
+	behind, err := l.notAfter(ctx, from, candidates)
 	if err != nil {
 		return Ahead{}, err
 	}
@@ -63,7 +63,7 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 			return Ahead{}, fmt.Errorf("record a skipped event again: %w", err)
 		}
 	}
-	return Ahead{Count: len(seeming) - len(behind), End: seeming[len(seeming)-1].Event.Link.Number + 1}, nil
+	return Ahead{Count: len(candidates) - len(behind), End: candidates[len(candidates)-1].Event.Link.Number + 1}, nil
 }
 
 // withoutData returns a copy of the record whose Event has only the number and the data of the link, so that the copy

@@ -44,8 +44,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
 
-	voidEnd := voidsOf(&current).end(l.cfg.Name, l.cfg.PartitionName())
-	id, err := l.idOf(ctx, e.Original(), current.TruncateBefore, voidEnd)
+	invalidatedEnd := invalidationsOf(&current).end(l.cfg.Name, l.cfg.PartitionName())
+	id, err := l.idOf(ctx, e.Original(), current.TruncateBefore, invalidatedEnd)
 	if err == nil {
 		err = l.append(ctx, id, &e, l.describe(&e, attempts, cause))
 	}
@@ -57,7 +57,7 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 		if eventinfo.IsPassed(&e, at) { // whoever has passed it has handled it, or has a valid record
 			return nil
 		}
-		return l.checkVoidEnd(ctx, voidEnd)
+		return l.checkNotInvalidated(ctx, invalidatedEnd)
 	}, nil
 }
 
@@ -120,7 +120,7 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 // that the server keeps only one. After ReplayFailed the event can fail again, for example because the listener has
 // begun again from the start. Then the link must be stored again although the server knows the ID. So the ID also
 // depends on the checkpoint of ReplayFailed, on where it has truncated the stream, and on which records are obsolete.
-func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, voidEnd int64) (uuid.UUID, error) {
+func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())
 	switch {
@@ -130,8 +130,8 @@ func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, voi
 		return uuid.Nil, fmt.Errorf("load the checkpoint of ReplayFailed: %w", err)
 	}
 
-	if voidEnd > 0 {
-		name = fmt.Appendf(name, " void %d", voidEnd)
+	if invalidatedEnd > 0 {
+		name = fmt.Appendf(name, " void %d", invalidatedEnd)
 	}
 	return uuid.NewSHA1(uuid.NameSpaceURL, name), nil
 }

@@ -62,25 +62,25 @@ const longestLeasePoll = 1500 * time.Millisecond
 // WhileOpen calls work with a context that is also canceled when the client is closed. The error then matches
 // eventstore.ErrClosed.
 func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Context) error) error {
-	open, end := context.WithCancel(ctx)
+	open, cancel := context.WithCancel(ctx)
 	isClosed := false
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
 		for state := range c.Watch(open) {
 			isClosed = state.Phase == eventstore.Closed
 		}
-		end()
+		cancel()
 	})
 	defer watcher.Wait()
-	defer end() // also if work panics
+	defer cancel() // also if work panics
 
 	err := work(open)
-	wasEnded := open.Err() != nil
-	end()
+	wasCanceled := open.Err() != nil
+	cancel()
 	watcher.Wait()
 
 	switch {
-	case !wasEnded || !isClosed || errors.Is(err, eventstore.ErrClosed):
+	case !wasCanceled || !isClosed || errors.Is(err, eventstore.ErrClosed):
 		return err
 	case UnlessEnded(open, err) == nil:
 		return eventstore.ErrClosed
@@ -111,8 +111,8 @@ func UnlessEnded(ctx context.Context, err error) error {
 		return err
 	}
 
-	for _, end := range []error{context.Canceled, context.DeadlineExceeded, eventstore.ErrConnectionLost} {
-		if errors.Is(err, end) {
+	for _, cause := range []error{context.Canceled, context.DeadlineExceeded, eventstore.ErrConnectionLost} {
+		if errors.Is(err, cause) {
 			return nil
 		}
 	}

@@ -17,34 +17,34 @@ import (
 // listener handles anything, it stores in the metadata of the failure stream that such records are obsolete. If the
 // event fails again, it gets a new record.
 
-// voidKey is the key in a failure stream's metadata under which the list of invalidations is stored.
-const voidKey = "voidFailures"
+// invalidationsKey is the key in a failure stream's metadata under which the list of invalidations is stored.
+const invalidationsKey = "voidFailures"
 
-// void declares records of a listener obsolete, so that ReplayFailed ignores them. It covers the records whose number
-// is below Before and whose event is after the checkpoint After.
-type void struct {
+// invalidation declares records of a listener obsolete, so that ReplayFailed ignores them. It covers the records whose
+// number is below Before and whose event is after the checkpoint After.
+type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`
 	After     eventstore.Checkpoint `json:"after"`
 	Partition string                `json:"partition,omitzero"` // empty for all partitions
 }
 
-func (v *void) concerns(listener, partition string) bool {
+func (v *invalidation) concerns(listener, partition string) bool {
 	isOfPartition := v.Partition == "" || v.Partition == partition
 	return v.Listener == listener && isOfPartition
 }
 
-type voidList []void
+type invalidationList []invalidation
 
-// voidsOf returns the invalidations in the metadata of a failure stream.
-func voidsOf(m *eventstore.StreamMetadata) (list voidList) {
-	_ = json.Unmarshal(m.Custom[voidKey], &list) // the key is usually missing
+// invalidationsOf returns the invalidations in the metadata of a failure stream.
+func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
+	_ = json.Unmarshal(m.Custom[invalidationsKey], &list) // the key is usually missing
 	return list
 }
 
-// readVoids reads the invalidations of a failure stream from its metadata. It reads the metadata stream directly,
-// because the caller has only read options.
-func readVoids(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption) (voidList, error) {
+// readInvalidations reads the invalidations of a failure stream from its metadata. It reads the metadata stream
+// directly, because the caller has only read options.
+func readInvalidations(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption) (invalidationList, error) {
 	e, err := c.ReadEvent(ctx, "$$"+stream, eventstore.End, append(slices.Clip(opts), eventstore.RawLinks())...)
 	// A user may be allowed to read the records, but not the metadata.
 	if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) {
@@ -56,19 +56,19 @@ func readVoids(ctx context.Context, c *eventstore.Client, stream string, opts []
 
 	var m eventstore.StreamMetadata
 	_ = m.UnmarshalJSON(e.Original().Data) // invalid metadata has no list
-	return voidsOf(&m), nil
+	return invalidationsOf(&m), nil
 }
 
 // covers reports whether the record with this metadata and number is obsolete.
-func (list voidList) covers(r *metadata, number int64) bool {
-	return slices.ContainsFunc(list, func(v void) bool {
+func (list invalidationList) covers(r *metadata, number int64) bool {
+	return slices.ContainsFunc(list, func(v invalidation) bool {
 		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
 	})
 }
 
 // end returns the record number below which the invalidations of a listener or partition apply. It grows whenever a
 // newer record is invalidated, so comparing two results detects that.
-func (list voidList) end(listener, partition string) (end int64) {
+func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
 			end = max(end, v.Before)
@@ -80,10 +80,11 @@ func (list voidList) end(listener, partition string) (end int64) {
 // ErrVoid is the error of a Guard whose event needs a new record.
 var ErrVoid = errors.New("another instance has started and made the record void")
 
-// checkVoidEnd returns ErrVoid if more records were invalidated since the caller got expected from voidList.end.
-func (l *Log) checkVoidEnd(ctx context.Context, expected int64) error {
+// checkNotInvalidated returns ErrVoid if more records were invalidated since the caller got expected from
+// invalidationList.end.
+func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
-	if err == nil && voidsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {
+	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {
 		err = ErrVoid
 	}
 	if err != nil {
@@ -95,10 +96,10 @@ func (l *Log) checkVoidEnd(ctx context.Context, expected int64) error {
 // MakeVoid invalidates the records whose number is below before and whose event is after the checkpoint. It drops the
 // entries of the stored list that are no longer needed, and returns the previous list as JSON.
 func (l *Log) MakeVoid(ctx context.Context, before int64, after eventstore.Checkpoint) (previous string, err error) {
-	err = l.setCustom(ctx, voidKey, func(m *eventstore.StreamMetadata) any {
-		previous = cmp.Or(string(m.Custom[voidKey]), "[]")
-		next := void{l.cfg.Name, before, after, l.cfg.PartitionName()}
-		list := slices.DeleteFunc(voidsOf(m), func(v void) bool {
+	err = l.setCustom(ctx, invalidationsKey, func(m *eventstore.StreamMetadata) any {
+		previous = cmp.Or(string(m.Custom[invalidationsKey]), "[]")
+		next := invalidation{l.cfg.Name, before, after, l.cfg.PartitionName()}
+		list := slices.DeleteFunc(invalidationsOf(m), func(v invalidation) bool {
 			isIncluded := next.concerns(v.Listener, v.Partition) && v.Before <= before && !ordering.Before(v.After, after)
 			return isIncluded || v.Before <= m.TruncateBefore
 		})

@@ -17,17 +17,17 @@ import (
 
 // condition is how well this instance is doing.
 type condition struct {
-	isCutOff     bool      // it cannot reach the event store
-	isOverloaded bool      // its lag grows, and not only for one busy key
-	strainedAt   time.Time // when the event store was last unreachable, or the lag of a partition last grew
-	hasCaughtUp  bool      // all its partitions were caught up at some time since its start and since strainedAt
+	isDisconnected bool      // it cannot reach the event store
+	isOverloaded   bool      // its lag grows, and not only for one busy key
+	unhealthyAt    time.Time // when the event store was last unreachable, or the lag of a partition last grew
+	hasCaughtUp    bool      // all its partitions were caught up at some time since its start and since unhealthyAt
 }
 
 // update recomputes how well this instance is doing. all has the trackers of all runners, and share the trackers of the
 // partitions that this instance should have.
 func (c *condition) update(all, share []*progress.Tracker) {
-	isStrained := slices.ContainsFunc(all, (*progress.Tracker).IsStrained)
-	c.isCutOff = slices.ContainsFunc(all, (*progress.Tracker).IsCutOff)
+	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsStrained)
+	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsCutOff)
 
 	// If only one of several partitions lags, the cause is a busy key and not the machine. That key would be as slow
 	// elsewhere, and the other keys would have one machine less. Not all have to lag, because even a slow instance
@@ -38,29 +38,29 @@ func (c *condition) update(all, share []*progress.Tracker) {
 			lagging++
 		}
 	}
-	c.isOverloaded = isStrained && lagging >= min(2, len(share))
+	c.isOverloaded = isUnhealthy && lagging >= min(2, len(share))
 
 	switch {
-	case isStrained:
-		c.strainedAt = time.Now()
+	case isUnhealthy:
+		c.unhealthyAt = time.Now()
 		c.hasCaughtUp = false
 	case len(share) > 0 && !slices.ContainsFunc(share, (*progress.Tracker).IsBehind):
 		c.hasCaughtUp = true
 	}
 }
 
-// wasStrained reports whether this instance was falling behind, or could not reach the event store, within the last
+// wasUnhealthy reports whether this instance was falling behind, or could not reach the event store, within the last
 // timing.Turn. That must be remembered, because an instance that has given up its partitions has no lag.
-func (c *condition) wasStrained() bool { return time.Since(c.strainedAt) < timing.Turn }
+func (c *condition) wasUnhealthy() bool { return time.Since(c.unhealthyAt) < timing.Turn }
 
-// strain returns how badly this instance is doing, for its membership record. An instance counts as healthy only once
+// severity returns how badly this instance is doing, for its membership record. An instance counts as healthy only once
 // it has caught up. A replica that is added during an overload has had no time to fall behind, and if it claimed to do
 // well for that reason, all others would leave their partitions to it.
-func (c *condition) strain() checkpoints.Strain {
+func (c *condition) severity() checkpoints.Strain {
 	switch {
-	case c.isCutOff:
+	case c.isDisconnected:
 		return checkpoints.CutOff
-	case c.wasStrained(), !c.hasCaughtUp:
+	case c.wasUnhealthy(), !c.hasCaughtUp:
 		return checkpoints.NoRelief
 	}
 	return 0
@@ -79,14 +79,14 @@ func (b *balancer) updateCondition() {
 	b.condition.update(all, share)
 }
 
-// stepsAside reports whether this instance should leave all its partitions to healthier instances for now.
-func (b *balancer) stepsAside() bool {
-	if b.seats.own.IsStarting {
-		return b.condition.wasStrained() && b.hasRelief()
+// shedsPartitions reports whether this instance should leave all its partitions to healthier instances for now.
+func (b *balancer) shedsPartitions() bool {
+	if b.members.own.IsStarting {
+		return b.condition.wasUnhealthy() && b.canOthersTakeOver()
 	}
 
-	needsRelief := b.condition.isCutOff || b.condition.isOverloaded
-	if !needsRelief || !b.hasRelief() {
+	needsTakeover := b.condition.isDisconnected || b.condition.isOverloaded
+	if !needsTakeover || !b.canOthersTakeOver() {
 		return false
 	}
 
@@ -95,12 +95,12 @@ func (b *balancer) stepsAside() bool {
 	return true
 }
 
-// hasRelief reports whether other instances can take over this instance's partitions: one of them is healthier, or
-// there are at least as many of them as partitions. In the second case one would otherwise stay idle, and could never
-// show that it does better.
-func (b *balancer) hasRelief() bool {
-	working, _ := b.seats.taken()
-	others := slices.DeleteFunc(working, func(other seat) bool { return other.ID == b.seats.own.ID || other.Strain == checkpoints.CutOff })
-	doesBetter := func(other seat) bool { return other.Strain < b.condition.strain() }
+// canOthersTakeOver reports whether other instances can take over this instance's partitions: one of them is healthier,
+// or there are at least as many of them as partitions. In the second case one would otherwise stay idle, and could
+// never show that it does better.
+func (b *balancer) canOthersTakeOver() bool {
+	working, _ := b.members.active()
+	others := slices.DeleteFunc(working, func(other member) bool { return other.ID == b.members.own.ID || other.Strain == checkpoints.CutOff })
+	doesBetter := func(other member) bool { return other.Strain < b.condition.severity() }
 	return slices.ContainsFunc(others, doesBetter) || len(others) >= b.cfg.Partitions
 }

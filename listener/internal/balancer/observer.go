@@ -16,23 +16,23 @@ import (
 // The others read everything only when that differs from their own checksum, or when the observer's record has stopped
 // changing.
 
-// lookout returns the index of the instance that reads all membership records for the others. That is the first record
+// observer returns the index of the instance that reads all membership records for the others. That is the first record
 // with a checksum before this instance's record. If there is none, it returns -1, and this instance has the job.
-func (s *seats) lookout() int {
-	return slices.IndexFunc(s.all[:s.index], func(other seenSeat) bool { return other.ID != "" && other.View != "" })
+func (m *membership) observer() int {
+	return slices.IndexFunc(m.all[:m.index], func(other seenMember) bool { return other.ID != "" && other.View != "" })
 }
 
 // view returns a checksum of the layout and the membership records, which are all that an instance's decisions depend
 // on. Instances compare checksums to learn whether they have seen the same.
-func (s *seats) view(in checkpoints.Layout) string {
-	if !s.cfg.HasLeases() {
+func (m *membership) view(in checkpoints.Layout) string {
+	if !m.cfg.HasLeases() {
 		return ""
 	}
 
 	sum := sha256.New()
 	_, _ = fmt.Fprint(sum, in)
-	for i := range s.all {
-		other := s.all[i].seat
+	for i := range m.all {
+		other := m.all[i].member
 		if other.ID != "" {
 			other.Handled, other.View = 0, ""
 			_, _ = fmt.Fprint(sum, i, other)
@@ -43,13 +43,13 @@ func (s *seats) view(in checkpoints.Layout) string {
 
 // isConfirmed reports whether the layout and the membership records that this instance knows are still current. It
 // reads only the record of the observer, the instance that reads all records, and compares checksums.
-func (s *seats) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
-	index := s.lookout()
+func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
+	index := m.observer()
 	if index < 0 {
 		return false, nil
 	}
 
-	stored, err := s.cfg.Store.Load(ctx, s.name(index))
+	stored, err := m.cfg.Store.Load(ctx, m.name(index))
 	if errors.Is(err, errkind.ErrNoCheckpoint) {
 		return false, nil
 	}
@@ -57,7 +57,7 @@ func (s *seats) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, e
 		return false, fmt.Errorf("look for other instances: %w", err)
 	}
 
-	s.all[index] = s.see(index, stored)
-	seen := &s.all[index]
-	return seen.View == s.view(in) && !seen.hasExpired(seen.since), nil
+	m.all[index] = m.decode(index, stored)
+	seen := &m.all[index]
+	return seen.View == m.view(in) && !seen.hasExpired(seen.since), nil
 }

@@ -1,0 +1,199 @@
+package balancer
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/shares"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+)
+
+// Each running instance has a membership record: the first vacant one of the checkpoints NAME/instance-0,
+// NAME/instance-1 and so on. It rewrites its record as a heartbeat, and reads the others. A record that stops changing
+// is vacant. The records only decide who asks for the lease of a partition, so two instances that take the same record
+// do no harm, and one of them moves on after its next read.
+
+// member is the membership record of one instance, in which it tells the others which partitions it claims.
+type member checkpoints.Seat
+
+// hasExpired reports whether a membership record that has not changed since the given time counts as vacant.
+func (m *member) hasExpired(since time.Time) bool {
+	return time.Since(since).Milliseconds() > m.TTL-m.TTL/5
+}
+
+// membership reads and writes the membership records of a listener's instances, for one call of Run. With a store that
+// has no leases, there is only this instance's record, in memory.
+type membership struct {
+	cfg     *settings.Settings
+	own     member // this instance's record, as it was last written
+	index   int    // the index of own in all
+	written time.Time
+	all     []seenMember
+}
+
+// seenMember is a membership record as this instance has read it.
+type seenMember struct {
+	member
+	stored eventstore.Checkpoint
+	since  time.Time // when this instance first read the current value of stored
+}
+
+func newMembership(cfg *settings.Settings) *membership {
+	id := uuid.NewString()
+	if cfg.ReclaimLease { // a restarted process takes over the record of its predecessor
+		id = cfg.Owner
+	}
+	sum := sha256.Sum256([]byte(id))
+	return &membership{cfg: cfg, own: member{ID: fmt.Sprintf("%x", sum[:8]), TTL: cfg.LeaseTTL.Milliseconds(), IsStarting: cfg.OnInit != nil}}
+}
+
+func (m *membership) name(index int) string { return fmt.Sprintf("%s/instance-%d", m.cfg.Name, index) }
+
+// read loads all membership records, vacates the records of dead instances, and finds this instance's record. If it has
+// none, it takes the first vacant record.
+func (m *membership) read(ctx context.Context) error {
+	var all []seenMember
+	for index := 0; m.cfg.HasLeases(); index++ {
+		stored, err := m.cfg.Store.Load(ctx, m.name(index))
+		if errors.Is(err, errkind.ErrNoCheckpoint) {
+			break
+		}
+		if err == nil {
+			all = append(all, m.decode(index, stored))
+			err = m.vacateIfDead(ctx, index, &all[index])
+		}
+		if err != nil {
+			return fmt.Errorf("look for other instances: %w", err)
+		}
+	}
+
+	m.all = all
+	m.index = slices.IndexFunc(m.all, func(other seenMember) bool { return other.ID == m.own.ID })
+	if m.index >= 0 {
+		m.own = m.all[m.index].member
+		return nil
+	}
+
+	m.all, m.written = append(m.all, seenMember{}), time.Time{}
+	m.index = slices.IndexFunc(m.all, func(other seenMember) bool { return other.ID == "" })
+	m.all[m.index].member = m.own
+	return nil
+}
+
+// decode decodes a membership record that was just loaded, and tracks since when it has been unchanged.
+func (m *membership) decode(index int, stored eventstore.Checkpoint) seenMember {
+	seen := seenMember{stored: stored, since: time.Now()}
+	if index < len(m.all) && m.all[index].stored == stored {
+		seen.since = m.all[index].since
+	}
+	seen.member = member(checkpoints.DecodeSeat(stored))
+	return seen
+}
+
+// vacateIfDead clears the membership record of another instance in the store if it has expired, so that an instance
+// that starts later does not have to wait for the expiry again.
+func (m *membership) vacateIfDead(ctx context.Context, index int, seen *seenMember) error {
+	isDead := seen.ID != "" && seen.ID != m.own.ID && seen.hasExpired(seen.since)
+	if !isDead {
+		return nil
+	}
+	seen.member = member{}
+	return m.save(ctx, index, seen.stored, &seen.member)
+}
+
+// restartClocks gives every membership record its full time to expire again. It is called after a failure of the store,
+// which may have kept the other instances from writing too.
+func (m *membership) restartClocks() {
+	for i := range m.all {
+		m.all[i].since = time.Now()
+	}
+}
+
+func (m *membership) save(ctx context.Context, index int, before eventstore.Checkpoint, next *member) error {
+	if !m.cfg.HasLeases() {
+		return nil
+	}
+	return m.cfg.Store.Save(ctx, m.name(index), m.encode(before, next))
+}
+
+func (*membership) encode(before eventstore.Checkpoint, next *member) eventstore.Checkpoint {
+	return (*checkpoints.Seat)(next).Encode(ordering.NextNumber(before) + 1)
+}
+
+// write saves this instance's membership record if it has changed. An unchanged record is saved as a heartbeat, a
+// little less often than a lease is renewed.
+func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, _ error) {
+	m.own.Handled = next.Handled
+	hasChanged = !reflect.DeepEqual(&m.own, next)
+	if !hasChanged && time.Since(m.written) < 2*m.cfg.LeaseTTL/5 {
+		return false, nil
+	}
+
+	start := time.Now()
+	err := m.save(ctx, m.index, m.all[m.index].stored, next)
+	if err != nil {
+		return false, fmt.Errorf("tell the other instances about this one: %w", err)
+	}
+
+	m.own, m.written = *next, start
+	m.all[m.index].stored = m.encode(m.all[m.index].stored, next) // the next step may not read it
+	return hasChanged, nil
+}
+
+// leave vacates this instance's membership record, even if ctx is done. If that fails, another instance does it later.
+func (m *membership) leave(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
+	defer cancel()
+	if !m.own.hasExpired(m.written) { // otherwise another instance may have taken the record by now
+		_ = m.save(ctx, m.index, m.all[m.index].stored, new(member))
+	}
+}
+
+// active returns the membership records of the instances that can run partitions, and the index of this instance among
+// them, or -1.
+func (m *membership) active() (list []member, own int) {
+	for i := range m.all {
+		if m.all[i].ID != "" && !m.all[i].IsStarting {
+			list = append(list, m.all[i].member)
+		}
+	}
+	return list, slices.IndexFunc(list, func(other member) bool { return other.ID == m.own.ID })
+}
+
+// anyOther reports whether match is true for the membership record of any other instance.
+func (m *membership) anyOther(match func(*member) bool) bool {
+	return slices.ContainsFunc(m.all, func(other seenMember) bool { return other.ID != "" && other.ID != m.own.ID && match(&other.member) })
+}
+
+// isElsewhere reports whether another instance claims a partition, or has not given it up yet.
+func (m *membership) isElsewhere(partition int) bool {
+	return m.anyOther(func(other *member) bool { return slices.Contains(other.Partitions, partition) })
+}
+
+// share returns the partitions that this instance should have.
+func (m *membership) share() []int {
+	list, own := m.active()
+	if own < 0 {
+		return nil
+	}
+
+	// Each instance first claims the stuck partitions that the previous instance in the list offers.
+	claims := make([][]int, len(list))
+	for i := range list {
+		offers := list[(i+len(list)-1)%len(list)].Offers
+		claims[i] = slices.Concat(offers, slices.DeleteFunc(slices.Clone(list[i].Partitions), func(p int) bool { return slices.Contains(offers, p) }))
+	}
+	return shares.Plan(m.cfg.Partitions, claims)[own]
+}
