@@ -60,7 +60,7 @@ func (c *condition) severity() checkpoints.Strain {
 	switch {
 	case c.isDisconnected:
 		return checkpoints.CutOff
-	case c.wasUnhealthy(), !c.hasCaughtUp:
+	case c.wasUnhealthy() || !c.hasCaughtUp:
 		return checkpoints.NoRelief
 	}
 	return 0
@@ -100,7 +100,9 @@ func (b *balancer) shedsPartitions() bool {
 // never show that it does better.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
-	others := slices.DeleteFunc(working, func(other member) bool { return other.ID == b.members.own.ID || other.Strain == checkpoints.CutOff })
+	others := slices.DeleteFunc(working, func(other member) bool {
+		return other.ID == b.members.own.ID || other.Strain == checkpoints.CutOff
+	})
 	doesBetter := func(other member) bool { return other.Strain < b.condition.severity() }
 	return slices.ContainsFunc(others, doesBetter) || len(others) >= b.cfg.Partitions
 }

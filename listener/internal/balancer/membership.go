@@ -56,7 +56,8 @@ func newMembership(cfg *settings.Settings) *membership {
 		id = cfg.Owner
 	}
 	sum := sha256.Sum256([]byte(id))
-	return &membership{cfg: cfg, own: member{ID: fmt.Sprintf("%x", sum[:8]), TTL: cfg.LeaseTTL.Milliseconds(), IsStarting: cfg.OnInit != nil}}
+	own := member{ID: fmt.Sprintf("%x", sum[:8]), TTL: cfg.LeaseTTL.Milliseconds(), IsStarting: cfg.OnInit != nil}
+	return &membership{cfg: cfg, own: own}
 }
 
 func (m *membership) name(index int) string { return fmt.Sprintf("%s/instance-%d", m.cfg.Name, index) }
@@ -70,11 +71,12 @@ func (m *membership) read(ctx context.Context) error {
 		if errors.Is(err, errkind.ErrNoCheckpoint) {
 			break
 		}
-		if err == nil {
-			all = append(all, m.decode(index, stored))
-			err = m.vacateIfDead(ctx, index, &all[index])
-		}
 		if err != nil {
+			return fmt.Errorf("look for other instances: %w", err)
+		}
+
+		all = append(all, m.decode(index, stored))
+		if err := m.vacateIfDead(ctx, index, &all[index]); err != nil {
 			return fmt.Errorf("look for other instances: %w", err)
 		}
 	}
@@ -86,13 +88,14 @@ func (m *membership) read(ctx context.Context) error {
 		return nil
 	}
 
-	m.all, m.written = append(m.all, seenMember{}), time.Time{}
+	m.all = append(m.all, seenMember{})
+	m.written = time.Time{}
 	m.index = slices.IndexFunc(m.all, func(other seenMember) bool { return other.ID == "" })
 	m.all[m.index].member = m.own
 	return nil
 }
 
-// decode decodes a membership record that was just loaded, and tracks since when it has been unchanged.
+// decode parses a membership record that was just loaded, and tracks since when it has been unchanged.
 func (m *membership) decode(index int, stored eventstore.Checkpoint) seenMember {
 	seen := seenMember{stored: stored, since: time.Now()}
 	if index < len(m.all) && m.all[index].stored == stored {
@@ -147,7 +150,8 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 		return false, fmt.Errorf("tell the other instances about this one: %w", err)
 	}
 
-	m.own, m.written = *next, start
+	m.own = *next
+	m.written = start
 	m.all[m.index].stored = m.encode(m.all[m.index].stored, next) // the next step may not read it
 	return hasChanged, nil
 }
@@ -174,7 +178,9 @@ func (m *membership) active() (list []member, own int) {
 
 // anyOther reports whether match is true for the membership record of any other instance.
 func (m *membership) anyOther(match func(*member) bool) bool {
-	return slices.ContainsFunc(m.all, func(other seenMember) bool { return other.ID != "" && other.ID != m.own.ID && match(&other.member) })
+	return slices.ContainsFunc(m.all, func(other seenMember) bool {
+		return other.ID != "" && other.ID != m.own.ID && match(&other.member)
+	})
 }
 
 // isElsewhere reports whether another instance claims a partition, or has not given it up yet.
@@ -193,7 +199,8 @@ func (m *membership) share() []int {
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers
-		claims[i] = slices.Concat(offers, slices.DeleteFunc(slices.Clone(list[i].Partitions), func(p int) bool { return slices.Contains(offers, p) }))
+		rest := slices.DeleteFunc(slices.Clone(list[i].Partitions), func(p int) bool { return slices.Contains(offers, p) })
+		claims[i] = slices.Concat(offers, rest)
 	}
 	return shares.Plan(m.cfg.Partitions, claims)[own]
 }

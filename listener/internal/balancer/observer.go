@@ -34,7 +34,8 @@ func (m *membership) view(in checkpoints.Layout) string {
 	for i := range m.all {
 		other := m.all[i].member
 		if other.ID != "" {
-			other.Handled, other.View = 0, ""
+			other.Handled = 0
+			other.View = ""
 			_, _ = fmt.Fprint(sum, i, other)
 		}
 	}

@@ -79,7 +79,12 @@ func newEntry(e *eventstore.ResolvedEvent) entry {
 	if named == nil {
 		return entry{position: eventinfo.Place(e), created: e.Link.Created.UnixNano()}
 	}
-	return entry{position: eventinfo.Place(e), stream: hashOf(named.Stream), number: named.Number, created: named.Created.UnixNano()}
+	return entry{
+		position: eventinfo.Place(e),
+		stream:   hashOf(named.Stream),
+		number:   named.Number,
+		created:  named.Created.UnixNano(),
+	}
 }
 
 // ForgetFrom forgets the events that a subscription from this checkpoint delivers. The read model may be rebuilt, or

@@ -69,7 +69,8 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 // withoutData returns a copy of the record whose Event has only the number and the data of the link, so that the copy
 // does not keep a whole page of events in memory.
 func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
-	r.Event = eventstore.ResolvedEvent{Link: &eventstore.Event{Number: r.Event.Link.Number, Data: slices.Clone(r.Event.Link.Data)}}
+	link := &eventstore.Event{Number: r.Event.Link.Number, Data: slices.Clone(r.Event.Link.Data)}
+	r.Event = eventstore.ResolvedEvent{Link: link}
 	return r
 }
 

@@ -44,7 +44,9 @@ func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
 
 // readInvalidations reads the invalidations of a failure stream from its metadata. It reads the metadata stream
 // directly, because the caller has only read options.
-func readInvalidations(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption) (invalidationList, error) {
+func readInvalidations(
+	ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption,
+) (invalidationList, error) {
 	e, err := c.ReadEvent(ctx, "$$"+stream, eventstore.End, append(slices.Clip(opts), eventstore.RawLinks())...)
 	// A user may be allowed to read the records, but not the metadata.
 	if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) {

@@ -46,10 +46,10 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 
 	invalidatedEnd := invalidationsOf(&current).end(l.cfg.Name, l.cfg.PartitionName())
 	id, err := l.idOf(ctx, e.Original(), current.TruncateBefore, invalidatedEnd)
-	if err == nil {
-		err = l.append(ctx, id, &e, l.describe(&e, attempts, cause))
-	}
 	if err != nil {
+		return nil, fmt.Errorf("record the failed event: %w", err)
+	}
+	if err := l.append(ctx, id, &e, l.describe(&e, attempts, cause)); err != nil {
 		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
 
@@ -73,9 +73,10 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	}
 
 	record.Metadata, err = json.Marshal(m)
-	if err == nil {
-		_, err = l.cfg.Client.AppendOne(ctx, l.stream, eventstore.Any, record, l.cfg.CallOptions...)
+	if err != nil {
+		return err
 	}
+	_, err = l.cfg.Client.AppendOne(ctx, l.stream, eventstore.Any, record, l.cfg.CallOptions...)
 	return err
 }
 
@@ -83,7 +84,8 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 // a removed event is not stored as a link, so the server never resolves it. A follower that merely lags is recognized
 // by a stream that ends before the event.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
-	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1, l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
+	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1,
+		l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 		return true
@@ -159,8 +161,10 @@ func (l *Log) setCustom(ctx context.Context, key string, value func(*eventstore.
 		m.Custom = make(map[string]json.RawMessage)
 	}
 	m.Custom[key], err = json.Marshal(value(&m))
-	if err == nil {
-		_, err = l.cfg.Client.SetMetadata(ctx, l.stream, m.Version, m, l.cfg.CallOptions...)
+	if err != nil {
+		return err
 	}
+
+	_, err = l.cfg.Client.SetMetadata(ctx, l.stream, m.Version, m, l.cfg.CallOptions...)
 	return err
 }
