@@ -96,8 +96,8 @@ func (b *balancer) shedsPartitions() bool {
 }
 
 // canOthersTakeOver reports whether other instances can take over this instance's partitions: one of them is healthier,
-// or there are at least as many of them as partitions. In the second case one would otherwise stay idle, and could
-// never show that it does better.
+// or there are at least as many of them as partitions. Instances that cannot reach the event store do not count. In the
+// second case an instance would otherwise stay idle, and could never show that it does better.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {

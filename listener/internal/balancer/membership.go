@@ -21,9 +21,9 @@ import (
 )
 
 // Each running instance has a membership record: the first vacant one of the checkpoints NAME/instance-0,
-// NAME/instance-1 and so on. It rewrites its record as a heartbeat, and reads the others. A record that stops changing
-// is vacant. The records only decide who asks for the lease of a partition, so two instances that take the same record
-// do no harm, and one of them moves on after its next read.
+// NAME/instance-1 and so on. It rewrites its record as a heartbeat, instead of renewing a lease, and reads the others.
+// A record that stops changing is vacant. The records only decide who asks for the lease of a partition, so two
+// instances that take the same record do no harm, and one of them moves on after its next read.
 
 // member is the membership record of one instance, in which it tells the others which partitions it claims.
 type member checkpoints.Seat

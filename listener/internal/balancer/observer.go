@@ -42,8 +42,9 @@ func (m *membership) view(in checkpoints.Layout) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }
 
-// isConfirmed reports whether the layout and the membership records that this instance knows are still current. It
-// reads only the record of the observer, the instance that reads all records, and compares checksums.
+// isConfirmed reports whether the observer, the instance that reads all membership records, has seen the same layout
+// and records as this instance. It reads only the observer's record, and compares checksums. It returns false if that
+// record has expired, or if this instance is the observer.
 func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
 	index := m.observer()
 	if index < 0 {

@@ -1,7 +1,8 @@
 // Package recent remembers the last events that a runner has handled or given up on in this process. With them, WaitFor
 // has an answer although the server has removed an event, its link, or the record of its failure.
 //
-// Each new subscription first removes the events that it delivers again. No entry keeps a page of events in memory.
+// Before each subscription, the entries of the events that it will deliver again are forgotten. No entry keeps a page
+// of events in memory.
 package recent
 
 import (

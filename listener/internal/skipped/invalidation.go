@@ -69,7 +69,7 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 }
 
 // end returns the record number below which the invalidations of a listener or partition apply. It grows whenever a
-// newer record is invalidated, so comparing two results detects that.
+// record is invalidated that was added since the previous invalidation, so comparing two results detects that.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -82,8 +82,8 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrVoid is the error of a Guard whose event needs a new record.
 var ErrVoid = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrVoid if more records were invalidated since the caller got expected from
-// invalidationList.end.
+// checkNotInvalidated returns ErrVoid if a new record may have been invalidated: that is, if the stream's metadata no
+// longer gives expected, an earlier result of invalidationList.end.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {
@@ -95,8 +95,9 @@ func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	return nil
 }
 
-// MakeVoid invalidates the records whose number is below before and whose event is after the checkpoint. It drops the
-// entries of the stored list that are no longer needed, and returns the previous list as JSON.
+// MakeVoid invalidates the records of this listener or partition whose number is below before and whose event is after
+// the checkpoint. It drops the entries of the stored list that are no longer needed, and returns the previous list as
+// JSON.
 func (l *Log) MakeVoid(ctx context.Context, before int64, after eventstore.Checkpoint) (previous string, err error) {
 	err = l.setCustom(ctx, invalidationsKey, func(m *eventstore.StreamMetadata) any {
 		previous = cmp.Or(string(m.Custom[invalidationsKey]), "[]")
