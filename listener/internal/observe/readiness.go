@@ -13,33 +13,37 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// readinessCheck is how long one check may take, and so how much the read model may lack when it counts as ready.
+// readinessCheck limits the duration of one readiness check. A check waits only for the events that were stored before
+// it started, so this is also how far a read model may be behind when it counts as ready.
 const readinessCheck = 10 * time.Second
 
-// Readiness remembers whether a read model has ever caught up, apart from held events. Its checks run in the background, because on a
-// slow link one takes longer than a probe may. It is safe for concurrent use.
+// Readiness remembers whether a read model has ever caught up, apart from held events. Its checks run in the
+// background, because on a slow network a check takes longer than a readiness probe may. It is safe for concurrent use.
 type Readiness struct {
 	view    *View
 	isReady atomic.Bool
 
 	mu    sync.Mutex
-	check context.Context //nolint:containedctx // ends with the last check; nil before the first
+	check context.Context //nolint:containedctx // done once the latest check is over; nil before the first
 }
 
-// NewReadiness makes no request.
+// NewReadiness returns a Readiness for the listener that v observes. It makes no request.
 func NewReadiness(v *View) *Readiness { return &Readiness{view: v} }
 
 // Name returns the name of the listener.
 func (r *Readiness) Name() string { return r.view.cfg.Name }
 
-// StartCheck begins a check that outlasts ctx, unless one is running or has succeeded.
+// StartCheck starts a check in the background, unless a check is running or has succeeded. Canceling ctx does not stop
+// it.
 func (r *Readiness) StartCheck(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	isRunning := r.check != nil && r.check.Err() == nil
 	if isRunning || r.isReady.Load() {
 		return
 	}
+
 	check, end := context.WithCancel(context.WithoutCancel(ctx))
 	r.check = check
 	go func() {
@@ -48,10 +52,12 @@ func (r *Readiness) StartCheck(ctx context.Context) {
 	}()
 }
 
+// run performs one readiness check: it waits a limited time for the read model to catch up, and stores the result.
 func (r *Readiness) run(ctx context.Context) {
 	cfg := r.view.cfg
 	limited, cancel := context.WithTimeout(ctx, readinessCheck)
 	defer cancel()
+
 	var first, last float64 // the part of the stream that the read model has
 	isMeasured := false
 	lacks := func(ctx context.Context, m *measurement, goal *finding) error {
@@ -61,6 +67,7 @@ func (r *Readiness) run(ctx context.Context) {
 		}
 		return r.view.lacksUnheld(ctx, m, goal)
 	}
+
 	err := timing.WhileOpen(limited, cfg.Client, func(ctx context.Context) error { return r.view.catchUp(ctx, lacks) })
 	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
 		level := slog.LevelWarn
@@ -69,14 +76,17 @@ func (r *Readiness) run(ctx context.Context) {
 		}
 		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.failed("catch up", err)))
 	}
+
 	r.isReady.Store(err == nil)
 }
 
-// Await reports whether the read model is ready, once the check has ended or ctx is done. Call StartCheck first.
+// Await waits until the check has finished or ctx is done, and reports whether the read model is ready. Call StartCheck
+// first.
 func (r *Readiness) Await(ctx context.Context) bool {
 	r.mu.Lock()
 	check := r.check
 	r.mu.Unlock()
+
 	_ = timing.Await(ctx, check.Done())
 	return r.isReady.Load()
 }

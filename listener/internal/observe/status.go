@@ -16,18 +16,25 @@ import (
 )
 
 const (
+	// refreshTimeout limits how long Status spends on a refresh, which reads the listener's progress from the store and
+	// the server.
 	refreshTimeout = time.Second
-	// partitionsTimeout is for a report and for a refresh in the background. The layout is loaded first, and then each partition. If
-	// those loads never fitted into the limit, a listener that works would keep its last known position, and be called stalled.
+	// partitionsTimeout limits how long a report or a background refresh may take to measure a listener with
+	// partitions. It must suffice to load the layout and then each partition. Otherwise a listener that works would
+	// keep its last known position, and be reported as stalled.
 	partitionsTimeout = 8 * time.Second
 
+	// The result of a refresh is reused for refreshRest times as long as the refresh took, but for at least
+	// refreshInterval and at most longestRest.
 	refreshInterval = time.Second
-	refreshRest     = 5 // after a slow refresh, the next one waits this many times as long as it took, up to longestRest
+	refreshRest     = 5
 	longestRest     = 5 * time.Second
 
-	// outageWait is how long Status waits for a refresh during an outage. A store that still works can answer in that time.
+	// outageWait is how long Status waits for a refresh during an outage. A store that still works can answer in that
+	// time.
 	outageWait = time.Millisecond
-	// outageMemory is how long one failure counts as a sign of an outage. It is longer than the interval of a usual monitor.
+	// outageMemory is how long one failure counts as a sign of an outage. It is longer than the interval of a usual
+	// monitor.
 	outageMemory = 5 * time.Minute
 )
 
@@ -38,29 +45,32 @@ var (
 
 // Status implements Listener.Status.
 //
-// A health page calls it for one listener after the other, and is needed most during an outage. So it does not wait for a refresh
-// that would probably time out. That runs in the background, and the next call gets its result.
+// A health page calls it for one listener after the other, and is needed most during an outage. So it does not wait for
+// a refresh that would probably time out. That runs in the background, and the next call gets its result.
 //
 //nolint:contextcheck,nolintlint // it has a time limit instead of a context; contextcheck reads this line itself
 func (v *View) Status() progress.Status {
 	return v.activity(context.Background(), refreshTimeout, v.knowsOfOutage).Status
 }
 
-// Activity is Status for a report, which can wait.
+// Activity returns the status and the other facts that a report needs. It waits for a refresh even during an outage.
 func (v *View) Activity(ctx context.Context) progress.Activity {
 	return v.activity(ctx, v.patience(), func() bool { return false })
 }
 
-// activity measures the read model unless this instance runs all of it.
+// activity returns the current activity of the listener. Unless all runners are subscribed in this process, it first
+// refreshes the read model's progress from the store and the server.
 func (v *View) activity(ctx context.Context, limit time.Duration, mustNotWait func() bool) progress.Activity {
 	if len(v.parts) == 0 {
 		v.refresh(ctx, limit, mustNotWait)
 		return v.OwnActivity()
 	}
+
 	own := v.OwnActivity()
 	if own.IsSubscribed {
 		return own
 	}
+
 	v.refresh(ctx, limit, mustNotWait)
 	return own.WithModelOf(v.head.Tracker)
 }
@@ -70,6 +80,7 @@ func (v *View) OwnActivity() progress.Activity {
 	if len(v.parts) == 0 {
 		return v.head.Tracker.Activity()
 	}
+
 	trackers := make([]*progress.Tracker, len(v.parts))
 	for i, part := range v.parts {
 		trackers[i] = part.Tracker
@@ -77,12 +88,15 @@ func (v *View) OwnActivity() progress.Activity {
 	return progress.Sum(v.head.Tracker, trackers)
 }
 
-// refresh measures the read model, unless the listener is subscribed or another call has just done that.
+// refresh measures the read model and stores the result in the tracker. It does nothing if the listener is subscribed,
+// another refresh is running, or the last result is still fresh. If mustNotWait returns true, the refresh runs in the
+// background, and the call waits for at most outageWait.
 func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
 		return
 	}
+
 	isFree := v.refreshing.TryLock()
 	if !isFree {
 		return
@@ -91,19 +105,24 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		v.refreshing.Unlock()
 		return
 	}
+
 	if !mustNotWait() {
 		defer v.refreshing.Unlock()
 		v.refreshNow(ctx, limit, &now)
 		return
 	}
 
-	v.head.Tracker.NoteMeasured(&now, &progress.Measurement{Oldest: time.Now(), Failed: true}) // until the refresh says otherwise
+	// The measurement counts as failed until the refresh has a result.
+	v.head.Tracker.NoteMeasured(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
+
 	waiting, end := context.WithTimeout(ctx, outageWait)
 	go func() {
 		defer end()
 		defer v.refreshing.Unlock()
+
+		// The server may work although the store does not, so first measure without asking the store.
 		_ = timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
-			_ = v.publish(ctx, limit, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded }) // the server may work
+			_ = v.publish(ctx, limit, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded })
 			v.refreshNow(ctx, v.patience(), &now)
 			return nil
 		})
@@ -121,11 +140,13 @@ func (v *View) knowsOfOutage() bool {
 
 func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == eventstore.Reconnecting }
 
-// refreshNow measures the read model, and notes how that went. v.refreshing must be locked.
+// refreshNow measures the read model, and records whether that timed out and how long the result stays fresh.
+// v.refreshing must be locked.
 func (v *View) refreshNow(ctx context.Context, limit time.Duration, now *progress.Snapshot) {
 	began := time.Now()
 	err := v.publish(ctx, limit, now, v.loadModel)
 	took := time.Since(began)
+
 	v.hasTimedOut = err != nil && took >= refreshTimeout/2
 	v.endedAt = time.Now()
 	v.state = now.Changed
@@ -140,7 +161,7 @@ func (v *View) storeShare(limit time.Duration) time.Duration {
 	return limit * 3 / 4
 }
 
-// patience returns the limit of a refresh for which Status does not wait.
+// patience returns the time limit for a refresh that Status does not wait for: in the background, or for a report.
 func (v *View) patience() time.Duration {
 	if len(v.parts) == 0 {
 		return refreshTimeout
@@ -148,34 +169,39 @@ func (v *View) patience() time.Duration {
 	return partitionsTimeout
 }
 
-// publish gives the tracker a measurement. If load fails it uses the last known model, so that Status.Behind still grows with new
-// events.
+// publish measures the read model and stores the result in the tracker. If load fails, it uses the last known state of
+// the read model, so that Status.Behind still grows with new events.
 func (v *View) publish(ctx context.Context, limit time.Duration, now *progress.Snapshot, load func(context.Context) (*progress.Model, error)) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	var loadErr error
 	m, err := v.measure(ctx, func(ctx context.Context) (model *progress.Model, _ error) {
 		ctx, cancel := context.WithTimeout(ctx, v.storeShare(limit))
 		defer cancel()
+
 		model, loadErr = load(ctx)
 		if loadErr != nil {
 			model = cmp.Or(now.Model(), &progress.Model{At: history.Point{Checkpoint: v.cfg.From}, Held: held.None})
 		}
+
 		if v.isReconnecting() {
 			return model, errReconnecting
 		}
 		return model, nil
 	})
+
 	v.head.Tracker.NoteMeasured(now, v.summarize(&m, began, err))
 	return cmp.Or(loadErr, err)
 }
 
-// summarize returns what the tracker keeps of a measurement.
+// summarize converts a measurement, or the error of a failed one, to the figures that the tracker stores.
 func (v *View) summarize(m *measurement, began time.Time, err error) *progress.Measurement {
 	if err != nil {
 		return &progress.Measurement{Model: m.model, Oldest: began, Failed: true}
 	}
+
 	first, oldest := ordering.Later(m.model.At.Checkpoint, m.end), began
 	if m.next != nil {
 		oldest = v.finder.storedAt(m.next)
@@ -183,5 +209,6 @@ func (v *View) summarize(m *measurement, began time.Time, err error) *progress.M
 	if m.next != nil && !m.isUnderived {
 		first = eventinfo.Place(m.next)
 	}
+
 	return &progress.Measurement{Model: m.model, End: m.end, First: first, Oldest: oldest, IsEmpty: m.next == nil}
 }

@@ -14,12 +14,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// underived returns the part of the log that the server has yet to add to the user-defined index or the projection's stream
-// that the listener follows. It is empty for other streams. at is the checkpoint of the listener.
+// underived returns a scan of the part of $all that the server has not yet processed for the user-defined index or the
+// projection stream ($ce-, $et-) that the listener follows. For other streams the scan is empty. at is the listener's
+// checkpoint.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	if f.cfg.Index().IsUserDefined() {
 		return f.unindexed(ctx, at)
 	}
+
 	isProjected := strings.HasPrefix(f.cfg.Stream, "$ce-") || strings.HasPrefix(f.cfg.Stream, "$et-")
 	if !isProjected || f.isLogDenied.Load() {
 		return scan{}, nil
@@ -27,34 +29,40 @@ func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan,
 	return f.unlinked(ctx)
 }
 
-// unindexed takes the progress of a user-defined index from that of $idx-all, because the server does not tell it, and the log
-// does not show which events belong in the index.
+// unindexed returns a scan of the part of $all that a user-defined index has not processed yet. It assumes that the
+// index is as far as the built-in index $idx-all, because the server does not report the progress of an index, and the
+// log does not show which events belong in it.
 func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	s, err := f.scanOfLog(ctx, f.cfg.Index())
 	if err != nil {
 		return s, err
 	}
-	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) { // without Pick, which must not get events that the index excludes
+
+	// Do not call Config.Pick, which must not get events that the index excludes.
+	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil
 	}
+
 	last, err := f.lastIndexed(ctx)
 	switch {
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
-	case errors.Is(err, eventstore.ErrEventNotFound), errors.As(err, new(*eventstore.ServerError)): // the latter after a scavenge
+	case errors.Is(err, eventstore.ErrEventNotFound), errors.As(err, new(*eventstore.ServerError)):
+		// The ServerError occurs after a scavenge.
 		s.from, err = at, nil
 	}
 	return s, err
 }
 
-// lastIndexed returns the last event of $idx-all. The server sorts the whole index to read it from its end. So that is done only
-// if the index lacks the newest event of the log, which is cheap to look up.
+// lastIndexed returns the last event of $idx-all. The server sorts the whole index to read it from its end. So that is
+// done only if the index lacks the newest event of the log, which is cheap to look up.
 func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	call, inIndex := f.cfg.Call(), eventstore.StreamPrefix(index.All)
 	newest, err := f.cfg.Client.LastEvent(ctx, eventstore.AllStreams, call, eventstore.ExcludeSystemEvents())
 	if err != nil {
 		return newest, err
 	}
+
 	indexed, err := f.cfg.Client.ReadEvent(ctx, eventstore.AllStreams, eventstore.AtPosition(newest.Position), call, inIndex)
 	if errors.Is(err, eventstore.ErrEventNotFound) {
 		return f.cfg.Client.LastEvent(ctx, eventstore.AllStreams, call, inIndex)
@@ -62,7 +70,9 @@ func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, err
 	return indexed, err
 }
 
-// unlinked takes the progress of a projection from its last link, and from its checkpoint if the stream is quiet.
+// unlinked returns a scan of the part of $all that the projection which writes the followed stream has not processed
+// yet. The scan starts after the event that caused the last link, or at the projection's checkpoint if that is later,
+// as it is when the stream is quiet.
 func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
 	if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -76,17 +86,21 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	if err != nil {
 		return s, err
 	}
-	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) { // without Pick, which may need the link
+
+	// Do not call Config.Pick, which may need the link that does not exist yet.
+	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil
 		}
 		return f.cfg.Filter == nil || f.cfg.Filter.Match(e.Event), nil
 	}
+
 	opts := []eventstore.ReadOption{f.cfg.Call(), eventstore.RawLinks()}
 	saved, err := f.cfg.Client.LastEvent(ctx, "$projections-"+index.ProjectionOf(f.cfg.Stream)+"-checkpoint", opts...)
-	if err == nil { // it only shortens the scan
+	if err == nil { // the checkpoint only shortens the scan, so an error does not matter
 		s.from, _ = causeOf(saved.Original())
 	}
+
 	link, err := f.cfg.Client.LastEvent(ctx, f.cfg.Stream, opts...)
 	switch {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
@@ -96,6 +110,7 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	case err != nil:
 		return s, err
 	}
+
 	cause, hasCause := causeOf(link.Original())
 	if !hasCause { // no projection writes this stream
 		return scan{}, nil
@@ -104,7 +119,7 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	return s, nil
 }
 
-// scanOfLog returns a scan of the whole log that reads at least the events of an index.
+// scanOfLog returns a scan of all of $all, with a filter that matches at least the events that belong in the index x.
 func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
 	filter := x.Superset()
 	end, err := f.cfg.EndOf(ctx, eventstore.AllStreams)
@@ -128,12 +143,14 @@ func (f *finder) storedAt(e *eventstore.ResolvedEvent) time.Time {
 	return e.Original().Created
 }
 
-// causeOf returns how far a projection had read the log when it wrote a link or a checkpoint.
+// causeOf returns how far a projection had read $all when it wrote e, which is a link or the projection's checkpoint.
+// ok is false if the metadata of e has no such position.
 func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
 	tag := struct {
 		Commit  int64 `json:"$c"`
 		Prepare int64 `json:"$p"` // -1 before the first event
 	}{Prepare: -1}
+
 	err := json.Unmarshal(e.Metadata, &tag)
 	if err != nil || tag.Prepare < 0 {
 		return eventstore.Start, false

@@ -15,23 +15,24 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// backlog is what Status.Lag and Status.Behind need besides the figures of the subscription. Tracker.mu guards it.
+// backlog describes the events that the listener has not handled yet. Status.Lag and Status.Behind are computed from it
+// and from the subscription's statistics. Tracker.mu guards it.
 type backlog struct {
-	taken  int       // events that the subscription has returned, and that are not handled yet
-	isBusy bool      // the listener does not wait for the subscription: it handles events, or saves their checkpoint
-	oldest time.Time // when the oldest of the taken events was written, or the last one if all are handled
+	taken  int       // number of events received from the subscription and not handled yet
+	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
+	oldest time.Time // when the oldest taken event was written, or the last event if all are handled
 
-	first eventstore.Checkpoint // of the oldest taken event, or as far as a measurement has found none
-	end   eventstore.Checkpoint // of the stream, as it was last read; Start if it was not
+	first eventstore.Checkpoint // position of the oldest taken event, or up to which a measurement found all handled
+	end   eventstore.Checkpoint // end of the stream when it was last read; Start if it was not read
 
 	isEmpty bool // the listener is not subscribed, and the last measurement has found no unhandled event
 }
 
 // Model says which events a read model has.
 type Model struct {
-	At    history.Point // of the slowest partition
+	At    history.Point // the checkpoint; with partitions, the slowest partition's
 	Held  *held.Set
-	Parts []history.Point // nil without partitions
+	Parts []history.Point // the checkpoint of each partition; nil without partitions
 }
 
 // Model returns the last state of the read model that this instance knows, or nil.
@@ -45,42 +46,48 @@ func (s *Snapshot) Model() *Model {
 // Measurement is what an observer has read from the store and the server while the runner is not subscribed.
 type Measurement struct {
 	Model   *Model                // nil if it could not be loaded
-	End     eventstore.Checkpoint // of the followed stream
+	End     eventstore.Checkpoint // end of the followed stream
 	First   eventstore.Checkpoint // no event before it is unhandled
-	Oldest  time.Time             // when the oldest unhandled event was stored, or else when the measurement began
+	Oldest  time.Time             // when the oldest unhandled event was stored, or else when measuring started
 	IsEmpty bool                  // there is no unhandled event
-	Failed  bool                  // only Model and Oldest are set
+	Failed  bool                  // the measurement failed, so only Model and Oldest are set
 }
 
-// NoteMeasured takes a measurement, unless the state has changed since the snapshot before it. After a failure, Status.Behind
-// grows from the last one.
+// NoteMeasured stores a measurement, unless the runner is subscribed or its state has changed since the snapshot
+// before. After a failed measurement, Status.Behind keeps growing from its previous value.
 func (t *Tracker) NoteMeasured(before *Snapshot, m *Measurement) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.now.Changed != before.Changed || t.sub != nil {
 		return
 	}
+
 	t.now.measured = cmp.Or(m.Model, t.now.measured)
 	if m.Failed {
 		t.backlog.oldest = cmp.Or(t.backlog.oldest, m.Oldest)
 		t.backlog.isEmpty = false
 		return
 	}
+
 	t.backlog = backlog{oldest: m.Oldest, first: m.First, end: m.End, isEmpty: m.IsEmpty}
 	t.speed.note(m.Model.At.Checkpoint, m.End)
 }
 
-// describeBacklog sets Heard, Lag, Behind, Progress and Remaining, and what was measured. t.mu must be locked.
+// describeBacklog fills in the fields of s that say how far behind the listener is: Heard, Lag, Behind, Progress and
+// Remaining. If the read model was measured, Held and Checkpoint can come from that measurement. t.mu must be locked.
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
 	at := s.Checkpoint
 	end := b.end
 	isCaughtUp := b.isEmpty
+
 	if t.sub != nil {
 		stats := t.sub.Stats()
 		s.Heard, s.Lag = stats.Heard, stats.Lag
 		end, isCaughtUp = ordering.Later(end, stats.End), stats.Live && !b.isBusy
+
 		next := ordering.NextNumber(b.end)
 		if next > 0 {
 			s.Lag = max(s.Lag, next-ordering.NextNumber(t.sub.Checkpoint()))
@@ -89,6 +96,7 @@ func (t *Tracker) describeBacklog(s *Status) {
 			s.Lag += int64(b.taken)
 		}
 	}
+
 	model := t.now.Model()
 	if model != nil {
 		at, s.Held = model.At.Checkpoint, model.Held
@@ -97,6 +105,7 @@ func (t *Tracker) describeBacklog(s *Status) {
 	if s.State == Waiting || !t.now.HasSubscribed || isWhole {
 		s.Checkpoint = at
 	}
+
 	s.Progress = 1
 	if !isCaughtUp {
 		s.Progress = Fraction(at, end)
@@ -104,6 +113,7 @@ func (t *Tracker) describeBacklog(s *Status) {
 	if !isCaughtUp && !t.hasLostGround() {
 		s.Remaining = t.speed.remaining(at, end)
 	}
+
 	if !isCaughtUp && !b.oldest.IsZero() {
 		s.Behind = max(0, time.Since(b.oldest))
 	}
@@ -112,21 +122,23 @@ func (t *Tracker) describeBacklog(s *Status) {
 	}
 }
 
-// NoteTaken notes how many events the listener has taken from the subscription and not handled yet. oldest is the first of
-// them, or nil if there are none.
+// NoteTaken records how many events the listener has taken from the subscription and not handled yet. oldest is the
+// first of them, or nil if there are none.
 func (t *Tracker) NoteTaken(events int, oldest *eventstore.ResolvedEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.backlog.taken, t.backlog.isBusy = events, oldest != nil
 	if oldest != nil {
 		t.backlog.oldest, t.backlog.first = oldest.Original().Created, oldest.Checkpoint()
 	}
 }
 
-// AddTaken notes that the listener has taken one more event.
+// AddTaken records that the listener has taken one more event from the subscription.
 func (t *Tracker) AddTaken(e *eventstore.ResolvedEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	b := &t.backlog
 	b.taken++
 	if !b.isBusy {
@@ -136,11 +148,13 @@ func (t *Tracker) AddTaken(e *eventstore.ResolvedEvent) {
 	}
 }
 
-// passed returns Activity.Passed. t.mu must be locked.
+// passed returns the position before which every event has been handled or filtered out, for Activity.Passed. t.mu must
+// be locked.
 func (t *Tracker) passed() eventstore.Checkpoint {
 	if t.sub == nil {
 		return cmp.Or(t.backlog.first, t.now.At.Checkpoint)
 	}
+
 	at := t.sub.Checkpoint()
 	if t.backlog.taken > 0 {
 		p, isPosition := t.backlog.first.Position()
@@ -151,19 +165,22 @@ func (t *Tracker) passed() eventstore.Checkpoint {
 			at = eventstore.At(n)
 		}
 	}
+
 	return ordering.Later(t.now.At.Checkpoint, at)
 }
 
-// NoteNoBacklog notes that all events up to now are handled, unless the listener still has some.
+// NoteNoBacklog records that the listener has caught up. It does nothing while a taken event is still unhandled.
 func (t *Tracker) NoteNoBacklog() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.backlog.taken == 0 {
 		t.backlog = backlog{oldest: time.Now()}
 	}
 }
 
-// useSource is called when the listener has subscribed, and with nil when the subscription ends. t.mu must be locked.
+// useSource makes sub the tracker's subscription, and resets the backlog except for its age. A nil sub means that the
+// runner has unsubscribed. t.mu must be locked.
 func (t *Tracker) useSource(sub settings.Source) {
 	next, hasCaughtUp := backlog{oldest: t.backlog.oldest}, t.backlog.isEmpty
 	if t.sub != nil {
@@ -173,6 +190,7 @@ func (t *Tracker) useSource(sub settings.Source) {
 	if next.oldest.IsZero() || hasCaughtUp {
 		next.oldest = time.Now()
 	}
+
 	if t.rate.began.IsZero() {
 		t.rate.began = time.Now()
 	}
@@ -183,16 +201,18 @@ func (t *Tracker) useSource(sub settings.Source) {
 	t.backlog = next
 }
 
-// endInterval is how often WatchEnd looks at the listener.
+// endInterval is how often WatchEnd samples the listener's lag.
 const endInterval = 5 * time.Second
 
-// WatchEnd reads the end of the stream while the listener is behind, until ctx ends. The subscription learns of new events
-// only when the listener takes some. So the lag would not grow while a handler fails or hangs.
+// WatchEnd periodically reads the end of the stream while the listener is behind, until ctx is done. The subscription
+// learns of new events only when the listener takes some, so without this the lag would not grow while a handler fails
+// or hangs.
 func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// Behind is 0 for a moment between two live events. A sample with the end of before would show a gain that there is not.
+		// Status.Behind alone is not enough, because it is 0 for a moment between two live events. Skipping the read
+		// then would record a sample with an outdated end, as if the listener had gained on the stream.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // the client's hooks can panic
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)
@@ -202,6 +222,7 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 				continue // the subscription reports what is wrong with the stream
 			}
 		}
+
 		t.mu.Lock()
 		t.backlog.end = end
 		t.noteTrend()

@@ -8,12 +8,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// rate counts the handled events of each of the last seconds.
+// rate measures the handled events per second, with one counter for each of the last ten seconds.
 type rate struct {
 	began   time.Time // when the listener first subscribed
 	seconds [10]struct{ number, events int64 }
 }
 
+// add counts events for the current second.
 func (r *rate) add(events int) {
 	number := int64(time.Since(r.began) / time.Second)
 	s := &r.seconds[number%int64(len(r.seconds))]
@@ -23,29 +24,32 @@ func (r *rate) add(events int) {
 	s.events += int64(events)
 }
 
+// perSecond returns the average rate over the last ten seconds, or since the first subscription if that is more recent.
 func (r *rate) perSecond() float64 {
 	now := time.Since(r.began)
 	first := max(0, int64(now/time.Second)+1-int64(len(r.seconds)))
+
 	var events int64
 	for _, s := range r.seconds {
 		if s.number >= first {
 			events += s.events
 		}
 	}
+
 	if events == 0 || now == 0 {
 		return 0
 	}
 	return float64(events) / (now.Seconds() - float64(first))
 }
 
-// speedWindow is the shortest time over which the speed is averaged, once it was watched for that long.
+// speedWindow is the shortest period over which the catch-up speed is averaged, once there are samples for that long.
 const speedWindow = 10 * time.Second
 
-// speed says how fast the distance to the end of the stream shrinks. The speed of the checkpoint alone would promise an end to a
-// listener whose stream grows faster than that.
+// speed estimates how fast a listener catches up, from how its distance to the end of the stream shrinks. The speed of
+// the checkpoint alone would predict a finish even if the stream grows faster than the listener handles it.
 type speed struct{ older, newer, last sample }
 
-// sample is the offset of a checkpoint, and its distance to the end, at a time when the end was just read.
+// sample records a checkpoint's offset and its distance to the end of the stream, just after that end was read.
 type sample struct {
 	offset, left float64
 	time         time.Time
@@ -60,10 +64,11 @@ func offsetOf(at eventstore.Checkpoint) float64 {
 	return float64(ordering.NextNumber(at))
 }
 
+// note adds a sample for the checkpoint at and the end of the stream, and moves the averaging window forward.
 func (v *speed) note(at, end eventstore.Checkpoint) {
 	now := sample{offsetOf(at), offsetOf(end) - offsetOf(at), time.Now()}
 	switch {
-	case v.newer.time.IsZero(), now.offset < v.newer.offset: // the read model is rebuilt
+	case v.newer.time.IsZero(), now.offset < v.newer.offset: // the first sample, or the read model is being rebuilt
 		v.older, v.newer = now, now
 	case now.time.Sub(v.newer.time) >= speedWindow:
 		v.older, v.newer = v.newer, now
@@ -71,17 +76,19 @@ func (v *speed) note(at, end eventstore.Checkpoint) {
 	v.last = now
 }
 
-// remaining returns Status.Remaining. It takes the speed from the samples only: between two of them the checkpoint moves and the
-// known end does not, so every listener would seem to gain.
+// remaining estimates the time until the listener has caught up, or returns 0 if it cannot. It takes the speed from the
+// samples only: between two samples the checkpoint moves and the known end does not, so every listener would seem to
+// gain.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
 	gained, left := v.older.left-v.last.left, offsetOf(end)-offsetOf(at)
 	if gained <= 0 || left <= 0 || time.Since(v.last.time) > speedWindow {
 		return 0
 	}
+
 	return time.Duration(min(float64(v.last.time.Sub(v.older.time))*left/gained, math.MaxInt64/2))
 }
 
-// Fraction returns Status.Progress for a checkpoint and the end of its stream.
+// Fraction returns how much of a stream is before the checkpoint at, from 0 to 1, for Status.Progress.
 func Fraction(at, end eventstore.Checkpoint) float64 {
 	return min(offsetOf(at)/max(offsetOf(end), 1), 1)
 }

@@ -51,41 +51,44 @@ type Status struct {
 // Finished returns how many events were handled or given up.
 func (s *Status) Finished() int64 { return s.Handled + s.GivenUp }
 
-// Activity is a Status with the facts of the same moment that a report needs.
+// Activity is a Status together with the other facts that a report needs, all from the same moment.
 type Activity struct {
 	Status Status
-	// Passed is the point before which every event has been handled or left out. It can be far ahead of the checkpoint, which
-	// moves over events that are left out only from time to time.
+	// Passed is the point before which every event has been handled or left out. It can be far ahead of the checkpoint,
+	// which moves over events that are left out only from time to time.
 	Passed        eventstore.Checkpoint
-	HasCheckpoint bool // see Snapshot
+	HasCheckpoint bool // the runner has subscribed since Run was called, so its checkpoint is valid
 	IsSubscribed  bool
 	IsLive        bool // the subscription has caught up
 	IsBusy        bool // the runner is not waiting for the subscription
 }
 
-// Status makes no request.
+// Status returns the runner's status from memory. It makes no request.
 func (t *Tracker) Status() Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	return t.status()
 }
 
-// Activity makes no request.
+// Activity returns the runner's activity from memory. It makes no request.
 func (t *Tracker) Activity() Activity {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	return Activity{
 		Status: t.status(), Passed: t.passed(), HasCheckpoint: t.now.HasCheckpoint,
 		IsSubscribed: t.sub != nil, IsLive: t.sub != nil && t.sub.Stats().Live, IsBusy: t.backlog.isBusy,
 	}
 }
 
-// status requires t.mu to be locked.
+// status builds the runner's current Status. t.mu must be locked.
 func (t *Tracker) status() Status {
 	s := Status{
 		State: t.now.State, Since: t.since, Checkpoint: t.now.At.Checkpoint, Held: t.now.Held, LastError: t.lastError,
 		Handled: t.handled, GivenUp: t.givenUp, Failures: t.failures, Rate: t.rate.perSecond(),
 	}
+
 	if t.now.IsRunning {
 		first := t.problems.First()
 		s.Problem = first.What
@@ -93,13 +96,15 @@ func (t *Tracker) status() Status {
 		s.Next = first.Next
 		s.Stuck = first.Stuck
 	}
+
 	t.describeBacklog(&s)
 	s.Behind = max(s.Behind, s.cutOffFor())
 	return s
 }
 
-// cutOffFor returns how long the listener has not reached the event store. One that gets its events from a fan-out, as
-// partitions do, learns of a lost connection only with the next one, and would seem caught up until then.
+// cutOffFor returns for how long the listener has been unable to reach the event store, or 0. This counts as being
+// behind: a listener that gets its events from a fan-out, as partitions do, learns of a lost connection only after the
+// reconnect, and would seem caught up until then.
 func (s *Status) cutOffFor() time.Duration {
 	if s.Problem != problems.ServerFails.String() {
 		return 0
@@ -107,8 +112,8 @@ func (s *Status) cutOffFor() time.Duration {
 	return time.Since(s.ProblemSince)
 }
 
-// Sum combines the partitions of this instance. head is the tracker under Config.Name. Unless all partitions are subscribed here,
-// the result needs WithModelOf.
+// Sum combines the activity of this instance's partitions. head is the tracker under Config.Name. Unless all partitions
+// are subscribed in this instance, the caller must complete the result with WithModelOf.
 func Sum(head *Tracker, parts []*Tracker) Activity {
 	own := head.Status()
 	sum := Activity{Passed: eventstore.End, HasCheckpoint: true, IsSubscribed: true, Status: Status{
@@ -118,13 +123,15 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 	if own.State == Waiting && head.Snapshot().Crew.IsPaused {
 		sum.Status.State = Paused
 	}
+
 	var sets []*held.Set
 	isEndless := false // a partition is not catching up, so the estimates of the others say nothing
 	for _, part := range parts {
 		a := part.Activity()
-		if !a.IsSubscribed { // it counts from when the partition left this instance
+		if !a.IsSubscribed { // Behind would count from when the partition left this instance
 			a.Status.Behind = 0
 		}
+
 		sum.Status.add(&a.Status)
 		sum.Passed = ordering.Earlier(sum.Passed, a.Passed)
 		sum.IsSubscribed = sum.IsSubscribed && a.IsSubscribed
@@ -133,6 +140,7 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 			isEndless = true
 		}
 	}
+
 	if isEndless {
 		sum.Status.Remaining = 0
 	}
@@ -142,7 +150,8 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 	return sum
 }
 
-// WithModelOf replaces the figures that describe the read model by those that were measured for all partitions.
+// WithModelOf returns a with the read model's progress and held events taken from head, which has the measurement of
+// all partitions.
 func (a Activity) WithModelOf(head *Tracker) Activity {
 	measured := head.Activity()
 	a.Passed = measured.Passed
@@ -154,12 +163,14 @@ func (a Activity) WithModelOf(head *Tracker) Activity {
 	return a
 }
 
-// add adds the figures of a partition, and its problem unless s has a worse one.
+// add merges the status p of a partition into the total s. It takes over the partition's problem if s has none, or only
+// the problem that events are held.
 func (s *Status) add(p *Status) {
 	s.Handled += p.Handled
 	s.GivenUp += p.GivenUp
 	s.Failures += p.Failures
 	s.Rate += p.Rate
+
 	s.Checkpoint = ordering.Earlier(s.Checkpoint, p.Checkpoint)
 	s.Progress = min(s.Progress, p.Progress)
 	s.Behind = max(s.Behind, p.Behind)
@@ -172,6 +183,7 @@ func (s *Status) add(p *Status) {
 	if p.Heard.After(s.Heard) {
 		s.Heard = p.Heard
 	}
+
 	if s.State == Following && p.State == Retrying {
 		s.State, s.Since = p.State, p.Since
 	}

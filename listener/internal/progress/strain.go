@@ -8,42 +8,51 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// strainTime is how long the lag must grow, or the event store be out of reach, before another instance should try.
+// strainTime is how long the lag must grow, or the event store be unreachable, before this instance counts as unhealthy
+// and another instance should try.
 const strainTime = 2 * time.Minute
 
-// lag is how far a runner was behind at one of the looks of WatchEnd.
+// lag is one sample of how far a runner is behind. WatchEnd takes such samples periodically.
 type lag struct {
-	at, left float64 // offsets
-	age      time.Duration
+	at, left float64       // offset of the checkpoint, and its distance to the end of the stream
+	age      time.Duration // age of the oldest unhandled event
 }
 
-// noteTrend requires t.mu to be locked.
+// noteTrend samples the runner's speed and lag. It appends the lag to t.trend while events are waiting, and clears
+// t.trend otherwise. t.mu must be locked.
 func (t *Tracker) noteTrend() {
 	if t.sub == nil {
 		return
 	}
+
 	stats := t.sub.Stats()
 	t.speed.note(t.now.At.Checkpoint, ordering.Later(t.backlog.end, stats.End))
+
 	now := lag{at: t.speed.last.offset, left: t.speed.last.left, age: time.Since(t.backlog.oldest)}
 	if !t.hasOldEvents(&stats) {
 		t.trend = nil
 		return
 	}
+
 	t.trend = append(t.trend, now)
 	t.trend = t.trend[max(0, len(t.trend)-trendLength):]
 }
 
+// trendLength is the number of lag samples that span strainTime.
 const trendLength = int(strainTime/endInterval) + 1
 
-// hasLostGround reports whether the lag has grown during the trend. If events arrive in bursts, it shrinks between two of them
-// although the runner never catches up. t.mu must be locked.
+// hasLostGround reports whether the lag has grown from the oldest sample in t.trend to the newest. A shorter period
+// would mislead: if events arrive in bursts, the lag shrinks between two bursts although the runner never catches up.
+// t.mu must be locked.
 func (t *Tracker) hasLostGround() bool {
 	return len(t.trend) > 0 && t.trend[len(t.trend)-1].left > t.trend[0].left
 }
 
-// hasOldEvents reports whether an event has been waiting for more than a moment. Held events do not count. t.mu must be locked.
+// hasOldEvents reports whether an event has been waiting for more than a moment. Held events do not count. t.mu must be
+// locked.
 func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {
-	// Between two calls of the handler the listener is not busy either, so only the buffer shows that events are waiting.
+	// Between two calls of the handler the listener is not busy either, so only the buffer shows that events are
+	// waiting.
 	isIdle := stats.Live && stats.Buffered == 0 && !t.backlog.isBusy
 	return !isIdle && time.Since(t.backlog.oldest) >= endInterval
 }
@@ -52,6 +61,7 @@ func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {
 func (t *Tracker) IsBehind() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.sub == nil {
 		return true
 	}
@@ -63,23 +73,27 @@ func (t *Tracker) IsBehind() bool {
 func (t *Tracker) KeepsUp() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	return len(t.trend) < trendLength
 }
 
-// IsCutOff reports whether this instance has not reached the event store for two minutes.
+// IsCutOff reports whether this instance has been unable to reach the event store for two minutes.
 func (t *Tracker) IsCutOff() bool { return t.problems.Lasts(problems.ServerFails) >= strainTime }
 
-// IsStrained reports whether another instance might do better: for two minutes, this one has not reached the event store, or it
-// has handled events and still fallen further behind.
+// IsStrained reports whether another instance might do better: for two minutes, this one has not reached the event
+// store, or it has handled events and still fallen further behind.
 //
-// Both the age and the amount of the unhandled events must have grown. The age alone grows in a rebuild that passes an import, and
-// the amount alone when the log gets many events that the listener leaves out. A handler that hangs or fails does not count.
+// Both the age and the amount of the unhandled events must have grown. The age alone grows in a rebuild that passes an
+// import, and the amount alone when the log gets many events that the listener leaves out. A handler that hangs or
+// fails does not count.
 func (t *Tracker) IsStrained() bool {
 	if t.IsCutOff() {
 		return true
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if len(t.trend) < trendLength {
 		return false
 	}

@@ -14,20 +14,23 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// After the restore of a backup, a checkpoint is also after new events that the listener has never handled. So it ends a wait only
-// if it belongs to the history of the server.
+// After the restore of a backup, an old checkpoint can be past new events that the listener has never handled. So a
+// checkpoint completes a wait only if it belongs to the history of the server.
 
-// notePassed notes which checkpoint has passed the events of a runner's waiters, and returns those for which that needs a check.
+// notePassed records which checkpoint has passed the target of each waiter of one runner. It returns the waiters for
+// which that checkpoint must still be checked against the server's history. mark is the ID of the last event before the
+// runner's checkpoint, or zero if that ID needs no check.
 func (g *waiting) notePassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
-		// It keeps the first checkpoint, because a follower of a cluster may never reach the newest one.
+
+		// Keep the first checkpoint that passed, because a follower in a cluster may never reach the newest checkpoint.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy, w.mark = w.at, mark
 		}
-		if w.at == g.cfg.From { // which may be beyond the end
+		if w.at == g.cfg.From { // Config.From is valid even beyond the end of the stream
 			w.end = w.at
 		}
 		if !w.isOver() || !w.mark.IsZero() {
@@ -38,8 +41,9 @@ func (g *waiting) notePassed(list []*waiter, mark history.Mark) (unchecked []*wa
 	return unchecked
 }
 
-// checkWithinStream checks the checkpoints that have passed the events of waiters. Each partition has its own, but most need no
-// request, because the search has just read the records of their marks.
+// checkWithinStream verifies that the checkpoints which have passed the waiters' events belong to the server's history.
+// Each partition has its own checkpoint, but most need no request: isMarkRead tells which of the events that they name
+// the search has just read.
 func (g *waiting) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
@@ -49,9 +53,11 @@ func (g *waiting) checkWithinStream(ctx context.Context, list []*waiter, isMarkR
 			byMark[w.mark] = append(byMark[w.mark], w)
 		}
 	}
+
 	marks := slices.Collect(maps.Keys(byMark))
 	errs := make([]error, len(marks))
-	// On a follower that lags, the newest mark can fail at every look. That must not cancel the checks of the older ones.
+	// Collect the errors instead of returning them. On a follower that lags, the check of the newest checkpoint can
+	// fail at every poll, and that must not cancel the checks of the older ones.
 	_ = observe.InEach(ctx, len(marks), func(ctx context.Context, i int) error {
 		errs[i] = g.checkWaiters(ctx, byMark[marks[i]], marks[i])
 		return nil
@@ -59,13 +65,16 @@ func (g *waiting) checkWithinStream(ctx context.Context, list []*waiter, isMarkR
 	return cmp.Or(errs...)
 }
 
-// checkWaiters is checkWithinStream for waiters that have this mark.
+// checkWaiters verifies one checkpoint for all waiters that share it: the server must have the event that mark
+// identifies or, if that was removed, the stream must reach the checkpoint. It stores in each waiter how far the stream
+// is known to reach.
 func (g *waiting) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
 	for _, w := range list {
 		at = ordering.Later(at, w.at)
 	}
+
 	stream, end := g.cfg.History(g.cfg.Stream), eventstore.Start
 	verdict, err := stream.Check(ctx, mark)
 	switch verdict {
@@ -83,6 +92,7 @@ func (g *waiting) checkWaiters(ctx context.Context, list []*waiter, mark history
 	if err != nil {
 		return fmt.Errorf("check the checkpoint: %w", err)
 	}
+
 	for _, w := range list {
 		w.end = end
 	}

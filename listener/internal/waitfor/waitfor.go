@@ -1,15 +1,15 @@
 // Package waitfor implements Listener.WaitFor, which confirms that the read model has one event.
 //
-// A checkpoint alone proves nothing, because it also passes events that are held, skipped or removed, and may be from before a
-// restore. So a wait takes these steps:
+// A checkpoint alone proves nothing, because it also passes events that are held, skipped or removed, and may be from
+// before a restore. So a wait takes these steps:
 //
-//  1. It finds the place of the event in the followed stream.
-//  2. It waits until a checkpoint that belongs to the server's history has passed that place.
+//  1. It finds the target: the position of the event in the followed stream.
+//  2. It waits until a checkpoint that belongs to the server's history has passed the target.
 //  3. It waits until the event is not held.
 //  4. It checks that the event was not given up on, and that the runner remembers it or the server still has it.
 //
-// It only observes. A call waits for one partition or for all. It takes steps 2 and 3 for each of them, but searches and checks only
-// once. All calls that wait for the same partitions share one goroutine, and so their requests.
+// It only observes. A call waits for one partition or for all. It takes steps 2 and 3 for each of them, but searches
+// and checks only once. All calls that wait for the same partitions share one goroutine, and so their requests.
 package waitfor
 
 import (
@@ -34,19 +34,21 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Waits answers the calls of one listener. It is safe for concurrent use.
+// Waits serves the WaitFor calls of one listener. It is safe for concurrent use.
 type Waits struct {
 	cfg        *settings.Settings
-	all        *waiting   // for all runners
-	partitions []*waiting // for one partition each
+	all        *waiting   // serves the calls that wait for all runners
+	partitions []*waiting // each serves the calls that wait for one partition
 }
 
-// New takes over Tracker.OnUpdate of each runner that handles events.
+// New returns the Waits of the listener that v observes. It takes over Tracker.OnUpdate of each runner that handles
+// events.
 func New(v *observe.View) *Waits {
 	cfg := v.Head().Settings
 	newWaiting := func(runners ...observe.Runner) *waiting {
 		return &waiting{cfg: cfg, view: v, runners: runners, failures: skipped.NewLog(cfg)}
 	}
+
 	w := &Waits{cfg: cfg, all: newWaiting(v.Runners()...)}
 	for _, r := range v.Runners() {
 		own := newWaiting(r)
@@ -59,33 +61,39 @@ func New(v *observe.View) *Waits {
 	return w
 }
 
-// waiting has the calls that wait for the same runners.
+// waiting serves the WaitFor calls that wait for the same runners: either one partition, or all runners.
 type waiting struct {
-	cfg      *settings.Settings // of the whole listener
+	cfg      *settings.Settings // the settings of the whole listener
 	view     *observe.View
 	runners  []observe.Runner
 	failures *skipped.Log
 
+	// mu guards waiters. A tracker calls wake with its own lock held, and wake locks mu. So no tracker may be called
+	// while mu is locked.
 	mu      sync.Mutex // wake locks it during an update, so no tracker may be called while it is locked
 	waiters *waiters   // nil when nobody is in WaitFor
 }
 
-// WaitFor waits in the partitions that can get events of the stream. With the default key that is one, unless they are links.
+// WaitFor implements Listener.WaitFor. It waits in each partition that can get events of the stream. With the default
+// key that is a single partition, unless the event is a link.
 func (w *Waits) WaitFor(ctx context.Context, stream string, number int64) error {
 	err := w.checkArguments(stream, number)
 	if err != nil || number == -1 {
 		return err
 	}
+
 	name := eventinfo.Name{Stream: stream, Number: number}
 	for {
 		template, err := w.all.newWaiter(ctx, name)
 		if err != nil {
 			return err
 		}
+
 		g := w.all
 		if w.cfg.Partitions > 0 && w.cfg.HasDefaultKey && !template.isLink {
 			g = w.partitions[w.cfg.PartitionOf(settings.StoredKey(stream))]
 		}
+
 		err = g.waitForEvent(ctx, template)
 		if !errors.Is(err, errRemoved) {
 			return err
@@ -93,6 +101,7 @@ func (w *Waits) WaitFor(ctx context.Context, stream string, number int64) error 
 	}
 }
 
+// checkArguments returns an error if WaitFor cannot wait for this event number of this stream.
 func (w *Waits) checkArguments(stream string, number int64) error {
 	switch {
 	case stream == "" || stream == eventstore.AllStreams:
@@ -100,6 +109,7 @@ func (w *Waits) checkArguments(stream string, number int64) error {
 	case number < -1:
 		return fmt.Errorf("%w: the number must be at least -1", eventstore.ErrArgument)
 	}
+
 	err := filters.CheckPattern(w.cfg.Filter)
 	if err != nil {
 		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
@@ -119,6 +129,7 @@ func (w *Waits) checkFollows(stream string) error {
 	default:
 		return fmt.Errorf("%w: it follows %q", errkind.ErrNotFollowed, followed)
 	}
+
 	if w.cfg.Filter == nil || stream == followed {
 		return nil
 	}
@@ -130,17 +141,19 @@ func (w *Waits) checkFollows(stream string) error {
 	return err
 }
 
-// waitForEvent waits with a copy of the template for each runner.
+// waitForEvent waits until all runners have passed an event, and confirms that it was handled. Each runner gets its own
+// copy of the waiter template.
 func (g *waiting) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
-		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed { // the runner may have received it before
+		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed { // it may have been received before its removal
 			w.doubtUntil = w.doubtUntil.Add(doubtTimeout)
 		}
 		list[i] = &w
 	}
+
 	last, err := g.await(ctx, list)
 	switch {
 	case err == nil:
@@ -155,13 +168,15 @@ func (g *waiting) waitForEvent(ctx context.Context, template *waiter) error {
 	return err
 }
 
-// newWaiter reads an event, and checks that the listener gets it. The result has no runner yet.
+// newWaiter reads the named event, checks that the listener follows it, and returns a waiter for it that has no runner
+// yet.
 func (g *waiting) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
 	w := &waiter{event: name}
 	if name.Stream == g.cfg.Stream && !g.cfg.Picks() && g.cfg.Partitions == 0 {
 		w.record = eventstore.At(name.Number)
 		w.found(w.record, eventstore.After(name.Number))
 	}
+
 	written, err := g.readWritten(ctx, name)
 	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
 		w.removed, w.doubtUntil = err, time.Now()
@@ -170,16 +185,19 @@ func (g *waiting) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, 
 	if err != nil {
 		return nil, err
 	}
+
 	event := written.Original()
 	wanted, ok := strings.CutPrefix(g.cfg.Stream, "$et-")
 	if ok && name.Stream != g.cfg.Stream && event.Type != wanted {
 		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", errkind.ErrNotFollowed, g.cfg.Stream, event.Type)
 	}
+
 	followsCategory := g.cfg.Stream == eventstore.AllStreams && filters.CategoriesOf(g.cfg.Filter) != nil
 	likeIndex := g.cfg.Index().Name != "" || followsCategory
 	if likeIndex && !g.cfg.Filter.Match(event) {
 		return nil, fmt.Errorf("%w: Config.Where excludes its type %q", errkind.ErrNotFollowed, event.Type)
 	}
+
 	w.created = event.Created
 	w.position = written.Position
 	w.isLink = event.Type == eventinfo.LinkType
@@ -192,15 +210,17 @@ func (g *waiting) confirm(ctx context.Context, w *waiter) error {
 	if isKnown && w.created.IsZero() {
 		w.created = e.Created
 	}
+
 	isHandled := isKnown && !e.IsGivenUp
 	err := g.checkNotGivenUp(ctx, w, isHandled)
 	if err != nil || isHandled {
 		return err
 	}
+
 	return g.checkNotRemoved(ctx, w)
 }
 
-// recall returns what the runner that has got an event remembers of it.
+// recall looks up an event among those that the runners have recently received.
 func (g *waiting) recall(name eventinfo.Name, created time.Time) (_ recent.Event, isKnown bool) {
 	for _, r := range g.runners {
 		e, isKnown := r.Tracker.Recent().Recall(name, created)
@@ -211,11 +231,12 @@ func (g *waiting) recall(name eventinfo.Name, created time.Time) (_ recent.Event
 	return recent.Event{}, false
 }
 
-// readWritten reads an event that was written. If it was removed since, the error is errDeleted. A follower of a cluster
-// may not have the event yet, so it reads again for a while.
+// readWritten reads an event that the caller of WaitFor says was written. If it was removed since, the error is
+// errDeleted. A follower in a cluster may not have the event yet, so it retries for a while.
 func (g *waiting) readWritten(ctx context.Context, name eventinfo.Name) (*eventstore.ResolvedEvent, error) {
 	opts := []eventstore.ReadOption{g.cfg.Call(), eventstore.RawLinks(), eventstore.Backward()}
 	waits := pause.Doubling(timing.FirstPoll, timing.LastPoll)
+
 	for began := time.Now(); ; {
 		page, err := g.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1, opts...)
 		switch {
@@ -233,6 +254,7 @@ func (g *waiting) readWritten(ctx context.Context, name eventinfo.Name) (*events
 			return nil, fmt.Errorf("%w: after %v the stream still has only %s",
 				eventstore.ErrEventNotFound, timing.FollowerLag, eventinfo.Count(page.Last+1, "event"))
 		}
+
 		err = pause.For(ctx, waits.NextBackOff())
 		if err != nil {
 			return nil, fmt.Errorf("the server does not have the event: %w", err)
