@@ -13,9 +13,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// readinessCheck limits the duration of one readiness check. A check waits only for the events that were stored before
-// it started, so this is also how far a read model may be behind when it counts as ready.
-const readinessCheck = 10 * time.Second
+// readinessTimeout limits the duration of one readiness check. A check waits only for the events that were stored
+// before it started, so this is also how far a read model may be behind when it counts as ready.
+const readinessTimeout = 10 * time.Second
 
 // Readiness remembers whether a read model has ever caught up, apart from held events. Its checks run in the
 // background, because on a slow network a check takes longer than a readiness probe may. It is safe for concurrent use.
@@ -44,10 +44,10 @@ func (r *Readiness) StartCheck(ctx context.Context) {
 		return
 	}
 
-	check, end := context.WithCancel(context.WithoutCancel(ctx))
+	check, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r.check = check
 	go func() {
-		defer end()
+		defer cancel()
 		r.run(check)
 	}()
 }
@@ -55,17 +55,17 @@ func (r *Readiness) StartCheck(ctx context.Context) {
 // run performs one readiness check: it waits a limited time for the read model to catch up, and stores the result.
 func (r *Readiness) run(ctx context.Context) {
 	cfg := r.view.cfg
-	limited, cancel := context.WithTimeout(ctx, readinessCheck)
+	limited, cancel := context.WithTimeout(ctx, readinessTimeout)
 	defer cancel()
 
 	var first, last float64 // the part of the stream that the read model has
 	isMeasured := false
-	lacks := func(ctx context.Context, m *measurement, goal *finding) error {
+	lacks := func(ctx context.Context, m *measurement, goal *searchResult) error {
 		last = progress.Fraction(m.model.At.Checkpoint, m.end)
 		if !isMeasured {
 			first, isMeasured = last, true
 		}
-		return r.view.lacksUnheld(ctx, m, goal)
+		return r.view.lacksIgnoringHeld(ctx, m, goal)
 	}
 
 	err := timing.WhileOpen(limited, cfg.Client, func(ctx context.Context) error { return r.view.catchUp(ctx, lacks) })
@@ -74,7 +74,7 @@ func (r *Readiness) run(ctx context.Context) {
 		if last > first { // it is catching up, as in each rebuild
 			level = slog.LevelInfo
 		}
-		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.failed("catch up", err)))
+		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.wrapError("catch up", err)))
 	}
 
 	r.isReady.Store(err == nil)

@@ -24,11 +24,11 @@ const (
 	// keep its last known position, and be reported as stalled.
 	partitionsTimeout = 8 * time.Second
 
-	// The result of a refresh is reused for refreshRest times as long as the refresh took, but for at least
-	// refreshInterval and at most longestRest.
-	refreshInterval = time.Second
-	refreshRest     = 5
-	longestRest     = 5 * time.Second
+	// The result of a refresh is reused for refreshPauseFactor times as long as the refresh took, but for at least
+	// refreshInterval and at most maxRefreshPause.
+	refreshInterval    = time.Second
+	refreshPauseFactor = 5
+	maxRefreshPause    = 5 * time.Second
 
 	// outageWait is how long Status waits for a refresh during an outage. A store that still works can answer in that
 	// time.
@@ -55,7 +55,7 @@ func (v *View) Status() progress.Status {
 
 // Activity returns the status and the other facts that a report needs. It waits for a refresh even during an outage.
 func (v *View) Activity(ctx context.Context) progress.Activity {
-	return v.activity(ctx, v.patience(), func() bool { return false })
+	return v.activity(ctx, v.longTimeout(), func() bool { return false })
 }
 
 // activity returns the current activity of the listener. Unless all runners are subscribed in this process, it first
@@ -113,17 +113,17 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 	}
 
 	// The measurement counts as failed until the refresh has a result.
-	v.head.Tracker.NoteMeasured(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
+	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
-	waiting, end := context.WithTimeout(ctx, outageWait)
+	waiting, cancel := context.WithTimeout(ctx, outageWait)
 	go func() {
-		defer end()
+		defer cancel()
 		defer v.refreshing.Unlock()
 
 		// The server may work although the store does not, so first measure without asking the store.
 		_ = timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
 			_ = v.publish(ctx, limit, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded })
-			v.refreshNow(ctx, v.patience(), &now)
+			v.refreshNow(ctx, v.longTimeout(), &now)
 			return nil
 		})
 	}()
@@ -133,8 +133,8 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 // knowsOfOutage reports whether the server or the store has stopped answering. v.refreshing must be locked.
 func (v *View) knowsOfOutage() bool {
 	failedAt := v.head.Tracker.Problems().StoreFailedAt()
-	hasFailedSinceRefresh := failedAt.After(v.endedAt) && time.Since(failedAt) < outageMemory
-	hasJustTimedOut := v.hasTimedOut && time.Since(v.endedAt) < outageMemory
+	hasFailedSinceRefresh := failedAt.After(v.refreshedAt) && time.Since(failedAt) < outageMemory
+	hasJustTimedOut := v.hasTimedOut && time.Since(v.refreshedAt) < outageMemory
 	return v.isReconnecting() || hasFailedSinceRefresh || hasJustTimedOut
 }
 
@@ -143,14 +143,14 @@ func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == even
 // refreshNow measures the read model, and records whether that timed out and how long the result stays fresh.
 // v.refreshing must be locked.
 func (v *View) refreshNow(ctx context.Context, limit time.Duration, now *progress.Snapshot) {
-	began := time.Now()
+	start := time.Now()
 	err := v.publish(ctx, limit, now, v.loadModel)
-	took := time.Since(began)
+	took := time.Since(start)
 
 	v.hasTimedOut = err != nil && took >= refreshTimeout/2
-	v.endedAt = time.Now()
+	v.refreshedAt = time.Now()
 	v.state = now.Changed
-	v.freshUntil = time.Now().Add(min(max(refreshInterval, refreshRest*took), longestRest))
+	v.freshUntil = time.Now().Add(min(max(refreshInterval, refreshPauseFactor*took), maxRefreshPause))
 }
 
 // storeShare returns how much of the time of a refresh the store may use. The rest is left for the server.
@@ -161,8 +161,8 @@ func (v *View) storeShare(limit time.Duration) time.Duration {
 	return limit * 3 / 4
 }
 
-// patience returns the time limit for a refresh that Status does not wait for: in the background, or for a report.
-func (v *View) patience() time.Duration {
+// longTimeout returns the time limit for a refresh that Status does not wait for: in the background, or for a report.
+func (v *View) longTimeout() time.Duration {
 	if len(v.parts) == 0 {
 		return refreshTimeout
 	}
@@ -172,7 +172,7 @@ func (v *View) patience() time.Duration {
 // publish measures the read model and stores the result in the tracker. If load fails, it uses the last known state of
 // the read model, so that Status.Behind still grows with new events.
 func (v *View) publish(ctx context.Context, limit time.Duration, now *progress.Snapshot, load func(context.Context) (*progress.Model, error)) error {
-	began := time.Now()
+	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
@@ -192,17 +192,17 @@ func (v *View) publish(ctx context.Context, limit time.Duration, now *progress.S
 		return model, nil
 	})
 
-	v.head.Tracker.NoteMeasured(now, v.summarize(&m, began, err))
+	v.head.Tracker.RecordMeasurement(now, v.summarize(&m, start, err))
 	return cmp.Or(loadErr, err)
 }
 
 // summarize converts a measurement, or the error of a failed one, to the figures that the tracker stores.
-func (v *View) summarize(m *measurement, began time.Time, err error) *progress.Measurement {
+func (v *View) summarize(m *measurement, start time.Time, err error) *progress.Measurement {
 	if err != nil {
-		return &progress.Measurement{Model: m.model, Oldest: began, Failed: true}
+		return &progress.Measurement{Model: m.model, Oldest: start, Failed: true}
 	}
 
-	first, oldest := ordering.Later(m.model.At.Checkpoint, m.end), began
+	first, oldest := ordering.Later(m.model.At.Checkpoint, m.end), start
 	if m.next != nil {
 		oldest = v.finder.storedAt(m.next)
 	}

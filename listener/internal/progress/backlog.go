@@ -53,9 +53,9 @@ type Measurement struct {
 	Failed  bool                  // the measurement failed, so only Model and Oldest are set
 }
 
-// NoteMeasured stores a measurement, unless the runner is subscribed or its state has changed since the snapshot
+// RecordMeasurement stores a measurement, unless the runner is subscribed or its state has changed since the snapshot
 // before. After a failed measurement, Status.Behind keeps growing from its previous value.
-func (t *Tracker) NoteMeasured(before *Snapshot, m *Measurement) {
+func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -71,7 +71,7 @@ func (t *Tracker) NoteMeasured(before *Snapshot, m *Measurement) {
 	}
 
 	t.backlog = backlog{oldest: m.Oldest, first: m.First, end: m.End, isEmpty: m.IsEmpty}
-	t.speed.note(m.Model.At.Checkpoint, m.End)
+	t.speed.addSample(m.Model.At.Checkpoint, m.End)
 }
 
 // describeBacklog fills in the fields of s that say how far behind the listener is: Heard, Lag, Behind, Progress and
@@ -110,7 +110,7 @@ func (t *Tracker) describeBacklog(s *Status) {
 	if !isCaughtUp {
 		s.Progress = Fraction(at, end)
 	}
-	if !isCaughtUp && !t.hasLostGround() {
+	if !isCaughtUp && !t.hasLagGrown() {
 		s.Remaining = t.speed.remaining(at, end)
 	}
 
@@ -191,8 +191,8 @@ func (t *Tracker) useSource(sub settings.Source) {
 		next.oldest = time.Now()
 	}
 
-	if t.rate.began.IsZero() {
-		t.rate.began = time.Now()
+	if t.rate.startedAt.IsZero() {
+		t.rate.startedAt = time.Now()
 	}
 	t.sub = sub
 	t.now.IsSubscribed = sub != nil
@@ -225,7 +225,7 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 
 		t.mu.Lock()
 		t.backlog.end = end
-		t.noteTrend()
+		t.recordTrend()
 		t.mu.Unlock()
 	}
 }

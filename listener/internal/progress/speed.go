@@ -10,13 +10,13 @@ import (
 
 // rate measures the handled events per second, with one counter for each of the last ten seconds.
 type rate struct {
-	began   time.Time // when the listener first subscribed
-	seconds [10]struct{ number, events int64 }
+	startedAt time.Time // when the listener first subscribed
+	seconds   [10]struct{ number, events int64 }
 }
 
 // add counts events for the current second.
 func (r *rate) add(events int) {
-	number := int64(time.Since(r.began) / time.Second)
+	number := int64(time.Since(r.startedAt) / time.Second)
 	s := &r.seconds[number%int64(len(r.seconds))]
 	if s.number != number {
 		s.number, s.events = number, 0
@@ -26,7 +26,7 @@ func (r *rate) add(events int) {
 
 // perSecond returns the average rate over the last ten seconds, or since the first subscription if that is more recent.
 func (r *rate) perSecond() float64 {
-	now := time.Since(r.began)
+	now := time.Since(r.startedAt)
 	first := max(0, int64(now/time.Second)+1-int64(len(r.seconds)))
 
 	var events int64
@@ -64,8 +64,8 @@ func offsetOf(at eventstore.Checkpoint) float64 {
 	return float64(ordering.NextNumber(at))
 }
 
-// note adds a sample for the checkpoint at and the end of the stream, and moves the averaging window forward.
-func (v *speed) note(at, end eventstore.Checkpoint) {
+// addSample adds a sample for the checkpoint at and the end of the stream, and moves the averaging window forward.
+func (v *speed) addSample(at, end eventstore.Checkpoint) {
 	now := sample{offsetOf(at), offsetOf(end) - offsetOf(at), time.Now()}
 	switch {
 	case v.newer.time.IsZero(), now.offset < v.newer.offset: // the first sample, or the read model is being rebuilt

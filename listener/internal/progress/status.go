@@ -98,14 +98,14 @@ func (t *Tracker) status() Status {
 	}
 
 	t.describeBacklog(&s)
-	s.Behind = max(s.Behind, s.cutOffFor())
+	s.Behind = max(s.Behind, s.disconnectedFor())
 	return s
 }
 
-// cutOffFor returns for how long the listener has been unable to reach the event store, or 0. This counts as being
-// behind: a listener that gets its events from a fan-out, as partitions do, learns of a lost connection only after the
-// reconnect, and would seem caught up until then.
-func (s *Status) cutOffFor() time.Duration {
+// disconnectedFor returns for how long the listener has been unable to reach the event store, or 0. This counts as
+// being behind: a listener that gets its events from a fan-out, as partitions do, learns of a lost connection only
+// after the reconnect, and would seem caught up until then.
+func (s *Status) disconnectedFor() time.Duration {
 	if s.Problem != problems.ServerFails.String() {
 		return 0
 	}
@@ -117,7 +117,7 @@ func (s *Status) cutOffFor() time.Duration {
 func Sum(head *Tracker, parts []*Tracker) Activity {
 	own := head.Status()
 	sum := Activity{Passed: eventstore.End, HasCheckpoint: true, IsSubscribed: true, Status: Status{
-		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1, Held: held.None, Behind: own.cutOffFor(),
+		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1, Held: held.None, Behind: own.disconnectedFor(),
 		LastError: own.LastError, Problem: own.Problem, ProblemSince: own.ProblemSince, Next: own.Next,
 	}}
 	if own.State == Waiting && head.Snapshot().Crew.IsPaused {

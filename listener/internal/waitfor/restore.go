@@ -17,10 +17,10 @@ import (
 // After the restore of a backup, an old checkpoint can be past new events that the listener has never handled. So a
 // checkpoint completes a wait only if it belongs to the history of the server.
 
-// notePassed records which checkpoint has passed the target of each waiter of one runner. It returns the waiters for
-// which that checkpoint must still be checked against the server's history. mark is the ID of the last event before the
-// runner's checkpoint, or zero if that ID needs no check.
-func (g *waiting) notePassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
+// recordPassed records, for the waiters of one runner, which checkpoint has passed the position that they wait for. It
+// returns the waiters for which that checkpoint must still be checked against the server's history. mark is the ID of
+// the last event before the runner's checkpoint, or zero if that ID needs no check.
+func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
@@ -44,7 +44,7 @@ func (g *waiting) notePassed(list []*waiter, mark history.Mark) (unchecked []*wa
 // checkWithinStream verifies that the checkpoints which have passed the waiters' events belong to the server's history.
 // Each partition has its own checkpoint, but most need no request: isMarkRead tells which of the events that they name
 // the search has just read.
-func (g *waiting) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
+func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
 		if isMarkRead[w.mark] {
@@ -68,7 +68,7 @@ func (g *waiting) checkWithinStream(ctx context.Context, list []*waiter, isMarkR
 // checkWaiters verifies one checkpoint for all waiters that share it: the server must have the event that mark
 // identifies or, if that was removed, the stream must reach the checkpoint. It stores in each waiter how far the stream
 // is known to reach.
-func (g *waiting) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
+func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
 	for _, w := range list {

@@ -37,21 +37,21 @@ import (
 // Waits serves the WaitFor calls of one listener. It is safe for concurrent use.
 type Waits struct {
 	cfg        *settings.Settings
-	all        *waiting   // serves the calls that wait for all runners
-	partitions []*waiting // each serves the calls that wait for one partition
+	all        *waitScope   // serves the calls that wait for all runners
+	partitions []*waitScope // each serves the calls that wait for one partition
 }
 
 // New returns the Waits of the listener that v observes. It takes over Tracker.OnUpdate of each runner that handles
 // events.
 func New(v *observe.View) *Waits {
 	cfg := v.Head().Settings
-	newWaiting := func(runners ...observe.Runner) *waiting {
-		return &waiting{cfg: cfg, view: v, runners: runners, failures: skipped.NewLog(cfg)}
+	newScope := func(runners ...observe.Runner) *waitScope {
+		return &waitScope{cfg: cfg, view: v, runners: runners, failures: skipped.NewLog(cfg)}
 	}
 
-	w := &Waits{cfg: cfg, all: newWaiting(v.Runners()...)}
+	w := &Waits{cfg: cfg, all: newScope(v.Runners()...)}
 	for _, r := range v.Runners() {
-		own := newWaiting(r)
+		own := newScope(r)
 		w.partitions = append(w.partitions, own)
 		r.Tracker.OnUpdate(func(at eventstore.Checkpoint, isNewState bool) {
 			own.wake(r, at, isNewState)
@@ -61,17 +61,17 @@ func New(v *observe.View) *Waits {
 	return w
 }
 
-// waiting serves the WaitFor calls that wait for the same runners: either one partition, or all runners.
-type waiting struct {
+// waitScope serves the WaitFor calls that wait for the same runners: either one partition, or all runners.
+type waitScope struct {
 	cfg      *settings.Settings // the settings of the whole listener
 	view     *observe.View
 	runners  []observe.Runner
 	failures *skipped.Log
 
-	// mu guards waiters. A tracker calls wake with its own lock held, and wake locks mu. So no tracker may be called
+	// mu guards poller. A tracker calls wake with its own lock held, and wake locks mu. So no tracker may be called
 	// while mu is locked.
-	mu      sync.Mutex // wake locks it during an update, so no tracker may be called while it is locked
-	waiters *waiters   // nil when nobody is in WaitFor
+	mu     sync.Mutex // wake locks it during an update, so no tracker may be called while it is locked
+	poller *poller    // nil when nobody is in WaitFor
 }
 
 // WaitFor implements Listener.WaitFor. It waits in each partition that can get events of the stream. With the default
@@ -143,13 +143,13 @@ func (w *Waits) checkFollows(stream string) error {
 
 // waitForEvent waits until all runners have passed an event, and confirms that it was handled. Each runner gets its own
 // copy of the waiter template.
-func (g *waiting) waitForEvent(ctx context.Context, template *waiter) error {
+func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
 		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed { // it may have been received before its removal
-			w.doubtUntil = w.doubtUntil.Add(doubtTimeout)
+			w.giveUpAt = w.giveUpAt.Add(missingTimeout)
 		}
 		list[i] = &w
 	}
@@ -158,7 +158,7 @@ func (g *waiting) waitForEvent(ctx context.Context, template *waiter) error {
 	switch {
 	case err == nil:
 		return g.confirm(ctx, last)
-	case errors.Is(err, errDoubtful):
+	case errors.Is(err, errStillMissing):
 		err := g.checkNotGivenUp(ctx, last, false)
 		if errors.Is(err, errkind.ErrGivenUp) {
 			return err
@@ -170,7 +170,7 @@ func (g *waiting) waitForEvent(ctx context.Context, template *waiter) error {
 
 // newWaiter reads the named event, checks that the listener follows it, and returns a waiter for it that has no runner
 // yet.
-func (g *waiting) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
+func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
 	w := &waiter{event: name}
 	if name.Stream == g.cfg.Stream && !g.cfg.Picks() && g.cfg.Partitions == 0 {
 		w.record = eventstore.At(name.Number)
@@ -179,7 +179,7 @@ func (g *waiting) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, 
 
 	written, err := g.readWritten(ctx, name)
 	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
-		w.removed, w.doubtUntil = err, time.Now()
+		w.removed, w.giveUpAt = err, time.Now()
 		return w, nil
 	}
 	if err != nil {
@@ -205,8 +205,8 @@ func (g *waiting) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, 
 }
 
 // confirm returns nil if the listener has handled an event that its checkpoint has passed.
-func (g *waiting) confirm(ctx context.Context, w *waiter) error {
-	e, isKnown := g.recall(w.event, w.created)
+func (g *waitScope) confirm(ctx context.Context, w *waiter) error {
+	e, isKnown := g.lookUpRecent(w.event, w.created)
 	if isKnown && w.created.IsZero() {
 		w.created = e.Created
 	}
@@ -220,8 +220,8 @@ func (g *waiting) confirm(ctx context.Context, w *waiter) error {
 	return g.checkNotRemoved(ctx, w)
 }
 
-// recall looks up an event among those that the runners have recently received.
-func (g *waiting) recall(name eventinfo.Name, created time.Time) (_ recent.Event, isKnown bool) {
+// lookUpRecent looks up an event among those that the runners have recently received.
+func (g *waitScope) lookUpRecent(name eventinfo.Name, created time.Time) (_ recent.Event, isKnown bool) {
 	for _, r := range g.runners {
 		e, isKnown := r.Tracker.Recent().Recall(name, created)
 		if isKnown {
@@ -233,11 +233,11 @@ func (g *waiting) recall(name eventinfo.Name, created time.Time) (_ recent.Event
 
 // readWritten reads an event that the caller of WaitFor says was written. If it was removed since, the error is
 // errDeleted. A follower in a cluster may not have the event yet, so it retries for a while.
-func (g *waiting) readWritten(ctx context.Context, name eventinfo.Name) (*eventstore.ResolvedEvent, error) {
+func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*eventstore.ResolvedEvent, error) {
 	opts := []eventstore.ReadOption{g.cfg.Call(), eventstore.RawLinks(), eventstore.Backward()}
-	waits := pause.Doubling(timing.FirstPoll, timing.LastPoll)
+	backoff := pause.Doubling(timing.FirstPoll, timing.LastPoll)
 
-	for began := time.Now(); ; {
+	for start := time.Now(); ; {
 		page, err := g.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1, opts...)
 		switch {
 		case err != nil && !errors.Is(err, eventstore.ErrStreamNotFound):
@@ -246,16 +246,16 @@ func (g *waiting) readWritten(ctx context.Context, name eventinfo.Name) (*events
 			return &page.Events[0], nil
 		case page.Last >= name.Number:
 			// After an append to a deleted stream, the server needs a moment to restore the stream.
-			_, isKnown := g.recall(name, time.Time{})
-			if err == nil || isKnown || time.Since(began) >= restoreTimeout {
+			_, isKnown := g.lookUpRecent(name, time.Time{})
+			if err == nil || isKnown || time.Since(start) >= restoreTimeout {
 				return nil, errDeleted
 			}
-		case time.Since(began) >= timing.FollowerLag:
+		case time.Since(start) >= timing.FollowerLag:
 			return nil, fmt.Errorf("%w: after %v the stream still has only %s",
 				eventstore.ErrEventNotFound, timing.FollowerLag, eventinfo.Count(page.Last+1, "event"))
 		}
 
-		err = pause.For(ctx, waits.NextBackOff())
+		err = pause.For(ctx, backoff.NextBackOff())
 		if err != nil {
 			return nil, fmt.Errorf("the server does not have the event: %w", err)
 		}

@@ -8,27 +8,27 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// strainTime is how long the lag must grow, or the event store be unreachable, before this instance counts as unhealthy
-// and another instance should try.
-const strainTime = 2 * time.Minute
+// unhealthyAfter is how long the lag must grow, or the event store be unreachable, before this instance counts as
+// unhealthy and another instance should try.
+const unhealthyAfter = 2 * time.Minute
 
-// lag is one sample of how far a runner is behind. WatchEnd takes such samples periodically.
-type lag struct {
+// lagSample is one sample of how far a runner is behind. WatchEnd takes such samples periodically.
+type lagSample struct {
 	at, left float64       // offset of the checkpoint, and its distance to the end of the stream
 	age      time.Duration // age of the oldest unhandled event
 }
 
-// noteTrend samples the runner's speed and lag. It appends the lag to t.trend while events are waiting, and clears
+// recordTrend samples the runner's speed and lag. It appends the lag to t.trend while events are waiting, and clears
 // t.trend otherwise. t.mu must be locked.
-func (t *Tracker) noteTrend() {
+func (t *Tracker) recordTrend() {
 	if t.sub == nil {
 		return
 	}
 
 	stats := t.sub.Stats()
-	t.speed.note(t.now.At.Checkpoint, ordering.Later(t.backlog.end, stats.End))
+	t.speed.addSample(t.now.At.Checkpoint, ordering.Later(t.backlog.end, stats.End))
 
-	now := lag{at: t.speed.last.offset, left: t.speed.last.left, age: time.Since(t.backlog.oldest)}
+	now := lagSample{at: t.speed.last.offset, left: t.speed.last.left, age: time.Since(t.backlog.oldest)}
 	if !t.hasOldEvents(&stats) {
 		t.trend = nil
 		return
@@ -38,13 +38,13 @@ func (t *Tracker) noteTrend() {
 	t.trend = t.trend[max(0, len(t.trend)-trendLength):]
 }
 
-// trendLength is the number of lag samples that span strainTime.
-const trendLength = int(strainTime/endInterval) + 1
+// trendLength is the number of lag samples that span unhealthyAfter.
+const trendLength = int(unhealthyAfter/endInterval) + 1
 
-// hasLostGround reports whether the lag has grown from the oldest sample in t.trend to the newest. A shorter period
+// hasLagGrown reports whether the lag has grown from the oldest sample in t.trend to the newest. A shorter period
 // would mislead: if events arrive in bursts, the lag shrinks between two bursts although the runner never catches up.
 // t.mu must be locked.
-func (t *Tracker) hasLostGround() bool {
+func (t *Tracker) hasLagGrown() bool {
 	return len(t.trend) > 0 && t.trend[len(t.trend)-1].left > t.trend[0].left
 }
 
@@ -78,7 +78,7 @@ func (t *Tracker) KeepsUp() bool {
 }
 
 // IsCutOff reports whether this instance has been unable to reach the event store for two minutes.
-func (t *Tracker) IsCutOff() bool { return t.problems.Lasts(problems.ServerFails) >= strainTime }
+func (t *Tracker) IsCutOff() bool { return t.problems.Lasts(problems.ServerFails) >= unhealthyAfter }
 
 // IsStrained reports whether another instance might do better: for two minutes, this one has not reached the event
 // store, or it has handled events and still fallen further behind.

@@ -22,12 +22,12 @@ func (s liveSource) Stats() subscription.Stats {
 
 func TestALookBetweenTwoEventsDoesNotEndTheTrend(t *testing.T) {
 	tracker := &Tracker{sub: liveSource{buffered: 3}, backlog: backlog{isBusy: true, oldest: time.Now().Add(-time.Minute)}}
-	tracker.noteTrend()
+	tracker.recordTrend()
 	tracker.NoteTaken(0, nil)
-	tracker.noteTrend()
+	tracker.recordTrend()
 	require.Len(t, tracker.trend, 2)
 
 	tracker.sub = liveSource{buffered: 0}
-	tracker.noteTrend()
+	tracker.recordTrend()
 	require.Empty(t, tracker.trend)
 }
