@@ -63,7 +63,8 @@ func (r *Readiness) run(ctx context.Context) {
 	lacks := func(ctx context.Context, m *measurement, goal *searchResult) error {
 		last = progress.Fraction(m.model.At.Checkpoint, m.end)
 		if !isMeasured {
-			first, isMeasured = last, true
+			first = last
+			isMeasured = true
 		}
 		return r.view.lacksIgnoringHeld(ctx, m, goal)
 	}
@@ -74,7 +75,8 @@ func (r *Readiness) run(ctx context.Context) {
 		if last > first { // it is catching up, as in each rebuild
 			level = slog.LevelInfo
 		}
-		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready", slog.String("listener", cfg.Name), slog.Any("err", r.view.wrapError("catch up", err)))
+		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready",
+			slog.String("listener", cfg.Name), slog.Any("err", r.view.wrapError("catch up", err)))
 	}
 
 	r.isReady.Store(err == nil)

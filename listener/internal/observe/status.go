@@ -171,7 +171,9 @@ func (v *View) longTimeout() time.Duration {
 
 // publish measures the read model and stores the result in the tracker. If load fails, it uses the last known state of
 // the read model, so that Status.Behind still grows with new events.
-func (v *View) publish(ctx context.Context, limit time.Duration, now *progress.Snapshot, load func(context.Context) (*progress.Model, error)) error {
+func (v *View) publish(
+	ctx context.Context, limit time.Duration, now *progress.Snapshot, load func(context.Context) (*progress.Model, error),
+) error {
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -202,7 +204,8 @@ func (v *View) summarize(m *measurement, start time.Time, err error) *progress.M
 		return &progress.Measurement{Model: m.model, Oldest: start, Failed: true}
 	}
 
-	first, oldest := ordering.Later(m.model.At.Checkpoint, m.end), start
+	first := ordering.Later(m.model.At.Checkpoint, m.end)
+	oldest := start
 	if m.next != nil {
 		oldest = v.finder.storedAt(m.next)
 	}

@@ -47,9 +47,10 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 	switch {
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
-	case errors.Is(err, eventstore.ErrEventNotFound), errors.As(err, new(*eventstore.ServerError)):
+	case errors.Is(err, eventstore.ErrEventNotFound) || errors.As(err, new(*eventstore.ServerError)):
 		// The ServerError occurs after a scavenge.
-		s.from, err = at, nil
+		s.from = at
+		err = nil
 	}
 	return s, err
 }
@@ -57,7 +58,9 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 // lastIndexed returns the last event of $idx-all. The server sorts the whole index to read it from its end. So that is
 // done only if the index lacks the newest event of the log, which is cheap to look up.
 func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
-	call, inIndex := f.cfg.Call(), eventstore.StreamPrefix(index.All)
+	call := f.cfg.Call()
+	inIndex := eventstore.StreamPrefix(index.All)
+
 	newest, err := f.cfg.Client.LastEvent(ctx, eventstore.AllStreams, call, eventstore.ExcludeSystemEvents())
 	if err != nil {
 		return newest, err
@@ -78,8 +81,9 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	if errors.Is(err, eventstore.ErrAccessDenied) {
 		wasDenied := f.isLogDenied.Swap(true)
 		if !wasDenied {
-			f.cfg.Logger.WarnContext(ctx, "a listener may not read $all, so CatchUp, Check and Status miss events that have no link yet; "+
-				"grant read access to $all to include them", slog.String("listener", f.cfg.Name))
+			f.cfg.Logger.WarnContext(ctx,
+				"a listener may not read $all, so CatchUp, Check and Status miss events that have no link yet; "+
+					"grant read access to $all to include them", slog.String("listener", f.cfg.Name))
 		}
 		return scan{}, nil
 	}

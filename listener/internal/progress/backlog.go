@@ -85,8 +85,10 @@ func (t *Tracker) describeBacklog(s *Status) {
 
 	if t.sub != nil {
 		stats := t.sub.Stats()
-		s.Heard, s.Lag = stats.Heard, stats.Lag
-		end, isCaughtUp = ordering.Later(end, stats.End), stats.Live && !b.isBusy
+		s.Heard = stats.Heard
+		s.Lag = stats.Lag
+		end = ordering.Later(end, stats.End)
+		isCaughtUp = stats.Live && !b.isBusy
 
 		next := ordering.NextNumber(b.end)
 		if next > 0 {
@@ -99,7 +101,8 @@ func (t *Tracker) describeBacklog(s *Status) {
 
 	model := t.now.Model()
 	if model != nil {
-		at, s.Held = model.At.Checkpoint, model.Held
+		at = model.At.Checkpoint
+		s.Held = model.Held
 	}
 	isWhole := !t.cfg.IsPartition() && t.cfg.Partitions > 0
 	if s.State == Waiting || !t.now.HasSubscribed || isWhole {
@@ -128,9 +131,11 @@ func (t *Tracker) NoteTaken(events int, oldest *eventstore.ResolvedEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	t.backlog.taken, t.backlog.isBusy = events, oldest != nil
+	t.backlog.taken = events
+	t.backlog.isBusy = oldest != nil
 	if oldest != nil {
-		t.backlog.oldest, t.backlog.first = oldest.Original().Created, oldest.Checkpoint()
+		t.backlog.oldest = oldest.Original().Created
+		t.backlog.first = oldest.Checkpoint()
 	}
 }
 
@@ -182,10 +187,12 @@ func (t *Tracker) NoteNoBacklog() {
 // useSource makes sub the tracker's subscription, and resets the backlog except for its age. A nil sub means that the
 // runner has unsubscribed. t.mu must be locked.
 func (t *Tracker) useSource(sub settings.Source) {
-	next, hasCaughtUp := backlog{oldest: t.backlog.oldest}, t.backlog.isEmpty
+	next := backlog{oldest: t.backlog.oldest}
+	hasCaughtUp := t.backlog.isEmpty
 	if t.sub != nil {
 		stats := t.sub.Stats()
-		next.end, hasCaughtUp = stats.End, t.backlog.taken == 0 && stats.Live
+		next.end = stats.End
+		hasCaughtUp = t.backlog.taken == 0 && stats.Live
 	}
 	if next.oldest.IsZero() || hasCaughtUp {
 		next.oldest = time.Now()

@@ -19,7 +19,8 @@ func (r *rate) add(events int) {
 	number := int64(time.Since(r.startedAt) / time.Second)
 	s := &r.seconds[number%int64(len(r.seconds))]
 	if s.number != number {
-		s.number, s.events = number, 0
+		s.number = number
+		s.events = 0
 	}
 	s.events += int64(events)
 }
@@ -66,12 +67,14 @@ func offsetOf(at eventstore.Checkpoint) float64 {
 
 // addSample adds a sample for the checkpoint at and the end of the stream, and moves the averaging window forward.
 func (v *speed) addSample(at, end eventstore.Checkpoint) {
-	now := sample{offsetOf(at), offsetOf(end) - offsetOf(at), time.Now()}
+	now := sample{offset: offsetOf(at), left: offsetOf(end) - offsetOf(at), time: time.Now()}
 	switch {
-	case v.newer.time.IsZero(), now.offset < v.newer.offset: // the first sample, or the read model is being rebuilt
-		v.older, v.newer = now, now
+	case v.newer.time.IsZero() || now.offset < v.newer.offset: // the first sample, or the read model is being rebuilt
+		v.older = now
+		v.newer = now
 	case now.time.Sub(v.newer.time) >= speedWindow:
-		v.older, v.newer = v.newer, now
+		v.older = v.newer
+		v.newer = now
 	}
 	v.last = now
 }
@@ -80,7 +83,8 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 // samples only: between two samples the checkpoint moves and the known end does not, so every listener would seem to
 // gain.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
-	gained, left := v.older.left-v.last.left, offsetOf(end)-offsetOf(at)
+	gained := v.older.left - v.last.left
+	left := offsetOf(end) - offsetOf(at)
 	if gained <= 0 || left <= 0 || time.Since(v.last.time) > speedWindow {
 		return 0
 	}

@@ -77,16 +77,27 @@ func (t *Tracker) Activity() Activity {
 	defer t.mu.Unlock()
 
 	return Activity{
-		Status: t.status(), Passed: t.passed(), HasCheckpoint: t.now.HasCheckpoint,
-		IsSubscribed: t.sub != nil, IsLive: t.sub != nil && t.sub.Stats().Live, IsBusy: t.backlog.isBusy,
+		Status:        t.status(),
+		Passed:        t.passed(),
+		HasCheckpoint: t.now.HasCheckpoint,
+		IsSubscribed:  t.sub != nil,
+		IsLive:        t.sub != nil && t.sub.Stats().Live,
+		IsBusy:        t.backlog.isBusy,
 	}
 }
 
 // status builds the runner's current Status. t.mu must be locked.
 func (t *Tracker) status() Status {
 	s := Status{
-		State: t.now.State, Since: t.since, Checkpoint: t.now.At.Checkpoint, Held: t.now.Held, LastError: t.lastError,
-		Handled: t.handled, GivenUp: t.givenUp, Failures: t.failures, Rate: t.rate.perSecond(),
+		State:      t.now.State,
+		Since:      t.since,
+		Checkpoint: t.now.At.Checkpoint,
+		Held:       t.now.Held,
+		LastError:  t.lastError,
+		Handled:    t.handled,
+		GivenUp:    t.givenUp,
+		Failures:   t.failures,
+		Rate:       t.rate.perSecond(),
 	}
 
 	if t.now.IsRunning {
@@ -116,10 +127,23 @@ func (s *Status) disconnectedFor() time.Duration {
 // are subscribed in this instance, the caller must complete the result with WithModelOf.
 func Sum(head *Tracker, parts []*Tracker) Activity {
 	own := head.Status()
-	sum := Activity{Passed: eventstore.End, HasCheckpoint: true, IsSubscribed: true, Status: Status{
-		State: own.State, Since: own.Since, Checkpoint: eventstore.End, Progress: 1, Held: held.None, Behind: own.disconnectedFor(),
-		LastError: own.LastError, Problem: own.Problem, ProblemSince: own.ProblemSince, Next: own.Next,
-	}}
+	sum := Activity{
+		Passed:        eventstore.End,
+		HasCheckpoint: true,
+		IsSubscribed:  true,
+		Status: Status{
+			State:        own.State,
+			Since:        own.Since,
+			Checkpoint:   eventstore.End,
+			Progress:     1,
+			Held:         held.None,
+			Behind:       own.disconnectedFor(),
+			LastError:    own.LastError,
+			Problem:      own.Problem,
+			ProblemSince: own.ProblemSince,
+			Next:         own.Next,
+		},
+	}
 	if own.State == Waiting && head.Snapshot().Crew.IsPaused {
 		sum.Status.State = Paused
 	}
@@ -185,7 +209,8 @@ func (s *Status) add(p *Status) {
 	}
 
 	if s.State == Following && p.State == Retrying {
-		s.State, s.Since = p.State, p.Since
+		s.State = p.State
+		s.Since = p.Since
 	}
 	isMild := s.Problem == "" || s.Problem == problems.EventsHeld.String()
 	if isMild && p.Problem != "" {

@@ -28,7 +28,8 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 
 		// Keep the first checkpoint that passed, because a follower in a cluster may never reach the newest checkpoint.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
-			w.passedBy, w.mark = w.at, mark
+			w.passedBy = w.at
+			w.mark = mark
 		}
 		if w.at == g.cfg.From { // Config.From is valid even beyond the end of the stream
 			w.end = w.at
@@ -75,7 +76,8 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark histo
 		at = ordering.Later(at, w.at)
 	}
 
-	stream, end := g.cfg.History(g.cfg.Stream), eventstore.Start
+	stream := g.cfg.History(g.cfg.Stream)
+	end := eventstore.Start
 	verdict, err := stream.Check(ctx, mark)
 	switch verdict {
 	case history.Changed:

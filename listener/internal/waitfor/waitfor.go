@@ -124,7 +124,7 @@ func (w *Waits) checkFollows(stream string) error {
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
 		return nil // Where applies to the targets of its links
-	case stream == followed, followed == eventstore.AllStreams, strings.HasPrefix(followed, "$et-"):
+	case stream == followed || followed == eventstore.AllStreams || strings.HasPrefix(followed, "$et-"):
 	case isCategory && strings.HasPrefix(stream, category+"-"):
 	default:
 		return fmt.Errorf("%w: it follows %q", errkind.ErrNotFollowed, followed)
@@ -159,7 +159,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	case err == nil:
 		return g.confirm(ctx, last)
 	case errors.Is(err, errStillMissing):
-		err := g.checkNotGivenUp(ctx, last, false)
+		const isHandled = false
+		err := g.checkNotGivenUp(ctx, last, isHandled)
 		if errors.Is(err, errkind.ErrGivenUp) {
 			return err
 		}
@@ -179,7 +180,8 @@ func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter
 
 	written, err := g.readWritten(ctx, name)
 	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
-		w.removed, w.giveUpAt = err, time.Now()
+		w.removed = err
+		w.giveUpAt = time.Now()
 		return w, nil
 	}
 	if err != nil {
@@ -189,7 +191,8 @@ func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter
 	event := written.Original()
 	wanted, ok := strings.CutPrefix(g.cfg.Stream, "$et-")
 	if ok && name.Stream != g.cfg.Stream && event.Type != wanted {
-		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", errkind.ErrNotFollowed, g.cfg.Stream, event.Type)
+		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q",
+			errkind.ErrNotFollowed, g.cfg.Stream, event.Type)
 	}
 
 	followsCategory := g.cfg.Stream == eventstore.AllStreams && filters.CategoriesOf(g.cfg.Filter) != nil
