@@ -17,7 +17,7 @@ import (
 
 const (
 	// refreshTimeout limits how long Status spends on a refresh, which reads the listener's progress from the store and
-	// the server.
+	// the server. Without partitions, it also limits a refresh in the background or for a report.
 	refreshTimeout = time.Second
 	// partitionsTimeout limits how long a report or a background refresh may take to measure a listener with
 	// partitions. It must suffice to load the layout and then each partition. Otherwise a listener that works would
@@ -25,7 +25,7 @@ const (
 	partitionsTimeout = 8 * time.Second
 
 	// The result of a refresh is reused for refreshPauseFactor times as long as the refresh took, but for at least
-	// refreshInterval and at most maxRefreshPause.
+	// refreshInterval and at most maxRefreshPause. It is not reused once the listener's state has changed.
 	refreshInterval    = time.Second
 	refreshPauseFactor = 5
 	maxRefreshPause    = 5 * time.Second

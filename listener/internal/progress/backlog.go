@@ -53,8 +53,9 @@ type Measurement struct {
 	Failed  bool                  // the measurement failed, so only Model and Oldest are set
 }
 
-// RecordMeasurement stores a measurement, unless the runner is subscribed or its state has changed since the snapshot
-// before. After a failed measurement, Status.Behind keeps growing from its previous value.
+// RecordMeasurement stores a measurement, unless the runner is subscribed or its state has changed since before, the
+// snapshot from the start of the measurement. After a failed measurement, Status.Behind keeps growing from what was
+// last measured.
 func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -184,8 +185,9 @@ func (t *Tracker) NoteNoBacklog() {
 	}
 }
 
-// useSource makes sub the tracker's subscription, and resets the backlog except for its age. A nil sub means that the
-// runner has unsubscribed. t.mu must be locked.
+// useSource makes sub the tracker's subscription; nil means that the runner has unsubscribed. It resets the backlog,
+// but keeps the end of the stream as the previous subscription knew it and, unless the listener had caught up, the time
+// of the oldest unhandled event. t.mu must be locked.
 func (t *Tracker) useSource(sub settings.Source) {
 	next := backlog{oldest: t.backlog.oldest}
 	hasCaughtUp := t.backlog.isEmpty

@@ -18,8 +18,8 @@ type lagSample struct {
 	age      time.Duration // age of the oldest unhandled event
 }
 
-// recordTrend samples the runner's speed and lag. It appends the lag to t.trend while events are waiting, and clears
-// t.trend otherwise. t.mu must be locked.
+// recordTrend samples the speed and the lag of a subscribed runner. It appends the lag to t.trend if an event has been
+// waiting for at least endInterval, and clears t.trend otherwise. t.mu must be locked.
 func (t *Tracker) recordTrend() {
 	if t.sub == nil {
 		return

@@ -66,9 +66,9 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies one checkpoint for all waiters that share it: the server must have the event that mark
-// identifies or, if that was removed, the stream must reach the checkpoint. It stores in each waiter how far the stream
-// is known to reach.
+// checkWaiters verifies the checkpoints of waiters that have the same mark (the ID of the last event before a
+// checkpoint). The server must have that event. If it was removed or the mark is zero, the stream must reach the
+// checkpoints instead. It stores in each waiter how far the stream is known to reach.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start

@@ -70,8 +70,8 @@ type waitScope struct {
 
 	// mu guards poller. A tracker calls wake with its own lock held, and wake locks mu. So no tracker may be called
 	// while mu is locked.
-	mu     sync.Mutex // wake locks it during an update, so no tracker may be called while it is locked
-	poller *poller    // nil when nobody is in WaitFor
+	mu     sync.Mutex
+	poller *poller // nil when nobody is in WaitFor
 }
 
 // WaitFor implements Listener.WaitFor. It waits in each partition that can get events of the stream. With the default
