@@ -129,7 +129,7 @@ func TestConnectSoonFindsNodesThatHungAtFirst(t *testing.T) {
 	})
 }
 
-// A leader that hangs makes each survey slow, and so does a distant network. Neither is a reason to ask less often.
+// A leader that hangs makes each gossip round slow, and so does a distant network. Neither is a reason to ask less often.
 func TestOnlyBusyNodesDelayAFailover(t *testing.T) {
 	for name, c := range map[string]struct{ dialTime, replyTime, limit time.Duration }{
 		"idle":    {0, 0, 3 * time.Second},
