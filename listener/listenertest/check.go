@@ -17,52 +17,59 @@ import (
 
 // Model describes a read model in a test database. No listener of it may be running.
 type Model struct {
-	// New creates the listener as in production, and does not run it. Each call stands for a new process, so it must also create
-	// whatever the handler keeps in memory, including a whole model in memory. It is called several times for each event, so open the
-	// database outside of it.
+	// New creates the listener as in production, and does not run it. Each call stands for a new process, so it must
+	// also create whatever the handler keeps in memory, including a whole model in memory. It is called several times
+	// for each event, so open the database outside of it.
 	New func() (*listener.Listener, error)
 	// Empty deletes everything that the handler writes.
 	Empty func(ctx context.Context) error
-	// Dump returns the rows of all tables as text, in any order. Leave out the checkpoints, and the columns that may differ after a
-	// rebuild, such as generated IDs. For a handler that stores events, such as a saga, return a row for each event.
+	// Dump returns the rows of all tables as text, in any order. Leave out the checkpoints, and the columns that may
+	// differ after a rebuild, such as generated IDs. For a handler that stores events, such as a saga, return a row for
+	// each event.
 	Dump func(ctx context.Context) ([]string, error)
 	// Repair calls [listener.Repair] for one stream. Leave it nil if you use neither that nor [listener.Verify].
 	Repair func(ctx context.Context, l *listener.Listener, stream string) error
 }
 
-// Check empties the model and builds it from the sample, first plainly and then under each schedule that the listener's Config allows.
-// It returns an error for the first schedule that gives other rows. The error names the schedule and the event, shows the rows that
-// differ, and says what to change. The package documentation lists the schedules, and what Check cannot find.
+// Check empties the model and builds it from the sample, first plainly and then under each schedule that the listener's
+// Config allows. It returns an error for the first schedule that gives other rows. The error names the schedule and the
+// event, shows the rows that differ, and says what to change. The package documentation lists the schedules, and what
+// Check cannot find.
 //
-// No listener may be running on the model meanwhile, or Check blames a right handler. It can refute that the model's streams are
-// independent, but never prove it.
+// No listener may be running on the model meanwhile, or Check blames a right handler. It can refute that the model's
+// streams are independent, but never prove it.
 //
-// The sample consists of the events on the listener's server that Stream, Where and Pick select, whatever Config.From is. On $all
-// without Where, it leaves out system streams and checkpoints. The work grows with the square of the sample, so it may have at most
-// 200 events and 16 MiB. Check takes at least a second, and about two for 30 events on PostgreSQL. It also works in a
-// [testing/synctest] bubble.
+// The sample consists of the events on the listener's server that Stream, Where and Pick select, whatever Config.From
+// is. On $all without Where, it leaves out system streams and checkpoints. The work grows with the square of the
+// sample, so it may have at most 200 events and 16 MiB. Check takes at least a second, and about two for 30 events on
+// PostgreSQL. It also works in a [testing/synctest] bubble.
 //
-// The error matches [eventstore.ErrArgument] if nothing can be checked: the sample is empty or too large, no event changes the result of
-// Dump, or Empty leaves rows behind. A finding never matches it.
+// The error matches [eventstore.ErrArgument] if nothing can be checked: the sample is empty or too large, no event
+// changes the result of Dump, or Empty leaves rows behind. A finding never matches it.
 //
 // Unless ctx has ended, the model is empty afterwards, and its checkpoint is at Config.From.
 func Check(ctx context.Context, m Model) error { return check(ctx, m, (*checker).schedules) }
 
+// check implements Check. The schedules are a parameter so that tests can leave some out.
 func check(ctx context.Context, m Model, schedules func(*checker) []schedule) error {
 	if m.New == nil || m.Empty == nil || m.Dump == nil {
 		return fmt.Errorf("listenertest: %w: the Model needs New, Empty and Dump", eventstore.ErrArgument)
 	}
+
 	c := &checker{model: m}
 	err := c.restart(ctx) // before the first call of Empty, because New or OnInit may create the tables
 	if err != nil {
 		return fmt.Errorf("listenertest: %w", err)
 	}
+
 	c.cfg = c.current.cfg
 	c.sample, err = readSample(ctx, c.cfg)
 	if err == nil {
 		err = cmp.Or(c.run(ctx, schedules), c.cleanUp(ctx))
 	}
-	if err != nil && ctx.Err() != nil { // err is only a consequence then, but says where a handler was hanging
+
+	// If ctx is done, err is only a consequence of that. But its first line says where a handler was hanging.
+	if err != nil && ctx.Err() != nil {
 		where, _, _ := strings.Cut(err.Error(), "\n")
 		err = fmt.Errorf("%w, which has ended the check: %s", ctx.Err(), where)
 	}
@@ -75,30 +82,34 @@ func check(ctx context.Context, m Model, schedules func(*checker) []schedule) er
 // checker is the state of one call of Check.
 type checker struct {
 	model   Model
-	cfg     *settings.Settings // of the first process
-	current *process           // gets the next event
-	sample  []event            // in the order of the log
+	cfg     *settings.Settings // the settings of the first listener that Model.New returned
+	current *process           // the simulated process that gets the next event
+	sample  []event            // the events to test with, in the order of the log
 
-	// The plain run sets these.
-	events     []event    // in the order in which it has handled them, which differs from the log only after a failure
-	want       [][]string // want[n] has the rows after n events
-	eventTime  time.Duration
+	// runPlainly sets these fields. Its results are the reference for all schedules.
+	events     []event       // in the order of handling, which differs from the log only after a failure
+	want       [][]string    // want[n] has the rows after n events
+	eventTime  time.Duration // the average time per event
 	finishedAt time.Time
 }
 
-// run returns the error of the plain run, or of the schedule that explains a difference best.
+// run builds the model plainly, and then under each schedule. It returns the error of the plain run, or of the schedule
+// that explains a difference best.
 func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) error {
 	err := c.runPlainly(ctx)
 	if err != nil {
 		return err
 	}
+
 	var first error
 	for _, s := range schedules(c) {
-		// A handler that uses the clock or random numbers fails under any schedule. So the later run, which comes last because it has
-		// to wait, takes place after a failure too, and its finding counts instead.
+		// After a failure, only the schedule that rebuilds the model a second later still runs, and its finding
+		// replaces the first. A handler that uses the clock or random numbers fails under any schedule, but only that
+		// one names the cause. It comes last because it has to wait.
 		if first != nil && s.kind != later {
 			continue
 		}
+
 		err = c.try(ctx, s)
 		if err != nil {
 			first = err
@@ -107,13 +118,15 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 	return first
 }
 
-// runPlainly notes the rows after each event. It refuses a check that would pass or fail whatever the handler does.
+// runPlainly handles each event once, in order, and records the rows after each event as the reference for all
+// schedules. It returns ErrArgument if the check would pass or fail whatever the handler does.
 func (c *checker) runPlainly(ctx context.Context) error {
 	noteRows := func() error {
 		rows, err := c.dump(ctx)
 		c.want = append(c.want, rows)
 		return err
 	}
+
 	err := c.startOver(ctx)
 	if err == nil {
 		err = noteRows()
@@ -121,6 +134,7 @@ func (c *checker) runPlainly(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	began := realTime()
 	err = inPasses(c.sample, c.passesFailedEvents(), func(e event) error {
 		err := c.current.handleAndSave(ctx, []event{e}, c.checkpointAfter(len(c.events)+1))
@@ -145,6 +159,7 @@ func (c *checker) runPlainly(ctx context.Context) error {
 	return c.checkEmpty(ctx)
 }
 
+// checkEmpty verifies that Model.Empty restores the rows that the model had before the first event.
 func (c *checker) checkEmpty(ctx context.Context) error {
 	err := c.startOver(ctx)
 	if err != nil {
@@ -154,6 +169,7 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	lines := difference(c.want[0], rows)
 	if lines != "" {
 		return fmt.Errorf("%w: Model.Empty must delete everything that the handler writes, but the rows before the first event differ:%s",
@@ -162,11 +178,13 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 	return nil
 }
 
+// try runs one schedule on an empty model. It adds the schedule's description to an error, and its advice to a finding.
 func (c *checker) try(ctx context.Context, s schedule) error {
 	err := c.startOver(ctx)
 	if err != nil {
 		return err
 	}
+
 	err = s.run(ctx)
 	switch {
 	case errors.As(err, new(*finding)):
@@ -186,11 +204,14 @@ func (c *checker) startOver(ctx context.Context) error {
 	return c.current.callOnInit(ctx)
 }
 
+// cleanUp empties the model, sets its checkpoint to Config.From, and removes the extra checkpoint of the overlapping
+// transactions if the store can.
 func (c *checker) cleanUp(ctx context.Context) error {
 	err := c.reset(ctx, c.cfg.From)
 	if err != nil {
 		return fmt.Errorf("clean up: %w", err)
 	}
+
 	remover, canRemove := c.current.cfg.Store.(listener.Remover)
 	if canRemove && c.overlaps() {
 		return remover.Remove(ctx, c.otherPartition())
@@ -198,14 +219,17 @@ func (c *checker) cleanUp(ctx context.Context) error {
 	return nil
 }
 
+// reset empties the model, starts a new process without calling OnInit, and saves to as the checkpoint.
 func (c *checker) reset(ctx context.Context, to eventstore.Checkpoint) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	err := c.model.Empty(ctx)
 	if err != nil {
 		return fmt.Errorf("call Model.Empty: %w", err)
 	}
+
 	c.current, err = newProcess(c.model)
 	if err != nil {
 		return err
@@ -213,7 +237,7 @@ func (c *checker) reset(ctx context.Context, to eventstore.Checkpoint) error {
 	return c.current.save(ctx, to)
 }
 
-// restart replaces the process, and keeps the model.
+// restart simulates a restart: it creates a new listener and calls its OnInit, but keeps the rows and the checkpoint.
 func (c *checker) restart(ctx context.Context) (err error) {
 	c.current, err = newProcess(c.model)
 	if err != nil {
@@ -222,7 +246,8 @@ func (c *checker) restart(ctx context.Context) (err error) {
 	return c.current.callOnInit(ctx)
 }
 
-// awaitNextSecond lets the clock move on since the plain run, also for a column of whole seconds.
+// awaitNextSecond waits until a second has passed since the plain run, so that even a timestamp in whole seconds
+// differs between the runs.
 func (c *checker) awaitNextSecond(ctx context.Context) error {
 	return pause.For(ctx, time.Second-time.Since(c.finishedAt))
 }
@@ -235,12 +260,14 @@ func (c *checker) dump(ctx context.Context) ([]string, error) {
 	return slices.Clone(rows), nil
 }
 
-// expect compares the rows with those that the plain run had after n events. moment says for the error what has just happened.
+// expect returns a finding if the current rows differ from the rows that the plain run had after n events. moment
+// describes for the error message what has just happened.
 func (c *checker) expect(ctx context.Context, n int, moment string) error {
 	rows, err := c.dump(ctx)
 	if err != nil {
 		return err
 	}
+
 	lines := difference(c.want[n], rows)
 	if lines != "" {
 		return &finding{text: fmt.Sprintf("the rows differ from a plain run %s:%s", moment, lines)}

@@ -20,11 +20,13 @@ func ExampleCheck() {
 		log.Fatal(err)
 	}
 	defer srv.Close()
+
 	client, err := eventstore.Connect(ctx, srv.AdminURL())
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer client.Close()
+
 	_, err = client.Append(ctx, "orders", eventstore.NoStream, []eventstore.EventData{{Type: "placed"}, {Type: "paid"}})
 	if err != nil {
 		log.Fatal(err)
@@ -36,6 +38,7 @@ func ExampleCheck() {
 		return nil
 	}
 	cfg := listener.Config{Name: "history", Stream: "orders", Store: listener.StreamStore(client, "checkpoint-")}
+
 	err = listenertest.Check(ctx, listenertest.Model{
 		New:  func() (*listener.Listener, error) { return listener.New(client, cfg, insert) },
 		Dump: func(context.Context) ([]string, error) { return slices.Clone(table), nil },

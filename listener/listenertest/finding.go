@@ -14,13 +14,14 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// finding is a mistake of the handler, as opposed to a failure of the test's own functions.
+// finding is an error that reports a mistake in the handler under test, as opposed to a failure of the test's own
+// functions.
 type finding struct {
 	text  string
-	cause error // nil for rows that differ
+	cause error // the program's error; nil if the finding is that rows differ
 }
 
-// failure returns the finding for an error of the program.
+// failure returns a finding for an error that the program under test has returned. For a panic, it includes the stack.
 func failure(what string, cause error) *finding {
 	f := &finding{text: what + ": " + printable(cause.Error()), cause: cause}
 	if panicked, ok := nilerror.As[*eventstore.PanicError](cause); ok {
@@ -31,31 +32,35 @@ func failure(what string, cause error) *finding {
 
 func (f *finding) Error() string { return f.text }
 
-// Is and As stand in for Unwrap, because a finding must not match ErrArgument even if the handler has returned that.
+// Is matches target against the cause. A finding has Is and As instead of Unwrap, because it must not match ErrArgument
+// even if the handler has returned that error.
 func (f *finding) Is(target error) bool {
 	return target != eventstore.ErrArgument && errors.Is(f.cause, target)
 }
 
 func (f *finding) As(target any) bool { return errors.As(f.cause, target) }
 
-// isRetried reports whether err is a failure of the handler that may pass, and is no panic.
+// isRetried reports whether err is a failure of the handler that may be temporary, which is any finding but a panic.
 func isRetried(err error) bool {
 	return errors.As(err, new(*finding)) && !errors.As(err, new(*eventstore.PanicError))
 }
 
-// maxShown is how many wanted rows an error shows, and how many unwanted ones.
+// maxShown is how many missing rows an error lists at most, and how many unexpected rows.
 const maxShown = 20
 
-// difference returns a line for each row that only one side has, or has more often. It returns "" if the sides are equal.
+// difference compares two lists of rows, ignoring their order. It returns a line for each row that one list has more
+// often than the other, or "" if they are equal.
 func difference(want, got []string) string {
 	wanted, found := countRows(want), countRows(got)
 	if maps.Equal(wanted, found) {
 		return ""
 	}
+
 	equal := 0
 	for row, n := range wanted {
 		equal += min(n, found[row])
 	}
+
 	lines := surplus("want", wanted, found) + surplus("got ", found, wanted)
 	if equal > 0 {
 		lines += "\n\tand " + eventinfo.Count(equal, "equal row")
@@ -71,10 +76,11 @@ func countRows(rows []string) map[string]int {
 	return count
 }
 
-// surplus lists the rows that others lacks, or has less often.
+// surplus returns a labeled line for each row that has a higher count in rows than in others, up to maxShown.
 func surplus(label string, rows, others map[string]int) string {
 	differing := slices.Sorted(maps.Keys(rows))
 	differing = slices.DeleteFunc(differing, func(row string) bool { return rows[row] <= others[row] })
+
 	var lines strings.Builder
 	for _, row := range differing[:min(len(differing), maxShown)] {
 		fmt.Fprintf(&lines, "\n\t%s %s", label, printable(row))

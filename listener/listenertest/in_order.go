@@ -8,13 +8,15 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// The schedules in this file keep the order of the events. They save and load real checkpoints, because a store may save a model in
-// memory together with its checkpoint, and OnInit may move the checkpoint.
+// The schedules in this file keep the order of the events. They save and load real checkpoints, because a store may
+// save a model in memory together with its checkpoint, and OnInit may move the checkpoint.
 
-// step takes the model from one number of handled events to a higher one.
+// step is one stage of a schedule. It takes a model that reflects the first from events, and makes it reflect the first
+// to events.
 type step func(ctx context.Context, from, to int) error
 
-// inSteps returns a run that takes steps of a size. It compares the rows after each, because a later event can hide a wrong row.
+// inSteps returns a function that passes all events to take, size events at a time. It compares the rows after each
+// step, because a later event can hide a wrong row.
 func (c *checker) inSteps(size int, take step) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for from := 0; from < len(c.events); from += size {
@@ -23,6 +25,7 @@ func (c *checker) inSteps(size int, take step) func(context.Context) error {
 			if err != nil {
 				return err
 			}
+
 			err = c.expect(ctx, to, "after "+describe(c.events[from:to]))
 			if err != nil {
 				return err
@@ -32,16 +35,18 @@ func (c *checker) inSteps(size int, take step) func(context.Context) error {
 	}
 }
 
-// checkpointAfter returns the checkpoint that stands for n handled events.
+// checkpointAfter returns the checkpoint of a listener that has handled n events.
 func (c *checker) checkpointAfter(n int) eventstore.Checkpoint {
 	return c.sample[n-1].resolved.Checkpoint()
 }
 
-// advance is the step without any disturbance. It saves the checkpoint with its last batch.
+// advance handles the events in the range [from, to) normally, in the largest batches allowed. It saves the checkpoint
+// with the last batch.
 func (c *checker) advance(ctx context.Context, from, to int) error {
 	if from == to {
 		return nil
 	}
+
 	last := to - 1 - (to-1-from)%c.largestBatch() // the first event of the last batch
 	err := c.handleInBatches(ctx, c.events[from:last])
 	if err != nil {
@@ -60,12 +65,13 @@ func (c *checker) handleInBatches(ctx context.Context, events []event) error {
 	return nil
 }
 
-// resume advances from the stored checkpoint.
+// resume loads the stored checkpoint, and handles the events from there up to, but not including, the index to.
 func (c *checker) resume(ctx context.Context, to int) error {
 	at, err := c.current.load(ctx)
 	if err != nil {
 		return err
 	}
+
 	from := 0
 	for from < to && eventinfo.IsPassed(&c.sample[from].resolved, at) {
 		from++
@@ -81,7 +87,8 @@ func (c *checker) restartAndResume(ctx context.Context, to int) error {
 	return c.resume(ctx, to)
 }
 
-// crashAfter returns a step whose process ends after n events, before it has saved the checkpoint.
+// crashAfter returns a step that simulates a crash: it handles up to n events without saving the checkpoint, and then
+// lets a new process resume from the stored checkpoint.
 func (c *checker) crashAfter(n int) step {
 	return func(ctx context.Context, from, to int) error {
 		err := c.handleInBatches(ctx, c.events[from:min(from+n, to)])
@@ -92,7 +99,8 @@ func (c *checker) crashAfter(n int) step {
 	}
 }
 
-// crashOnce returns a run whose process has saved the checkpoint at one number of events, and ends at a higher one.
+// crashOnce returns a schedule's function that simulates a single crash. At that time the process has handled the first
+// handled events, but its checkpoint covers only the first saved events.
 func (c *checker) crashOnce(saved, handled int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		err := c.advance(ctx, 0, saved)
@@ -106,7 +114,8 @@ func (c *checker) crashOnce(saved, handled int) func(context.Context) error {
 	}
 }
 
-// takeTurns returns a run in which two processes handle the events. instanceOf returns 0 or 1 for the index of an event.
+// takeTurns returns a schedule's function in which two processes share the events, as after takeovers of the lease.
+// instanceOf selects the process, 0 or 1, for the event at an index.
 func (c *checker) takeTurns(instanceOf func(i int) int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		first := c.current
@@ -114,6 +123,7 @@ func (c *checker) takeTurns(instanceOf func(i int) int) func(context.Context) er
 		if err != nil {
 			return err
 		}
+
 		instances := [2]*process{first, c.current}
 		return c.inSteps(1, func(ctx context.Context, from, to int) error {
 			next := instances[instanceOf(from)]
@@ -125,6 +135,7 @@ func (c *checker) takeTurns(instanceOf func(i int) int) func(context.Context) er
 					return err
 				}
 			}
+
 			return c.resume(ctx, to)
 		})(ctx)
 	}

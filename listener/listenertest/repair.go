@@ -13,6 +13,7 @@ func (c *checker) repairSchedules() []schedule {
 	if c.model.Repair == nil {
 		return nil
 	}
+
 	return []schedule{{
 		kind: repairs, when: "a stream is repaired",
 		advice: "Rows.Delete must undo all that the stream's events write, and nothing else. Look for a missing table, ON DELETE CASCADE, " +
@@ -22,12 +23,14 @@ func (c *checker) repairSchedules() []schedule {
 	}}
 }
 
-// repairEachStream builds the model only once, because a repair that passes leaves the rows as they were.
+// repairEachStream builds the model, repairs one stream after the other, and expects the same rows after each repair.
+// Building once is enough, because a correct repair leaves the rows as they were.
 func (c *checker) repairEachStream(ctx context.Context) error {
 	err := c.advance(ctx, 0, len(c.events))
 	if err != nil {
 		return err
 	}
+
 	for _, last := range lastOfEachStream(c.events) {
 		stream := eventinfo.Stream(last.resolved)
 		repair := fmt.Sprintf("the repair of %q up to the event %v", stream, last)
@@ -38,6 +41,7 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 		case err != nil && !isRemoved(err):
 			return failure(repair+" fails", err)
 		}
+
 		err = c.expect(ctx, len(c.events), "after "+repair)
 		if err != nil {
 			return err
@@ -46,12 +50,13 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 	return nil
 }
 
-// isRemoved reports whether Repair has refused a stream that was deleted or truncated, as it does in production.
+// isRemoved reports whether Repair has rejected a stream because it was deleted or truncated, as it also does in
+// production.
 func isRemoved(err error) bool {
 	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound)
 }
 
-// lastOfEachStream returns the last event of each stream, in the order in which the streams have begun.
+// lastOfEachStream returns the last event of each stream, ordered by the streams' first events.
 func lastOfEachStream(events []event) (last []event) {
 	index := make(map[string]int)
 	for _, e := range events {

@@ -24,6 +24,7 @@ func Example() {
 		if err != nil {
 			return err
 		}
+
 		switch e.Event.Type {
 		case "registered":
 			tx.Queue("INSERT INTO users VALUES ($1, $2)", e.StreamKey(), user.Name)
@@ -42,9 +43,11 @@ func Example() {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
+
 	client, err := eventstore.Connect(ctx, os.Getenv("EVENTSTORE_URL"))
 	check(err)
 	defer client.Close()
+
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	check(err)
 	defer pool.Close()
@@ -52,6 +55,7 @@ func Example() {
 	check(pgxstore.CreateTable(ctx, pool, "checkpoints"))
 	store, err := pgxstore.New(ctx, pool, "checkpoints")
 	check(err)
+
 	cfg := listener.Config{Name: "users-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("user"), Report: true}
 	l, err := listener.NewTx(client, cfg, store, handle)
 	check(err)

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// snapshot returns copies of arguments that share no memory with them. It can copy plain values, pointers to them and
-// slices of them, and reports whether all arguments are such.
+// snapshot returns copies of args that share no memory with them. It can copy plain values (see isPlain), and pointers
+// to and slices of plain values. If any argument is something else, ok is false.
 func snapshot(args []any) (copies []any, ok bool) {
 	copies = make([]any, len(args))
 	for i, arg := range args {
@@ -30,7 +30,8 @@ func snapshot(args []any) (copies []any, ok bool) {
 	return copies, true
 }
 
-// isPlain reports whether an assignment copies everything about a value that can change.
+// isPlain reports whether assigning a value of type t makes an independent copy, because it refers to no memory that
+// can change.
 func isPlain(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface, reflect.Func, reflect.Chan, reflect.UnsafePointer:

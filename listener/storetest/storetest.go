@@ -44,15 +44,17 @@ const long = time.Hour // the TTL of leases that must not expire during a check
 
 var errHangs = errors.New("the store has not finished within a minute")
 
+// check is one subtest of the suite.
 type check struct {
 	name    string
 	run     func(*trial)
-	isTimed bool // a correct store can fail it if trial.ttl is too short for the machine
+	isTimed bool // a correct store can fail the check if trial.ttl is too short for the machine
 }
 
+// suite holds the stores and clients that all checks use.
 type suite struct {
-	store, other     listener.Store     // have the same data
-	client, restored *eventstore.Client // of two servers with different events, as before and after a restore
+	store, other     listener.Store     // two stores with the same data, as in two processes
+	client, restored *eventstore.Client // lead to two servers with different events, as before and after a restore
 }
 
 func newSuite(t *testing.T, store, other listener.Store) *suite {
@@ -69,7 +71,8 @@ func (s *suite) run(t *testing.T, checks func(listener.Store) []check) {
 	}
 }
 
-// verify returns the first rule of a check that the store breaks.
+// verify runs a check, and returns an error for the first rule that the store breaks. If a check that depends on timing
+// fails, verify repeats it with longer leases.
 func (s *suite) verify(ctx context.Context, c check) (err error) {
 	for _, ttl := range []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second} {
 		err = s.try(ctx, c, ttl)
@@ -80,35 +83,39 @@ func (s *suite) verify(ctx context.Context, c check) (err error) {
 	return err
 }
 
-// trial is one run of a check. Its assertions may be called in any goroutine, and the first that fails ends ctx.
+// trial is one run of a check. Its assertions may be called in any goroutine, and the first that fails cancels ctx.
 type trial struct {
 	*suite
 	*require.Assertions
 	ctx        context.Context //nolint:containedctx // a trial lasts no longer than this context
 	end        context.CancelCauseFunc
-	name       string         // of an unused checkpoint, and of a stream that has one event on each server
-	ttl        time.Duration  // of leases that may expire
-	ruleText   atomic.Value   // a string
-	goroutines sync.WaitGroup // return when ctx ends
+	name       string         // names an unused checkpoint, and a stream with one event on each server
+	ttl        time.Duration  // the TTL of the leases that may expire during the check
+	ruleText   atomic.Value   // a string with the rule that is being tested
+	goroutines sync.WaitGroup // tracks background goroutines, which return when ctx is done
 }
 
+// try runs a check once, with leases of the given TTL, and returns its first failure. It gives up after a minute.
 func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
 	ctx, end := context.WithCancelCause(ctx)
 	f := &trial{suite: s, ctx: ctx, end: end, name: "storetest-" + uuid.NewString(), ttl: ttl}
+
 	for _, client := range []*eventstore.Client{s.client, s.restored} {
 		if _, err := client.AppendOne(ctx, f.name, eventstore.NoStream, eventstore.JSONEvent("written", 1)); err != nil {
 			return fmt.Errorf("append the event of the test: %w", err)
 		}
 	}
+
 	f.Assertions = require.New(f)
 	result := make(chan error, 1)
 	go func() {
-		f.together(1, func(int, listener.Store) { c.run(f) }) // a failed assertion ends its goroutine
+		f.together(1, func(int, listener.Store) { c.run(f) }) // a failed assertion exits its goroutine
 		err := context.Cause(ctx)
 		f.end(nil)
 		f.goroutines.Wait()
 		result <- err
 	}()
+
 	select {
 	case err := <-result:
 		return err
@@ -121,7 +128,7 @@ func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
 // rule states the rule that the following assertions test.
 func (f *trial) rule(text string) { f.ruleText.Store(text) }
 
-// Errorf and FailNow implement require.TestingT.
+// Errorf fails the trial with an error that states the current rule. With FailNow, it implements require.TestingT.
 func (f *trial) Errorf(format string, args ...any) {
 	f.end(fmt.Errorf("the store breaks this rule: %s\n%w", f.ruleText.Load(), fmt.Errorf(format, args...)))
 }
@@ -137,6 +144,7 @@ func (f *trial) together(n int, work func(i int, s listener.Store)) {
 	all.Wait()
 }
 
+// is reports whether s implements the interface I.
 func is[I any](s listener.Store) bool {
 	_, ok := s.(I)
 	return ok

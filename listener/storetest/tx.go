@@ -19,6 +19,7 @@ type Effects[T any] struct {
 
 var errHandler = errors.New("the handler has failed")
 
+// checks returns all checks that apply to s, with and without transactions.
 func (e Effects[T]) checks(s listener.Store) []check {
 	checks := append(storeChecks(s),
 		check{name: "transactions", run: func(f *trial) { e.atomicity(f, s) }},
@@ -29,6 +30,7 @@ func (e Effects[T]) checks(s listener.Store) []check {
 	if !is[listener.Leaser](s) {
 		return checks
 	}
+
 	return append(checks,
 		check{name: "transactions with a lease", run: func(f *trial) { e.atomicity(f, f.acquire(s, long)) }},
 		check{name: "suffixes in transactions with a lease", run: func(f *trial) { e.suffixes(f, f.acquire(s, long)) }},
@@ -39,7 +41,8 @@ func (e Effects[T]) checks(s listener.Store) []check {
 	)
 }
 
-// put stores next both as the checkpoint and as an effect, if then returns nil.
+// put runs a transaction that stores next both as the checkpoint and, through Put, in the read model. Before the commit
+// it calls then, which can fail the transaction.
 func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next eventstore.Checkpoint, then func(T) error) error {
 	f.True(is[listener.TxStore[T]](s), "the lease of a TxStore[T] must be a TxStore[T] too, but %T is not", s)
 	return s.(listener.TxStore[T]).InTx(ctx, f.name, func(tx T, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -53,10 +56,12 @@ func (e Effects[T]) suffixes(f *trial, s listener.Store) {
 	})
 }
 
+// commit is a callback for put that lets the transaction commit.
 func commit[T any](T) error           { return nil }
 func errOf(_ string, err error) error { return err }
 
-// has asserts that a transaction of another process sees the result of a put of want. It leaves that unchanged.
+// has asserts that a transaction of another process sees want both as the checkpoint and in the read model. It changes
+// neither.
 func (e Effects[T]) has(f *trial, want eventstore.Checkpoint) {
 	f.loads(f.store, want, nil)
 	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -73,20 +78,24 @@ func (e Effects[T]) atomicity(f *trial, s listener.Store) {
 	f.ErrorIs(err, errHandler)
 	f.NotErrorIs(err, listener.ErrStoreUnavailable)
 	f.loads(s, eventstore.Checkpoint{}, listener.ErrNoCheckpoint)
+
 	f.rule("InTx passes do the stored checkpoint. It commits the effects together with the checkpoint that do returns, " +
 		"even if that is unchanged or earlier. The store's InTx works while a lease is held, and does not end it.")
 	for _, next := range positions {
 		f.NoError(e.put(f.ctx, f, s, next, commit))
 		e.has(f, next)
 	}
+
 	last := eventstore.After(5)
 	f.NoError(f.other.Save(f.ctx, f.name, last))
 	f.NoError(e.put(f.ctx, f, s, last, commit))
 	e.has(f, last)
+
 	f.rule("If do fails or panics, InTx rolls back its effects. It passes the panic on.")
 	f.Error(e.put(f.ctx, f, s, eventstore.After(6), func(T) error { return errHandler }))
 	f.PanicsWithValue(errHandler, func() { _ = e.put(f.ctx, f, s, eventstore.After(6), func(T) error { panic(errHandler) }) })
 	e.has(f, last)
+
 	f.rule("If its context ends, InTx commits all or nothing, returns nil only after a commit, and begins no further transaction.")
 	ctx, cancel := context.WithCancel(f.ctx)
 	defer cancel()
@@ -95,11 +104,13 @@ func (e Effects[T]) atomicity(f *trial, s listener.Store) {
 		return nil
 	})
 	f.nilOr(err, context.Canceled)
+
 	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(_ T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 		last = at
 		return at, nil
 	}))
 	f.True(err != nil || last == eventstore.After(7), "InTx has returned nil, but the checkpoint is %q", last)
+
 	f.ErrorIs(e.put(ctx, f, s, eventstore.After(8), commit), context.Canceled)
 	e.has(f, last)
 }
@@ -116,7 +127,8 @@ func (e Effects[T]) isolation(f *trial) {
 	e.has(f, eventstore.At(20))
 }
 
-// listen returns a listener whose handler calls before, and then puts the checkpoint of its event.
+// listen returns a builder of listeners whose handler calls before, and then writes the checkpoint of its event to the
+// read model.
 func (e Effects[T]) listen(f *trial, s listener.Store, before func(T) error) builder {
 	return func(c *eventstore.Client, cfg listener.Config) (*listener.Listener, error) {
 		return listener.NewTx(c, cfg, s.(listener.TxStore[T]), func(ctx context.Context, tx T, event eventstore.ResolvedEvent) error {
@@ -135,7 +147,8 @@ func (e Effects[T]) ids(f *trial, s listener.Store) {
 	})
 }
 
-// retrying repeats a failed Acquire, as a listener does. A store may give up when a long transaction has its only connection.
+// retrying wraps a store and repeats a failed Acquire, as a listener does. Acquire is allowed to fail while a long
+// transaction uses the store's only connection.
 type retrying struct{ listener.Store }
 
 func (s retrying) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
@@ -145,12 +158,14 @@ func (s retrying) Acquire(ctx context.Context, name, owner string, ttl time.Dura
 	}, backoff.WithContext(retries, ctx))
 }
 
+// outlast checks that an open transaction protects its lease, even for longer than the TTL.
 func (e Effects[T]) outlast(f *trial) {
 	f.rule("Renew extends the lease again once a transaction has been rolled back.")
 	l := f.acquire(f.store, f.ttl)
 	f.ErrorIs(e.put(f.ctx, f, l, eventstore.Start, func(T) error { return errHandler }), errHandler)
 	standby := f.standBy(retrying{f.other})
 	f.keeps(standby, func() error { return l.Renew(f.ctx) })
+
 	f.rule("While a transaction of a lease is open, no other instance can acquire the lease, even after ttl. " +
 		"Renew must return nil during that time, without waiting for the transaction or its lock.")
 	var expires time.Time
@@ -161,12 +176,14 @@ func (e Effects[T]) outlast(f *trial) {
 			defer cancel()
 			return errors.Join(l.Renew(ctx), busy())
 		})
+
 		f.rule("A transaction protects its lease. The commit extends it to ttl from then, not from the start of the transaction.")
 		f.keeps(standby, busy)
 		expires = time.Now().Add(f.ttl)
 		return nil
 	}))
 	next := f.takesOver(standby, expires)
+
 	f.rule("Once a lease is released or taken over, its InTx changes nothing and returns ErrFenced.")
 	f.ErrorIs(e.put(f.ctx, f, l, eventstore.After(2), commit), listener.ErrFenced)
 	f.NoError(next.Release(f.ctx))
@@ -174,11 +191,13 @@ func (e Effects[T]) outlast(f *trial) {
 	e.has(f, eventstore.After(1))
 }
 
+// blocked checks that the methods of a lease respect their context while another transaction has the lock.
 func (e Effects[T]) blocked(f *trial) {
 	f.rule("The methods of a lease return when their context ends, with its error, even while they wait for another transaction.")
 	l := f.acquire(f.store, long)
 	save := func(ctx context.Context) error { return l.Save(ctx, f.name, eventstore.Start) }
 	inTx := func(ctx context.Context) error { return e.put(ctx, f, l, eventstore.Start, commit) }
+
 	f.NoError(e.put(f.ctx, f, f.other, eventstore.Start, func(T) error {
 		for _, call := range []func(context.Context) error{save, inTx, l.Renew, l.Release} {
 			ctx, cancel := context.WithTimeout(f.ctx, f.ttl/4)
@@ -200,6 +219,7 @@ func (e Effects[T]) slowHandlers(f *trial) {
 			if calls > 1 {
 				f.Errorf("a handler that takes %d tenths of a LeaseTTL of %v was called again", tenths, f.ttl)
 			}
+
 			for range tenths {
 				time.Sleep(f.ttl / 10)
 				_, err = e.Get(f.ctx, tx, f.name) // a database may end an idle transaction

@@ -12,13 +12,13 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// The limits of one stream, whose events are all in memory.
+// These limits bound the size of one stream, because a rebuild keeps all its events in memory.
 const (
 	maxEvents = 100_000
 	maxBytes  = 64 << 20
 )
 
-// streamEvents has the first events of a stream, without a gap. So the index of each is its number.
+// streamEvents holds the first events of a stream, without a gap, so the index of each event is its number.
 type streamEvents struct {
 	cfg    *settings.Settings
 	stream string
@@ -37,7 +37,7 @@ func (s *streamEvents) readAll(ctx context.Context) error {
 	return err
 }
 
-// first returns the first n events, and reads those that were written after readAll.
+// first returns the first n events of the stream. If some were written after readAll, it reads them now.
 func (s *streamEvents) first(ctx context.Context, n int64) ([]eventstore.ResolvedEvent, error) {
 	if n > s.count() {
 		err := s.read(ctx, n-s.count())
@@ -51,20 +51,23 @@ func (s *streamEvents) first(ctx context.Context, n int64) ([]eventstore.Resolve
 	return s.events[:n], nil
 }
 
+// read appends up to limit further events of the stream. It rejects a stream that is missing, unreadable or too large,
+// or that has lost events.
 func (s *streamEvents) read(ctx context.Context, limit int64) error {
 	opts := append(s.cfg.ReadOptions(), eventstore.RawLinks(), eventstore.Limit(limit))
 	for e, err := range s.cfg.Client.ReadStream(ctx, s.stream, eventstore.At(s.count()), opts...) {
 		switch {
 		case errkind.IsMissing(err):
 			return refusal{fmt.Errorf("%w; without its events, nothing says which rows it should have", err)}
-		case errors.Is(err, eventstore.ErrAccessDenied), errors.Is(err, eventstore.ErrArgument): // the second is about the name
+		case errors.Is(err, eventstore.ErrAccessDenied), errors.Is(err, eventstore.ErrArgument): // or an invalid name
 			return refusal{err}
 		case err != nil:
 			return err
 		case e.Original().Number != s.count():
 			return lost(s.count())
 		}
-		e.All = true // as in a run
+
+		e.All = true // a running listener gets its events from $all
 		s.events = append(s.events, e)
 		s.bytes += eventinfo.Size(&e)
 		if len(s.events) > maxEvents || s.bytes > maxBytes {
@@ -74,6 +77,7 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 	return nil
 }
 
+// lost returns the error that rejects a stream because it no longer has the event with this number.
 func lost(number int64) error {
 	return refusal{fmt.Errorf("%w: the stream has lost its event %d, so the rebuilt rows would lack that", eventstore.ErrEventNotFound, number)}
 }

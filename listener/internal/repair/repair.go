@@ -1,12 +1,13 @@
 // Package repair rebuilds the rows of single streams while the listener runs, for listener.Verify and listener.Repair.
 //
-// It rests on one fact: while the checkpoint is locked, the rows of a stream should be the result of its events up to that checkpoint.
-// rebuild.go uses that fact, and refuses the streams for which it does not hold.
+// It rests on one fact: while the checkpoint is locked, the rows of a stream should be the result of its events up to
+// that checkpoint. rebuild.go uses that fact, and rejects the streams for which it does not hold.
 //
 //   - It never changes the stored state, and needs no lease.
-//   - Everything that one transaction relies on was read through one connection, from a node that has reached the checkpoint.
+//   - Everything that one transaction relies on was read through one connection, from a node that has reached the
+//     checkpoint.
 //   - An event counts as applied only if $all is known to show it.
-//   - A stream has the lock for at most a second.
+//   - The rebuild of one stream holds the lock for at most a second.
 package repair
 
 import (
@@ -34,7 +35,7 @@ type Model[T any] struct {
 	Delete   func(ctx context.Context, tx T, stream string) error
 }
 
-// Difference is listener.Difference.
+// Difference has the rows of a stream as they were stored and as they were rebuilt. It mirrors listener.Difference.
 type Difference struct {
 	Stream          string
 	Stored, Rebuilt string
@@ -59,39 +60,44 @@ func Unsupported(cfg *settings.Settings) string {
 // job is the state of one call of Verify or Repair.
 type job[T any] struct {
 	Model[T]
-	commits bool
+	commits bool // true for Repair; Verify rolls each transaction back
 	streams *streamList
-	survey  *survey // nil before the first attempt, and after one that has failed
+	survey  *survey // nil before the first attempt, and after a failed attempt
 }
 
-// refusal is an error that concerns only one stream.
+// refusal is an error that concerns only one stream, so the job reports it and continues with the next stream.
 type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }
 
-// isRefusal is false if the database was at fault for what a function of the program has returned.
+// isRefusal reports whether err concerns only one stream. An error from the program's callbacks does not count if the
+// database has caused it.
 func isRefusal(err error) bool { return errors.As(err, new(refusal)) && !errkind.IsStoreError(err) }
 
 // Repair implements listener.Repair.
 func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	j := &job[T]{Model: m, commits: true, streams: newStreamList(streams)}
 	var errs []error
+
 	for i, stream := range streams {
 		_, err := j.rebuild(ctx, stream)
 		if err == nil {
 			continue
 		}
+
 		if !isRefusal(err) {
 			stop := fmt.Errorf("listener %q: repair: stopped at %q, which is stream %d of %d: %w", m.Settings.Name, stream, i+1, len(streams), err)
 			return errors.Join(append(errs, stop)...)
 		}
 		errs = append(errs, fmt.Errorf("listener %q: repair %q: %w", m.Settings.Name, stream, err))
 	}
+
 	return errors.Join(errs...)
 }
 
-// withSurvey calls attempt with a current survey. After a failure that can pass, such as a reset, a failover or a follower that lags,
-// it starts over with a new survey. That is safe, because rebuilding a stream twice gives the same rows.
+// withSurvey calls attempt with a scan that is valid for the current connection. After a temporary failure, such as a
+// reset, a failover or a follower that lags, it retries with a new scan, for up to timing.FollowerLag. That is safe,
+// because rebuilding a stream twice gives the same rows.
 func (j *job[T]) withSurvey(ctx context.Context, attempt func(*survey) error) error {
 	waits := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
 	var giveUpAt time.Time
@@ -106,6 +112,7 @@ func (j *job[T]) withSurvey(ctx context.Context, attempt func(*survey) error) er
 		if err == nil || isRefusal(err) {
 			return err
 		}
+
 		j.survey = nil
 		if giveUpAt.IsZero() {
 			giveUpAt = time.Now().Add(timing.FollowerLag)
@@ -114,6 +121,7 @@ func (j *job[T]) withSurvey(ctx context.Context, attempt func(*survey) error) er
 		if isFinal || time.Now().After(giveUpAt) {
 			return err
 		}
+
 		ended := pause.For(ctx, waits.NextBackOff())
 		if ended != nil {
 			return pause.ContextError(ctx, err)

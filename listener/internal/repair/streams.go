@@ -6,16 +6,19 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// streamList has the streams of a job, and for each the newest event that a read of $all has returned.
+// streamList holds the streams that a job works on, and for each the newest event that a read of $all has returned.
 type streamList struct {
-	names  []string
-	newest map[string]*seenEvent // pointers, because an assignment would replace the key with a name that keeps a whole page in memory
+	names []string
+
+	// The values are pointers so that an update needs no map assignment. An assignment would replace the key with a
+	// string that keeps a whole page of events in memory.
+	newest map[string]*seenEvent
 }
 
-// seenEvent is zero if no event of the stream was seen yet.
+// seenEvent locates the newest event of a stream that was seen in $all. It is zero if none was seen yet.
 type seenEvent struct {
-	count  int64 // its number plus one
-	commit int64 // its commit position
+	count  int64 // the event's number plus one
+	commit int64 // the event's commit position
 }
 
 func newStreamList(names []string) *streamList {
@@ -34,7 +37,8 @@ func (l *streamList) add(name string) {
 
 func (l *streamList) has(name string) bool { return l.newest[name] != nil }
 
-// note takes an event of $all. It ignores those of other streams, so that a search needs no memory for them.
+// note records an event that a read of $all has returned. It ignores events of streams that are not in the list, so
+// that a search needs no memory for them.
 func (l *streamList) note(e *eventstore.ResolvedEvent) {
 	o := e.Original()
 	seen := l.newest[o.Stream]
@@ -43,7 +47,7 @@ func (l *streamList) note(e *eventstore.ResolvedEvent) {
 	}
 }
 
-// commitOf returns the commit position of an event, or of a later one of its stream.
+// commitOf returns the commit position of the newest event seen in e's stream, if that is e or a later event.
 func (l *streamList) commitOf(e *eventstore.Event) (commit int64, isKnown bool) {
 	seen := l.newest[e.Stream]
 	if seen == nil || e.Number >= seen.count {

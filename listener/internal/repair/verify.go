@@ -10,10 +10,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// logEvery is the time between two logs of the progress.
+// logEvery is the interval at which Verify logs its progress.
 const logEvery = 10 * time.Second
 
-// verification is the state of one loop over the result of Verify.
+// verification is the state of one call of Verify: its job, and the counts for the log messages.
 type verification[T any] struct {
 	job[T]
 	checked, different, refused int
@@ -26,6 +26,7 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 	stop := func(err error) {
 		yield(Difference{}, fmt.Errorf("listener %q: verify: stopped after %d streams: %w", m.Settings.Name, v.checked, err))
 	}
+
 	if len(named) == 0 {
 		err := v.listStreams(ctx)
 		if err != nil {
@@ -33,12 +34,14 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 			return
 		}
 	}
+
 	for _, stream := range v.streams.names {
 		rows, err := v.rebuild(ctx, stream)
 		if err != nil && !isRefusal(err) {
 			stop(err)
 			return
 		}
+
 		v.checked++
 		goesOn := true
 		switch {
@@ -52,21 +55,24 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 		if !goesOn {
 			return
 		}
+
 		if v.isLogDue() {
 			v.loggedAt = time.Now()
 			v.logger().InfoContext(ctx, "a listener is verifying its rows", slog.Int("percent", 100*v.checked/len(v.streams.names)))
 		}
 	}
+
 	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
 
-// listStreams adds each stream of the category that has an event in the log, except those that are newer than the call. It ends before
-// the first stream is checked, so that the last event of each has been seen in $all, and findInLog need not read the log a second time.
+// listStreams adds to the job each stream of the category that has an event in the log, except streams that are newer
+// than the call. It finishes before the first stream is checked. So the last event of each stream has been seen in $all
+// by then, and findInLog need not read the log a second time.
 func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
 	for {
-		var first *survey // at the beginning of this read
+		var first *survey // the scan that is current when this read starts
 		err := v.withSurvey(ctx, func(s *survey) error {
 			first = s
 			return nil
@@ -77,22 +83,27 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 		if end.IsStart() {
 			end = first.end
 		}
+
 		for e, err := range cfg.Client.ReadAll(ctx, listedTo, cfg.PageOptions()...) {
 			if err != nil || ordering.After(e.Checkpoint(), end) {
 				return err
 			}
+
 			listedTo = e.Checkpoint()
 			if !v.streams.has(e.Original().Stream) {
 				v.streams.add(e.Original().Stream)
 			}
 			v.streams.note(&e)
+
 			if v.isLogDue() {
 				v.loggedAt = time.Now()
 				cfg.Logger.InfoContext(ctx, "a listener is listing the streams to verify", slog.String("listener", cfg.Name),
 					slog.Int("percent", percentOfLog(listedTo, end)))
 			}
 		}
-		if first.checkConnection() == nil { // otherwise the read may have ended early, on a node that lags
+
+		// After a reconnect, the read may have stopped early on a node that lags, so it has to be continued.
+		if first.checkConnection() == nil {
 			return nil
 		}
 	}

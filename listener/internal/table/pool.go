@@ -9,10 +9,11 @@ import (
 	"sync"
 )
 
-// errPoolFull means that a call has ended while it waited for a free connection. That says nothing about the database.
+// errPoolFull means that the context of a call was done while the call waited for a free connection. That says nothing
+// about the health of the database.
 var errPoolFull = errors.New("the connection pool is full")
 
-// do runs a transaction, and tells a full pool from a database that does not answer.
+// do runs f in a transaction. It returns errPoolFull if ctx was done before a full pool had a connection for it.
 func (s *Store[T]) do(ctx context.Context, f func(tx T) error) error {
 	hasBegun := false
 	err := s.db.Do(ctx, func(tx T) error {
@@ -22,7 +23,8 @@ func (s *Store[T]) do(ctx context.Context, f func(tx T) error) error {
 	return s.explainWait(ctx, err, hasBegun)
 }
 
-// explainWait names a full pool as the reason why a call has not begun in time.
+// explainWait replaces err with errPoolFull if ctx was done before the transaction started and all connections are in
+// use. It returns any other error unchanged.
 func (s *Store[T]) explainWait(ctx context.Context, err error, hasBegun bool) error {
 	hasWaitedInVain := err != nil && !hasBegun && ctx.Err() != nil
 	if hasWaitedInVain && s.isPoolFull() {
@@ -37,11 +39,11 @@ func (s *Store[T]) isPoolFull() bool {
 	return limit > 0 && inUse >= limit
 }
 
-// slots limits the transactions of leases on one pool. They leave one connection free, so that renewals and the
-// application's queries do not queue behind a rebuild.
+// slots is a semaphore that limits how many transactions of leases run on one pool at a time. The limit leaves one
+// connection free, so that renewals and the application's queries do not queue behind a rebuild.
 type slots struct {
 	taken chan struct{} // has a value for each running transaction
-	users int           // transactions that run or wait; guarded by slotsMu
+	users int           // counts the transactions that run or wait; guarded by slotsMu
 }
 
 // All stores on a pool share its slots. The map has a pool only while a transaction runs or waits there.
@@ -54,6 +56,7 @@ var (
 func (s *Store[T]) takeSlot(ctx context.Context) (leave func(), err error) {
 	pool := s.db.Pool()
 	shared := joinSlots(pool, s.slotCount())
+
 	select {
 	case shared.taken <- struct{}{}:
 		return func() {
@@ -66,17 +69,22 @@ func (s *Store[T]) takeSlot(ctx context.Context) (leave func(), err error) {
 	}
 }
 
+// slotCount returns how many transactions of leases may run on the pool at a time.
 func (s *Store[T]) slotCount() int {
 	if s.db.IsSQLite() {
-		return 1 // it has only one writer
+		return 1 // SQLite allows only one writer
 	}
+
 	_, limit := s.db.Connections()
 	return max(cmp.Or(limit, math.MaxInt32)-1, 1)
 }
 
+// joinSlots registers a user of the pool's semaphore and returns the semaphore. The first user creates it, with count
+// slots.
 func joinSlots(pool any, count int) *slots {
 	slotsMu.Lock()
 	defer slotsMu.Unlock()
+
 	shared := slotsOfPool[pool]
 	if shared == nil {
 		shared = &slots{taken: make(chan struct{}, count)}
@@ -86,9 +94,11 @@ func joinSlots(pool any, count int) *slots {
 	return shared
 }
 
+// leaveSlots unregisters a user of the pool's semaphore, and deletes the semaphore after the last user.
 func leaveSlots(pool any) {
 	slotsMu.Lock()
 	defer slotsMu.Unlock()
+
 	shared := slotsOfPool[pool]
 	shared.users--
 	if shared.users == 0 {

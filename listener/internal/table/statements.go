@@ -11,32 +11,34 @@ import (
 
 // statements are the SQL statements for one table.
 type statements struct {
-	create, probe string
+	create, probe string // create the table, and check its columns
 	clock         string // reads the time of the database
 	load          string // reads a checkpoint and its ID
 	look          string // reads a row without a lock
-	insert        string // adds a row if it does not exist, with that limit
-	lock          string // reads and locks a row, with the same limit
+	insert        string // adds a row if it does not exist, and sets the transaction's idle timeout
+	lock          string // reads and locks a row, and sets the transaction's idle timeout
 
 	// Only for PostgreSQL:
 	server      string // reads a string that changes whenever the database may have lost commits
-	startTime   string // reads a part of that, which a crash of one process leaves unchanged
-	mayIdentify string // reads whether the role may run server
+	startTime   string // reads only the server's start time, which a crash of one process leaves unchanged
+	mayIdentify string // reads whether the role may run the statement in the field server
 	mayDelete   string // reads whether the role may delete rows
-	isLocked    string // reads whether another transaction has locked a row, with the limit of lock
-	endStalled  string // ends that transaction if it is stalled, and reads whether it was
+	isLocked    string // reads whether another transaction has locked a row, and sets the idle timeout
+	endStalled  string // terminates the session that has locked a row if it is stalled, and reads whether it was
 
-	// These follow lock:
+	// These statements run only after the transaction has locked the row:
 	save, saveWithID string // they also renew the lease with a given token
-	forget, clean    string // remove a checkpoint, and a row that never had a lease
+	forget, clean    string // set the checkpoint to NULL, and delete a row that never had a lease
 	acquire, renew   string
 	release          string
 }
 
-// endedByHandler is in the error of a save that is not in the transaction that has locked the row. The statement must fail
-// by itself, because COMMIT may already be on its way, and plain SQL can do that only with an invalid value.
+// endedByHandler is the text by which a save reports that the handler has committed or rolled back the transaction that
+// locked the row. The save statement must fail by itself in that case, because COMMIT may already be on its way. Plain
+// SQL can only fail with an invalid value, so the statement casts this text to a number.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
+// These lists pair each placeholder in the statements with its SQL in one dialect.
 var (
 	postgresWords = []string{
 		"{now}", `(extract(epoch FROM clock_timestamp()) * 1000)::bigint`,
@@ -52,6 +54,7 @@ var (
 	}
 )
 
+// newStatements returns the statements for a quoted table name, in the dialect of SQLite or PostgreSQL.
 func newStatements(quoted string, isSQLite bool) statements {
 	words := postgresWords
 	if isSQLite {
@@ -63,8 +66,9 @@ func newStatements(quoted string, isSQLite bool) statements {
 		for n := 1; !isSQLite && strings.Contains(text, "?"); n++ {
 			text = strings.Replace(text, "?", "$"+strconv.Itoa(n), 1)
 		}
-		return strings.ReplaceAll(text, "{table}", quoted) // last, because the name of a schema can have a question mark
+		return strings.ReplaceAll(text, "{table}", quoted) // last, because a schema name can have a question mark
 	}
+
 	const (
 		columns = `SELECT checkpoint, owner, token, expires, {now}`
 		named   = ` FROM {table} WHERE name = ?`
@@ -73,6 +77,7 @@ func newStatements(quoted string, isSQLite bool) statements {
 		orUpdate = ` ON CONFLICT (name) DO UPDATE SET checkpoint = excluded.checkpoint,
 			expires = CASE WHEN stored.token = ? THEN {now} + ? ELSE stored.expires END`
 	)
+
 	return statements{
 		create: in(`CREATE TABLE IF NOT EXISTS {table} (
 	name       TEXT NOT NULL PRIMARY KEY,
@@ -88,7 +93,7 @@ func newStatements(quoted string, isSQLite bool) statements {
 		insert: in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
 		lock:   in(columns + `, {transaction}, {idle limit}` + named + `{lock}`),
 		// A failover or a restart changes the start time. When only one of its processes is killed, the server recovers
-		// from its log and keeps its start time, but it discards its statistics and notes when it did so.
+		// from its log and keeps its start time, but it resets its statistics and records when it did so.
 		server: in(`SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ',
 			extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()))`),
 		startTime:   in(`SELECT extract(epoch FROM pg_postmaster_start_time())::text`),
@@ -109,10 +114,11 @@ func newStatements(quoted string, isSQLite bool) statements {
 	}
 }
 
-// tableName matches names that are safe to quote. PostgreSQL cuts longer names, so that two of them could be the same
-// table.
+// tableName matches the table names that are safe to quote. It limits their length because PostgreSQL truncates longer
+// names, so that two of them could mean the same table.
 var tableName = lazy.Regexp(`^[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})?$`)
 
+// quote validates a table name, which may have a schema, and quotes it for SQL.
 func quote(table string) (string, error) {
 	if !tableName().MatchString(table) {
 		return "", fmt.Errorf("%w: table %q: the name must consist of 1 to 63 letters, digits and underscores, "+
