@@ -121,7 +121,7 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 // runPlainly handles each event once, in order, and records the rows after each event as the reference for all
 // schedules. It returns ErrArgument if the check would pass or fail whatever the handler does.
 func (c *checker) runPlainly(ctx context.Context) error {
-	noteRows := func() error {
+	recordRows := func() error {
 		rows, err := c.dump(ctx)
 		c.want = append(c.want, rows)
 		return err
@@ -129,25 +129,25 @@ func (c *checker) runPlainly(ctx context.Context) error {
 
 	err := c.startOver(ctx)
 	if err == nil {
-		err = noteRows()
+		err = recordRows()
 	}
 	if err != nil {
 		return err
 	}
 
-	began := realTime()
+	start := realTime()
 	err = inPasses(c.sample, c.passesFailedEvents(), func(e event) error {
 		err := c.current.handleAndSave(ctx, []event{e}, c.checkpointAfter(len(c.events)+1))
 		if err != nil {
 			return err
 		}
 		c.events = append(c.events, e)
-		return noteRows()
+		return recordRows()
 	})
 	if err != nil {
 		return fmt.Errorf("in a plain run, %w", err)
 	}
-	c.eventTime = (realTime() - began) / time.Duration(len(c.events))
+	c.eventTime = (realTime() - start) / time.Duration(len(c.events))
 	c.finishedAt = time.Now()
 
 	isChanged := func(rows []string) bool { return difference(c.want[0], rows) != "" }

@@ -114,9 +114,9 @@ func (c *checker) crashOnce(saved, handled int) func(context.Context) error {
 	}
 }
 
-// takeTurns returns a schedule's function in which two processes share the events, as after takeovers of the lease.
-// instanceOf selects the process, 0 or 1, for the event at an index.
-func (c *checker) takeTurns(instanceOf func(i int) int) func(context.Context) error {
+// alternateInstances returns a schedule's function in which two processes share the events, as after takeovers of the
+// lease. instanceOf selects the process, 0 or 1, for the event at an index.
+func (c *checker) alternateInstances(instanceOf func(i int) int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		first := c.current
 		err := c.restart(ctx)

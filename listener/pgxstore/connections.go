@@ -54,13 +54,13 @@ type fresh struct{ pool *pgxpool.Pool }
 // new connection and leave the store an old one, on which a good event would fail again. So acquire closes each old
 // connection that it gets and tries again, at most as often as the pool can have connections.
 func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
-	began := time.Now()
+	start := time.Now()
 	stopHolding := f.holdIdle(ctx)
 	defer stopHolding()
 
 	for range f.pool.Stat().MaxConns() {
 		conn, err := f.pool.Acquire(ctx)
-		if err != nil || isFresh(ctx, conn.Conn(), began) {
+		if err != nil || isFresh(ctx, conn.Conn(), start) {
 			return conn, err
 		}
 		f.release(ctx, conn)
@@ -89,16 +89,16 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 		idle = idle[1:]
 	}
 
-	giveBack := sync.OnceFunc(func() {
+	releaseIdle := sync.OnceFunc(func() {
 		for _, conn := range idle {
 			conn.Release()
 		}
 	})
-	limit := time.AfterFunc(holdTime, giveBack)
+	limit := time.AfterFunc(holdTime, releaseIdle)
 
 	return func() {
 		limit.Stop()
-		giveBack()
+		releaseIdle()
 	}
 }
 

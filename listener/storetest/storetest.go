@@ -88,7 +88,7 @@ type trial struct {
 	*suite
 	*require.Assertions
 	ctx        context.Context //nolint:containedctx // a trial lasts no longer than this context
-	end        context.CancelCauseFunc
+	cancel     context.CancelCauseFunc
 	name       string         // names an unused checkpoint, and a stream with one event on each server
 	ttl        time.Duration  // the TTL of the leases that may expire during the check
 	ruleText   atomic.Value   // a string with the rule that is being tested
@@ -97,8 +97,8 @@ type trial struct {
 
 // try runs a check once, with leases of the given TTL, and returns its first failure. It gives up after a minute.
 func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
-	ctx, end := context.WithCancelCause(ctx)
-	f := &trial{suite: s, ctx: ctx, end: end, name: "storetest-" + uuid.NewString(), ttl: ttl}
+	ctx, cancel := context.WithCancelCause(ctx)
+	f := &trial{suite: s, ctx: ctx, cancel: cancel, name: "storetest-" + uuid.NewString(), ttl: ttl}
 
 	for _, client := range []*eventstore.Client{s.client, s.restored} {
 		if _, err := client.AppendOne(ctx, f.name, eventstore.NoStream, eventstore.JSONEvent("written", 1)); err != nil {
@@ -111,7 +111,7 @@ func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
 	go func() {
 		f.together(1, func(int, listener.Store) { c.run(f) }) // a failed assertion exits its goroutine
 		err := context.Cause(ctx)
-		f.end(nil)
+		f.cancel(nil)
 		f.goroutines.Wait()
 		result <- err
 	}()
@@ -130,7 +130,7 @@ func (f *trial) rule(text string) { f.ruleText.Store(text) }
 
 // Errorf fails the trial with an error that states the current rule. With FailNow, it implements require.TestingT.
 func (f *trial) Errorf(format string, args ...any) {
-	f.end(fmt.Errorf("the store breaks this rule: %s\n%w", f.ruleText.Load(), fmt.Errorf(format, args...)))
+	f.cancel(fmt.Errorf("the store breaks this rule: %s\n%w", f.ruleText.Load(), fmt.Errorf(format, args...)))
 }
 
 func (*trial) FailNow() { runtime.Goexit() }

@@ -32,7 +32,7 @@ func (s *streamEvents) count() int64 { return int64(len(s.events)) }
 func (s *streamEvents) readAll(ctx context.Context) error {
 	err := s.read(ctx, math.MaxInt64)
 	if err == nil && s.count() == 0 {
-		return lost(0)
+		return lostEventError(0)
 	}
 	return err
 }
@@ -46,7 +46,7 @@ func (s *streamEvents) first(ctx context.Context, n int64) ([]eventstore.Resolve
 		}
 	}
 	if n > s.count() {
-		return nil, lost(s.count())
+		return nil, lostEventError(s.count())
 	}
 	return s.events[:n], nil
 }
@@ -58,26 +58,26 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 	for e, err := range s.cfg.Client.ReadStream(ctx, s.stream, eventstore.At(s.count()), opts...) {
 		switch {
 		case errkind.IsMissing(err):
-			return refusal{fmt.Errorf("%w; without its events, nothing says which rows it should have", err)}
+			return rejection{fmt.Errorf("%w; without its events, nothing says which rows it should have", err)}
 		case errors.Is(err, eventstore.ErrAccessDenied), errors.Is(err, eventstore.ErrArgument): // or an invalid name
-			return refusal{err}
+			return rejection{err}
 		case err != nil:
 			return err
 		case e.Original().Number != s.count():
-			return lost(s.count())
+			return lostEventError(s.count())
 		}
 
 		e.All = true // a running listener gets its events from $all
 		s.events = append(s.events, e)
 		s.bytes += eventinfo.Size(&e)
 		if len(s.events) > maxEvents || s.bytes > maxBytes {
-			return refusal{fmt.Errorf("it has more than %d events or %d MiB; rebuild the read model instead", maxEvents, maxBytes>>20)}
+			return rejection{fmt.Errorf("it has more than %d events or %d MiB; rebuild the read model instead", maxEvents, maxBytes>>20)}
 		}
 	}
 	return nil
 }
 
-// lost returns the error that rejects a stream because it no longer has the event with this number.
-func lost(number int64) error {
-	return refusal{fmt.Errorf("%w: the stream has lost its event %d, so the rebuilt rows would lack that", eventstore.ErrEventNotFound, number)}
+// lostEventError returns the error that rejects a stream because it no longer has the event with this number.
+func lostEventError(number int64) error {
+	return rejection{fmt.Errorf("%w: the stream has lost its event %d, so the rebuilt rows would lack that", eventstore.ErrEventNotFound, number)}
 }

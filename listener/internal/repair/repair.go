@@ -62,17 +62,17 @@ type job[T any] struct {
 	Model[T]
 	commits bool // true for Repair; Verify rolls each transaction back
 	streams *streamList
-	survey  *survey // nil before the first attempt, and after a failed attempt
+	scan    *scan // nil before the first attempt, and after a failed attempt
 }
 
-// refusal is an error that concerns only one stream, so the job reports it and continues with the next stream.
-type refusal struct{ error }
+// rejection is an error that concerns only one stream, so the job reports it and continues with the next stream.
+type rejection struct{ error }
 
-func (r refusal) Unwrap() error { return r.error }
+func (r rejection) Unwrap() error { return r.error }
 
-// isRefusal reports whether err concerns only one stream. An error from the program's callbacks does not count if the
+// isRejection reports whether err concerns only one stream. An error from the program's callbacks does not count if the
 // database has caused it.
-func isRefusal(err error) bool { return errors.As(err, new(refusal)) && !errkind.IsStoreError(err) }
+func isRejection(err error) bool { return errors.As(err, new(rejection)) && !errkind.IsStoreError(err) }
 
 // Repair implements listener.Repair.
 func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
@@ -85,7 +85,7 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 			continue
 		}
 
-		if !isRefusal(err) {
+		if !isRejection(err) {
 			stop := fmt.Errorf("listener %q: repair: stopped at %q, which is stream %d of %d: %w", m.Settings.Name, stream, i+1, len(streams), err)
 			return errors.Join(append(errs, stop)...)
 		}
@@ -95,35 +95,35 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	return errors.Join(errs...)
 }
 
-// withSurvey calls attempt with a scan that is valid for the current connection. After a temporary failure, such as a
+// withScan calls attempt with a scan that is valid for the current connection. After a temporary failure, such as a
 // reset, a failover or a follower that lags, it retries with a new scan, for up to timing.FollowerLag. That is safe,
 // because rebuilding a stream twice gives the same rows.
-func (j *job[T]) withSurvey(ctx context.Context, attempt func(*survey) error) error {
-	waits := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
+func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error {
+	backoff := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
 	var giveUpAt time.Time
 	for {
 		var err error
-		if j.survey == nil || j.survey.checkConnection() != nil {
-			j.survey, err = newSurvey(ctx, j.Settings, j.Keeper)
+		if j.scan == nil || j.scan.checkConnection() != nil {
+			j.scan, err = newScan(ctx, j.Settings, j.Keeper)
 		}
 		if err == nil {
-			err = attempt(j.survey)
+			err = attempt(j.scan)
 		}
-		if err == nil || isRefusal(err) {
+		if err == nil || isRejection(err) {
 			return err
 		}
 
-		j.survey = nil
+		j.scan = nil
 		if giveUpAt.IsZero() {
 			giveUpAt = time.Now().Add(timing.FollowerLag)
 		}
-		isFinal := errkind.IsFinal(err) || errkind.IsOtherHistory(err) || errors.Is(err, errkind.ErrNoCheckpoint)
-		if isFinal || time.Now().After(giveUpAt) {
+		isPermanent := errkind.IsFinal(err) || errkind.IsOtherHistory(err) || errors.Is(err, errkind.ErrNoCheckpoint)
+		if isPermanent || time.Now().After(giveUpAt) {
 			return err
 		}
 
-		ended := pause.For(ctx, waits.NextBackOff())
-		if ended != nil {
+		waitErr := pause.For(ctx, backoff.NextBackOff())
+		if waitErr != nil {
 			return pause.ContextError(ctx, err)
 		}
 	}

@@ -37,9 +37,9 @@ func (l *streamList) add(name string) {
 
 func (l *streamList) has(name string) bool { return l.newest[name] != nil }
 
-// note records an event that a read of $all has returned. It ignores events of streams that are not in the list, so
+// record remembers an event that a read of $all has returned. It ignores events of streams that are not in the list, so
 // that a search needs no memory for them.
-func (l *streamList) note(e *eventstore.ResolvedEvent) {
+func (l *streamList) record(e *eventstore.ResolvedEvent) {
 	o := e.Original()
 	seen := l.newest[o.Stream]
 	if seen != nil && o.Number >= seen.count {

@@ -16,8 +16,8 @@ const logEvery = 10 * time.Second
 // verification is the state of one call of Verify: its job, and the counts for the log messages.
 type verification[T any] struct {
 	job[T]
-	checked, different, refused int
-	loggedAt                    time.Time
+	checked, different, rejected int
+	loggedAt                     time.Time
 }
 
 // Verify implements listener.Verify.
@@ -37,22 +37,22 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 
 	for _, stream := range v.streams.names {
 		rows, err := v.rebuild(ctx, stream)
-		if err != nil && !isRefusal(err) {
+		if err != nil && !isRejection(err) {
 			stop(err)
 			return
 		}
 
 		v.checked++
-		goesOn := true
+		shouldContinue := true
 		switch {
 		case err != nil:
-			v.refused++
-			goesOn = yield(Difference{Stream: stream}, fmt.Errorf("listener %q: verify %q: %w", m.Settings.Name, stream, err))
+			v.rejected++
+			shouldContinue = yield(Difference{Stream: stream}, fmt.Errorf("listener %q: verify %q: %w", m.Settings.Name, stream, err))
 		case rows.Stored != rows.Rebuilt:
 			v.different++
-			goesOn = yield(rows, nil)
+			shouldContinue = yield(rows, nil)
 		}
-		if !goesOn {
+		if !shouldContinue {
 			return
 		}
 
@@ -72,8 +72,8 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
 	for {
-		var first *survey // the scan that is current when this read starts
-		err := v.withSurvey(ctx, func(s *survey) error {
+		var first *scan // the scan that is current when this read starts
+		err := v.withScan(ctx, func(s *scan) error {
 			first = s
 			return nil
 		})
@@ -93,7 +93,7 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			if !v.streams.has(e.Original().Stream) {
 				v.streams.add(e.Original().Stream)
 			}
-			v.streams.note(&e)
+			v.streams.record(&e)
 
 			if v.isLogDue() {
 				v.loggedAt = time.Now()
@@ -120,5 +120,5 @@ func percentOfLog(at, end eventstore.Checkpoint) int {
 // logger returns a logger that adds the counts so far.
 func (v *verification[T]) logger() *slog.Logger {
 	return v.Settings.Logger.With(slog.String("listener", v.Settings.Name),
-		slog.Int("streams", v.checked), slog.Int("different", v.different), slog.Int("refused", v.refused))
+		slog.Int("streams", v.checked), slog.Int("different", v.different), slog.Int("refused", v.rejected))
 }

@@ -15,18 +15,18 @@ var errPoolFull = errors.New("the connection pool is full")
 
 // do runs f in a transaction. It returns errPoolFull if ctx was done before a full pool had a connection for it.
 func (s *Store[T]) do(ctx context.Context, f func(tx T) error) error {
-	hasBegun := false
+	hasStarted := false
 	err := s.db.Do(ctx, func(tx T) error {
-		hasBegun = true
+		hasStarted = true
 		return f(tx)
 	})
-	return s.explainWait(ctx, err, hasBegun)
+	return s.explainWait(ctx, err, hasStarted)
 }
 
 // explainWait replaces err with errPoolFull if ctx was done before the transaction started and all connections are in
 // use. It returns any other error unchanged.
-func (s *Store[T]) explainWait(ctx context.Context, err error, hasBegun bool) error {
-	hasWaitedInVain := err != nil && !hasBegun && ctx.Err() != nil
+func (s *Store[T]) explainWait(ctx context.Context, err error, hasStarted bool) error {
+	hasWaitedInVain := err != nil && !hasStarted && ctx.Err() != nil
 	if hasWaitedInVain && s.isPoolFull() {
 		_, limit := s.db.Connections()
 		return fmt.Errorf("%w: all its connections (%d) are in use; enlarge it, or give the store a pool of its own", errPoolFull, limit)
@@ -52,8 +52,8 @@ var (
 	slotsOfPool = make(map[any]*slots)
 )
 
-// takeSlot waits until the pool has a free slot. Unless it fails, the caller must call leave.
-func (s *Store[T]) takeSlot(ctx context.Context) (leave func(), err error) {
+// takeSlot waits until the pool has a free slot. Unless it fails, the caller must call release.
+func (s *Store[T]) takeSlot(ctx context.Context) (release func(), err error) {
 	pool := s.db.Pool()
 	shared := joinSlots(pool, s.slotCount())
 

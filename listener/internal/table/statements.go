@@ -14,17 +14,17 @@ type statements struct {
 	create, probe string // create the table, and check its columns
 	clock         string // reads the time of the database
 	load          string // reads a checkpoint and its ID
-	look          string // reads a row without a lock
+	readRow       string // reads a row without a lock
 	insert        string // adds a row if it does not exist, and sets the transaction's idle timeout
 	lock          string // reads and locks a row, and sets the transaction's idle timeout
 
 	// Only for PostgreSQL:
-	server      string // reads a string that changes whenever the database may have lost commits
-	startTime   string // reads only the server's start time, which a crash of one process leaves unchanged
-	mayIdentify string // reads whether the role may run the statement in the field server
-	mayDelete   string // reads whether the role may delete rows
-	isLocked    string // reads whether another transaction has locked a row, and sets the idle timeout
-	endStalled  string // terminates the session that has locked a row if it is stalled, and reads whether it was
+	server           string // reads a string that changes whenever the database may have lost commits
+	startTime        string // reads only the server's start time, which a crash of one process leaves unchanged
+	mayIdentify      string // reads whether the role may run the statement in the field server
+	mayDelete        string // reads whether the role may delete rows
+	isLocked         string // reads whether another transaction has locked a row, and sets the idle timeout
+	terminateStalled string // terminates the session that has locked a row if it is stalled, and reads whether it was
 
 	// These statements run only after the transaction has locked the row:
 	save, saveWithID string // they also renew the lease with a given token
@@ -86,12 +86,12 @@ func newStatements(quoted string, isSQLite bool) statements {
 	token      BIGINT NOT NULL DEFAULT 0,
 	expires    BIGINT NOT NULL DEFAULT 0
 )`),
-		probe:  in(`SELECT name, checkpoint, owner, token, expires FROM {table} WHERE 1 = 0`),
-		clock:  in(`SELECT {now}`),
-		load:   in(`SELECT checkpoint, (SELECT checkpoint` + named + `)` + named),
-		look:   in(columns + named),
-		insert: in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
-		lock:   in(columns + `, {transaction}, {idle limit}` + named + `{lock}`),
+		probe:   in(`SELECT name, checkpoint, owner, token, expires FROM {table} WHERE 1 = 0`),
+		clock:   in(`SELECT {now}`),
+		load:    in(`SELECT checkpoint, (SELECT checkpoint` + named + `)` + named),
+		readRow: in(columns + named),
+		insert:  in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
+		lock:    in(columns + `, {transaction}, {idle limit}` + named + `{lock}`),
 		// A failover or a restart changes the start time. When only one of its processes is killed, the server recovers
 		// from its log and keeps its start time, but it resets its statistics and records when it did so.
 		server: in(`SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ',
@@ -100,7 +100,7 @@ func newStatements(quoted string, isSQLite bool) statements {
 		mayIdentify: in(`SELECT has_function_privilege(to_regproc('pg_stat_get_bgwriter_stat_reset_time')::oid, 'EXECUTE') IS TRUE`),
 		mayDelete:   in(`SELECT has_table_privilege(?::text, 'DELETE')`),
 		isLocked:    in(`SELECT NOT EXISTS (SELECT 1` + named + ` FOR UPDATE SKIP LOCKED) AND EXISTS (SELECT 1` + named + `), {idle limit}`),
-		endStalled: in(`SELECT count(*) FILTER (WHERE CASE
+		terminateStalled: in(`SELECT count(*) FILTER (WHERE CASE
 			WHEN state = 'active' AND wait_event_type = 'Client' AND state_change < clock_timestamp() - ?::bigint * interval '1 ms'
 			THEN pg_terminate_backend(pid) ELSE false END) > 0
 			FROM pg_stat_activity WHERE backend_xid = (SELECT xmax` + named + `)`),

@@ -27,12 +27,12 @@ var (
 	errNodeLags    = errors.New("the node that serves the reads has not reached the checkpoint; read from the leader, or try again later")
 )
 
-// survey caches what all transactions of a job need to know: where the checkpoints were when it was created, which
+// scan caches what all transactions of a job need to know: where the checkpoints were when it was created, which
 // events follow them, and which streams have skipped events. It is valid for one connection only, because the next
 // connection may lead to another node or a restored backup.
-type survey struct {
+type scan struct {
 	cfg        *settings.Settings
-	keeper     *states.Keeper
+	stateStore *states.Keeper
 	connection int64
 	layout     checkpoints.Layout
 	parts      []part // one for each partition, or a single one if the listener has no partitions
@@ -62,9 +62,9 @@ func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.S
 	return set, err
 }
 
-// newSurvey loads the listener's checkpoints, checks that the node has reached them, and reads the log after them.
-func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keeper) (*survey, error) {
-	s := &survey{cfg: cfg, keeper: keeper, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg)}
+// newScan loads the listener's checkpoints, checks that the node has reached them, and reads the log after them.
+func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Keeper) (*scan, error) {
+	s := &scan{cfg: cfg, stateStore: stateStore, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg)}
 	s.searchedTo = eventstore.End
 	s.endOptions = []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()}
 
@@ -75,7 +75,7 @@ func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keepe
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
 	}
 
-	whole, err := keeper.LoadWhole(ctx)
+	whole, err := stateStore.LoadWhole(ctx)
 	switch {
 	case err != nil:
 		return nil, err
@@ -102,9 +102,9 @@ func newSurvey(ctx context.Context, cfg *settings.Settings, keeper *states.Keepe
 }
 
 // addPartitions adds the checkpoint of each partition to s.parts. It fails if a partition has not started yet.
-func (s *survey) addPartitions(ctx context.Context, whole *states.Own) error {
+func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 	for number := range s.cfg.Partitions {
-		own, err := s.keeper.LoadPartition(ctx, number, whole)
+		own, err := s.stateStore.LoadPartition(ctx, number, whole)
 		if err != nil {
 			return err
 		}
@@ -124,7 +124,7 @@ func (s *survey) addPartitions(ctx context.Context, whole *states.Own) error {
 }
 
 // addPart adds a checkpoint to s.parts, after checking that the node has reached it.
-func (s *survey) addPart(ctx context.Context, cfg *settings.Settings, own *states.Own) error {
+func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.Own) error {
 	err := s.checkReached(ctx, own.At)
 	if err != nil {
 		return err
@@ -140,15 +140,15 @@ func (s *survey) addPart(ctx context.Context, cfg *settings.Settings, own *state
 
 // checkReached returns an error unless the node has the events before a checkpoint, and they are the same events that
 // the listener has received.
-func (s *survey) checkReached(ctx context.Context, at history.Point) error {
+func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	log := s.cfg.History(eventstore.AllStreams)
-	verdict, err := log.Check(ctx, at.Mark)
+	result, err := log.Check(ctx, at.Mark)
 	switch {
-	case verdict == history.Changed:
+	case result == history.Changed:
 		return errkind.Changed(err, s.cfg.Name)
-	case err != nil, verdict == history.Same:
+	case err != nil, result == history.Same:
 		return err
-	case verdict != history.Gone:
+	case result != history.Gone:
 		return errNodeLags
 	}
 
@@ -165,7 +165,7 @@ func (s *survey) checkReached(ctx context.Context, at history.Point) error {
 }
 
 // checkConnection returns errReconnected if the client has reconnected since the scan was created.
-func (s *survey) checkConnection() error {
+func (s *scan) checkConnection() error {
 	if s.cfg.Client.Transport().Connection() != s.connection {
 		return errReconnected
 	}
@@ -173,7 +173,7 @@ func (s *survey) checkConnection() error {
 }
 
 // partOf returns the checkpoint under which the events of a stream are handled.
-func (s *survey) partOf(stream string) *part {
+func (s *scan) partOf(stream string) *part {
 	if !s.layout.IsSplit() {
 		return &s.parts[0]
 	}
@@ -181,7 +181,7 @@ func (s *survey) partOf(stream string) *part {
 }
 
 // readNew reads the events that were added to the log since the last call, and the new records of skipped events.
-func (s *survey) readNew(ctx context.Context) error {
+func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
 	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)
 	switch {
@@ -206,7 +206,7 @@ func (s *survey) readNew(ctx context.Context) error {
 
 // prepareLock does the work that can be done before the checkpoint is locked: it reads the new events of the log, and
 // checks that the listener still has the same partitions.
-func (s *survey) prepareLock(ctx context.Context) error {
+func (s *scan) prepareLock(ctx context.Context) error {
 	if time.Since(s.endReadAt) > maxUnread {
 		err := s.readNew(ctx)
 		if err != nil {
@@ -219,7 +219,7 @@ func (s *survey) prepareLock(ctx context.Context) error {
 	}
 	// Store.Save or a failover can remove the partitions and leave their states behind, which then no longer describe
 	// the rows.
-	whole, err := s.keeper.LoadWhole(ctx)
+	whole, err := s.stateStore.LoadWhole(ctx)
 	if err == nil && whole.Layout != s.layout {
 		return errkind.ErrCheckpointMoved
 	}
@@ -228,7 +228,7 @@ func (s *survey) prepareLock(ctx context.Context) error {
 
 // appliedEvents returns the events of a stream that are before the locked checkpoint, and so should be reflected in its
 // rows. It rejects a stream with a held or skipped event, because its rows rightly lack that event.
-func (s *survey) appliedEvents(ctx context.Context, events *streamEvents, stored checkpoints.State) ([]eventstore.ResolvedEvent, error) {
+func (s *scan) appliedEvents(ctx context.Context, events *streamEvents, stored checkpoints.State) ([]eventstore.ResolvedEvent, error) {
 	p := s.partOf(events.stream)
 	err := states.Expected{Layout: p.expected.Layout, At: p.expected.At, Held: stored.Held}.Check(stored)
 	if err != nil {
@@ -248,7 +248,7 @@ func (s *survey) appliedEvents(ctx context.Context, events *streamEvents, stored
 	}
 	err = heldEvents.Blocks(eventinfo.Name{Stream: events.stream, Number: math.MaxInt64})
 	if err != nil {
-		return nil, refusal{fmt.Errorf("%w; fix the handler first", err)}
+		return nil, rejection{fmt.Errorf("%w; fix the handler first", err)}
 	}
 	err = s.skipped.check(events.stream)
 	if err != nil {
