@@ -128,10 +128,10 @@ func (c *checker) runPlainly(ctx context.Context) error {
 	}
 
 	err := c.startOver(ctx)
-	if err == nil {
-		err = recordRows()
-	}
 	if err != nil {
+		return err
+	}
+	if err := recordRows(); err != nil {
 		return err
 	}
 
@@ -172,8 +172,8 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 
 	lines := difference(c.want[0], rows)
 	if lines != "" {
-		return fmt.Errorf("%w: Model.Empty must delete everything that the handler writes, but the rows before the first event differ:%s",
-			eventstore.ErrArgument, lines)
+		return fmt.Errorf("%w: Model.Empty must delete everything that the handler writes, "+
+			"but the rows before the first event differ:%s", eventstore.ErrArgument, lines)
 	}
 	return nil
 }

@@ -104,9 +104,10 @@ func (c *checker) crashAfter(n int) step {
 func (c *checker) crashOnce(saved, handled int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		err := c.advance(ctx, 0, saved)
-		if err == nil {
-			err = c.crashAfter(handled-saved)(ctx, saved, handled)
+		if err != nil {
+			return err
 		}
+		err = c.crashAfter(handled-saved)(ctx, saved, handled)
 		if err != nil {
 			return err
 		}

@@ -15,9 +15,11 @@ func (c *checker) repairSchedules() []schedule {
 	}
 
 	return []schedule{{
-		kind: repairs, when: "a stream is repaired",
-		advice: "Rows.Delete must undo all that the stream's events write, and nothing else. Look for a missing table, ON DELETE CASCADE, " +
-			"a shared total, a unique value that another stream has now, a cache, or a use of the event's Position. " +
+		kind: repairs,
+		when: "a stream is repaired",
+		advice: "Rows.Delete must undo all that the stream's events write, and nothing else. " +
+			"Look for a missing table, ON DELETE CASCADE, a shared total, a unique value that another stream has now, " +
+			"a cache, or a use of the event's Position. " +
 			"If the rows of streams depend on each other, rebuild the model instead of using Repair.",
 		run: c.repairEachStream,
 	}}
@@ -53,7 +55,8 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 // isRemoved reports whether Repair has rejected a stream because it was deleted or truncated, as it also does in
 // production.
 func isRemoved(err error) bool {
-	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound)
+	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) ||
+		errors.Is(err, eventstore.ErrEventNotFound)
 }
 
 // lastOfEachStream returns the last event of each stream, ordered by the streams' first events.

@@ -13,9 +13,9 @@ func snapshot(args []any) (copies []any, ok bool) {
 		v := reflect.ValueOf(arg)
 		isReference := v.Kind() == reflect.Pointer || v.Kind() == reflect.Slice
 		switch {
-		case arg == nil, isPlain(v.Type()):
+		case arg == nil || isPlain(v.Type()):
 			copies[i] = arg
-		case !isReference, !isPlain(v.Type().Elem()):
+		case !isReference || !isPlain(v.Type().Elem()):
 			return nil, false
 		case v.IsNil():
 			copies[i] = arg

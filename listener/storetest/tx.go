@@ -25,7 +25,9 @@ func (e Effects[T]) checks(s listener.Store) []check {
 		check{name: "transactions", run: func(f *trial) { e.atomicity(f, s) }},
 		check{name: "suffixes in transactions", run: func(f *trial) { e.suffixes(f, s) }},
 		check{name: "concurrent transactions", run: e.isolation},
-		check{name: "checkpoint IDs in transactions", run: func(f *trial) { e.ids(f, struct{ listener.TxStore[T] }{s.(listener.TxStore[T])}) }},
+		check{name: "checkpoint IDs in transactions", run: func(f *trial) {
+			e.ids(f, struct{ listener.TxStore[T] }{s.(listener.TxStore[T])})
+		}},
 	)
 	if !is[listener.Leaser](s) {
 		return checks
@@ -52,7 +54,9 @@ func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next ev
 
 func (e Effects[T]) suffixes(f *trial, s listener.Store) {
 	f.suffixes(func(ctx context.Context, _ string, at eventstore.Checkpoint) error {
-		return s.(listener.TxStore[T]).InTx(ctx, f.name, func(T, eventstore.Checkpoint) (eventstore.Checkpoint, error) { return at, nil })
+		return s.(listener.TxStore[T]).InTx(ctx, f.name, func(T, eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			return at, nil
+		})
 	})
 }
 
@@ -116,7 +120,8 @@ func (e Effects[T]) atomicity(f *trial, s listener.Store) {
 }
 
 func (e Effects[T]) isolation(f *trial) {
-	f.rule("InTx locks the checkpoint against all processes before it reads it, even a missing one, which it passes as the zero Checkpoint.")
+	f.rule("InTx locks the checkpoint against all processes before it reads it, even a missing one, " +
+		"which it passes as the zero Checkpoint.")
 	f.together(20, func(_ int, s listener.Store) {
 		f.NoError(s.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 			time.Sleep(time.Millisecond) // lets the others begin

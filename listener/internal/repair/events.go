@@ -31,10 +31,13 @@ func (s *streamEvents) count() int64 { return int64(len(s.events)) }
 // readAll reads the events that the stream has now.
 func (s *streamEvents) readAll(ctx context.Context) error {
 	err := s.read(ctx, math.MaxInt64)
-	if err == nil && s.count() == 0 {
+	if err != nil {
+		return err
+	}
+	if s.count() == 0 {
 		return lostEventError(0)
 	}
-	return err
+	return nil
 }
 
 // first returns the first n events of the stream. If some were written after readAll, it reads them now.
@@ -59,7 +62,7 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 		switch {
 		case errkind.IsMissing(err):
 			return rejection{fmt.Errorf("%w; without its events, nothing says which rows it should have", err)}
-		case errors.Is(err, eventstore.ErrAccessDenied), errors.Is(err, eventstore.ErrArgument): // or an invalid name
+		case errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrArgument): // or an invalid name
 			return rejection{err}
 		case err != nil:
 			return err
@@ -71,7 +74,8 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 		s.events = append(s.events, e)
 		s.bytes += eventinfo.Size(&e)
 		if len(s.events) > maxEvents || s.bytes > maxBytes {
-			return rejection{fmt.Errorf("it has more than %d events or %d MiB; rebuild the read model instead", maxEvents, maxBytes>>20)}
+			return rejection{fmt.Errorf("it has more than %d events or %d MiB; rebuild the read model instead",
+				maxEvents, maxBytes>>20)}
 		}
 	}
 	return nil
@@ -79,5 +83,6 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 
 // lostEventError returns the error that rejects a stream because it no longer has the event with this number.
 func lostEventError(number int64) error {
-	return rejection{fmt.Errorf("%w: the stream has lost its event %d, so the rebuilt rows would lack that", eventstore.ErrEventNotFound, number)}
+	return rejection{fmt.Errorf("%w: the stream has lost its event %d, so the rebuilt rows would lack that",
+		eventstore.ErrEventNotFound, number)}
 }

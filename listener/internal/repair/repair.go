@@ -45,14 +45,16 @@ type Difference struct {
 func Unsupported(cfg *settings.Settings) string {
 	switch {
 	case cfg.Stream != eventstore.AllStreams:
-		return fmt.Sprintf("the listener must follow %s, not %q, because only a checkpoint in the log shows which events of a stream are applied",
-			eventstore.AllStreams, cfg.Stream)
+		return fmt.Sprintf("the listener must follow %s, not %q, "+
+			"because only a checkpoint in the log shows which events of a stream are applied", eventstore.AllStreams, cfg.Stream)
 	case len(filters.CategoriesOf(cfg.Filter)) != 1:
-		return "Config.Where must be exactly one eventstore.Category, because rebuilding one stream could undo what another kind has written"
+		return "Config.Where must be exactly one eventstore.Category, " +
+			"because rebuilding one stream could undo what another kind has written"
 	case !cfg.HasDefaultKey:
 		return "Config.Key must not be set, because it means that several streams change the same rows"
 	case !cfg.From.IsStart():
-		return fmt.Sprintf("Config.From must be Start, not %q, because the rows would get events that the listener never applies", cfg.From)
+		return fmt.Sprintf("Config.From must be Start, not %q, "+
+			"because the rows would get events that the listener never applies", cfg.From)
 	}
 	return ""
 }
@@ -86,7 +88,8 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 		}
 
 		if !isRejection(err) {
-			stop := fmt.Errorf("listener %q: repair: stopped at %q, which is stream %d of %d: %w", m.Settings.Name, stream, i+1, len(streams), err)
+			stop := fmt.Errorf("listener %q: repair: stopped at %q, which is stream %d of %d: %w",
+				m.Settings.Name, stream, i+1, len(streams), err)
 			return errors.Join(append(errs, stop)...)
 		}
 		errs = append(errs, fmt.Errorf("listener %q: repair %q: %w", m.Settings.Name, stream, err))

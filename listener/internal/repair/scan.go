@@ -24,7 +24,8 @@ const maxUnread = 20 * time.Millisecond
 
 var (
 	errReconnected = errors.New("the client has reconnected")
-	errNodeLags    = errors.New("the node that serves the reads has not reached the checkpoint; read from the leader, or try again later")
+	errNodeLags    = errors.New("the node that serves the reads has not reached the checkpoint; " +
+		"read from the leader, or try again later")
 )
 
 // scan caches what all transactions of a job need to know: where the checkpoints were when it was created, which
@@ -64,9 +65,14 @@ func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.S
 
 // newScan loads the listener's checkpoints, checks that the node has reached them, and reads the log after them.
 func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Keeper) (*scan, error) {
-	s := &scan{cfg: cfg, stateStore: stateStore, connection: cfg.Client.Transport().Connection(), skipped: newSkippedStreams(cfg)}
-	s.searchedTo = eventstore.End
-	s.endOptions = []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()}
+	s := &scan{
+		cfg:        cfg,
+		stateStore: stateStore,
+		connection: cfg.Client.Transport().Connection(),
+		skipped:    newSkippedStreams(cfg),
+		searchedTo: eventstore.End,
+		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
+	}
 
 	// The record of a skipped event comes later in the log than the event, so a follower can have reached the
 	// checkpoint and still lack the record.
@@ -146,7 +152,7 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	switch {
 	case result == history.Changed:
 		return errkind.Changed(err, s.cfg.Name)
-	case err != nil, result == history.Same:
+	case err != nil || result == history.Same:
 		return err
 	case result != history.Gone:
 		return errNodeLags
@@ -155,13 +161,19 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	// There is no event ID to compare, so compare positions. For a checkpoint after an event, the node must have that
 	// event. For any other checkpoint, it must have the log up to that position.
 	end, err := s.cfg.EndOf(ctx, eventstore.AllStreams)
-	if err == nil && !at.Checkpoint.Exclusive() {
-		end, err = log.End(ctx, at.Checkpoint)
+	if err != nil {
+		return err
 	}
-	if err == nil && ordering.After(at.Checkpoint, end) {
+	if !at.Checkpoint.Exclusive() {
+		end, err = log.End(ctx, at.Checkpoint)
+		if err != nil {
+			return err
+		}
+	}
+	if ordering.After(at.Checkpoint, end) {
 		return errNodeLags
 	}
-	return err
+	return nil
 }
 
 // checkConnection returns errReconnected if the client has reconnected since the scan was created.
@@ -187,7 +199,7 @@ func (s *scan) readNew(ctx context.Context) error {
 	switch {
 	case errkind.IsMissing(err): // the log is empty
 		return nil
-	case err != nil, last.Checkpoint() == s.end:
+	case err != nil || last.Checkpoint() == s.end:
 		return err
 	}
 
@@ -228,7 +240,9 @@ func (s *scan) prepareLock(ctx context.Context) error {
 
 // appliedEvents returns the events of a stream that are before the locked checkpoint, and so should be reflected in its
 // rows. It rejects a stream with a held or skipped event, because its rows rightly lack that event.
-func (s *scan) appliedEvents(ctx context.Context, events *streamEvents, stored checkpoints.State) ([]eventstore.ResolvedEvent, error) {
+func (s *scan) appliedEvents(
+	ctx context.Context, events *streamEvents, stored checkpoints.State,
+) ([]eventstore.ResolvedEvent, error) {
 	p := s.partOf(events.stream)
 	err := states.Expected{Layout: p.expected.Layout, At: p.expected.At, Held: stored.Held}.Check(stored)
 	if err != nil {

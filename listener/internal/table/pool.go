@@ -29,7 +29,8 @@ func (s *Store[T]) explainWait(ctx context.Context, err error, hasStarted bool) 
 	hasWaitedInVain := err != nil && !hasStarted && ctx.Err() != nil
 	if hasWaitedInVain && s.isPoolFull() {
 		_, limit := s.db.Connections()
-		return fmt.Errorf("%w: all its connections (%d) are in use; enlarge it, or give the store a pool of its own", errPoolFull, limit)
+		return fmt.Errorf("%w: all its connections (%d) are in use; enlarge it, or give the store a pool of its own",
+			errPoolFull, limit)
 	}
 	return err
 }

@@ -99,7 +99,8 @@ func newStatements(quoted string, isSQLite bool) statements {
 		startTime:   in(`SELECT extract(epoch FROM pg_postmaster_start_time())::text`),
 		mayIdentify: in(`SELECT has_function_privilege(to_regproc('pg_stat_get_bgwriter_stat_reset_time')::oid, 'EXECUTE') IS TRUE`),
 		mayDelete:   in(`SELECT has_table_privilege(?::text, 'DELETE')`),
-		isLocked:    in(`SELECT NOT EXISTS (SELECT 1` + named + ` FOR UPDATE SKIP LOCKED) AND EXISTS (SELECT 1` + named + `), {idle limit}`),
+		isLocked: in(`SELECT NOT EXISTS (SELECT 1` + named + ` FOR UPDATE SKIP LOCKED)` +
+			` AND EXISTS (SELECT 1` + named + `), {idle limit}`),
 		terminateStalled: in(`SELECT count(*) FILTER (WHERE CASE
 			WHEN state = 'active' AND wait_event_type = 'Client' AND state_change < clock_timestamp() - ?::bigint * interval '1 ms'
 			THEN pg_terminate_backend(pid) ELSE false END) > 0
