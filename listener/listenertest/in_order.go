@@ -11,8 +11,7 @@ import (
 // The schedules in this file keep the order of the events. They save and load real checkpoints, because a store may
 // save a model in memory together with its checkpoint, and OnInit may move the checkpoint.
 
-// step is one stage of a schedule. It takes a model that reflects the first from events, and makes it reflect the first
-// to events.
+// step is one stage of a schedule. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error
 
 // inSteps returns a function that passes all events to take, size events at a time. It compares the rows after each
@@ -99,8 +98,8 @@ func (c *checker) crashAfter(n int) step {
 	}
 }
 
-// crashOnce returns a schedule's function that simulates a single crash. At that time the process has handled the first
-// handled events, but its checkpoint covers only the first saved events.
+// crashOnce returns a schedule's function that simulates a single crash. At that time the process has handled
+// events[:handled], but its checkpoint covers only events[:saved].
 func (c *checker) crashOnce(saved, handled int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		err := c.advance(ctx, 0, saved)

@@ -104,7 +104,8 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 
 // isFresh reports whether a connection answers, and has prepared no statement before since. It asks the server, because
 // pgx tells neither the age of a connection nor what the application has prepared on it. Any connection to a pooler
-// such as PgBouncer counts as fresh, because withoutPoolersStatements removes the statements of its session.
+// such as PgBouncer counts as fresh: where old statements matter, withoutPoolersStatements removes them from its
+// session.
 func isFresh(ctx context.Context, conn *pgx.Conn, since time.Time) bool {
 	const query = `SELECT pg_backend_pid(),
 		EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < now() - $1::float8 * interval '1 s')`

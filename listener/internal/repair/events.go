@@ -62,7 +62,8 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 		switch {
 		case errkind.IsMissing(err):
 			return rejection{fmt.Errorf("%w; without its events, nothing says which rows it should have", err)}
-		case errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrArgument): // or an invalid name
+		case errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrArgument):
+			// ErrArgument means that the name of the stream is invalid.
 			return rejection{err}
 		case err != nil:
 			return err

@@ -115,8 +115,8 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Until a partition has started, a failover can still undo its creation, and nothing that is read under its
-		// lock would show that.
+		// Until a partition has started, a failover can still undo the listener's split into partitions for it, and
+		// nothing that is read under the partition's lock would show that.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}

@@ -25,7 +25,8 @@ type writeLock struct {
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock locks the mutex, and pauses first if the writers owe a full pause. It fails if ctx is done while it waits.
+// lock locks the mutex. If the writers owe a full pause, it then pauses while it holds the mutex. If ctx is done while
+// it waits or pauses, it fails and does not hold the mutex.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
 	case w.isLocked <- struct{}{}:
