@@ -26,8 +26,8 @@ type condition struct {
 // update recomputes how well this instance is doing. all has the trackers of all runners, and share the trackers of the
 // partitions that this instance should have.
 func (c *condition) update(all, share []*progress.Tracker) {
-	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsStrained)
-	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsCutOff)
+	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
+	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
 
 	// If only one of several partitions lags, the cause is a busy key and not the machine. That key would be as slow
 	// elsewhere, and the other keys would have one machine less. Not all have to lag, because even a slow instance
@@ -50,8 +50,8 @@ func (c *condition) update(all, share []*progress.Tracker) {
 }
 
 // wasUnhealthy reports whether this instance was falling behind, or could not reach the event store, within the last
-// timing.Turn. That must be remembered, because an instance that has given up its partitions has no lag.
-func (c *condition) wasUnhealthy() bool { return time.Since(c.unhealthyAt) < timing.Turn }
+// timing.HandoverPeriod. That must be remembered, because an instance that has given up its partitions has no lag.
+func (c *condition) wasUnhealthy() bool { return time.Since(c.unhealthyAt) < timing.HandoverPeriod }
 
 // severity returns how badly this instance is doing, for its membership record. An instance counts as healthy only once
 // it has caught up. A replica that is added during an overload has had no time to fall behind, and if it claimed to do

@@ -23,7 +23,7 @@ type loan struct {
 
 // lend makes the lease that Run has acquired available to Borrow. Call stop after leased is canceled. It waits for the
 // borrowers, so that the lease is not released while they work.
-func (m *Holder) lend(leased context.Context) (stop func()) {
+func (m *Manager) lend(leased context.Context) (stop func()) {
 	l := &loan{leased: leased}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -45,7 +45,7 @@ func (m *Holder) lend(leased context.Context) (stop func()) {
 // lost if the lease is lost early. The store must have leases, and the runner must be paused.
 //
 //nolint:contextcheck // the context of a lease belongs to whoever has acquired it
-func (m *Holder) Borrow(ctx context.Context, lost func()) (done func(), err error) {
+func (m *Manager) Borrow(ctx context.Context, lost func()) (done func(), err error) {
 	leased, stop := m.joinRun(nil)
 	if leased == nil {
 		leased, stop, err = m.awaitLease(ctx)
@@ -67,7 +67,7 @@ func (m *Holder) Borrow(ctx context.Context, lost func()) (done func(), err erro
 
 // awaitLease acquires a lease for Borrow, or shares the lease of Run if Run gets it first. Acquire also blocks while
 // the store is down, so a timeout results in ErrTaken only if the store has answered before and after the wait.
-func (m *Holder) awaitLease(ctx context.Context) (leased context.Context, stop func(), _ error) {
+func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop func(), _ error) {
 	err := m.checkStore(ctx)
 	if err != nil {
 		return nil, nil, errkind.FromStore(err)
@@ -98,7 +98,7 @@ func (m *Holder) awaitLease(ctx context.Context) (leased context.Context, stop f
 
 // joinRun registers a borrower of the lease that Run has. It returns the context of the lease, and a function that
 // unregisters the borrower. If Run has no lease, it returns nil, and onAcquired is called once Run gets one.
-func (m *Holder) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
+func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -112,7 +112,7 @@ func (m *Holder) joinRun(onAcquired func()) (leased context.Context, unregister 
 
 // acquireOwn acquires a lease for Borrow, and keeps renewing it until stop is called, even after ctx is done. The
 // context waiting limits the wait for the lease.
-func (m *Holder) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
+func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
 	lease, err := m.cfg.Acquire(bookkeeping.Mark(waiting), m.cfg.CheckpointName(), m.cfg.Owner, m.cfg.LeaseTTL)
 	if err != nil {
 		return nil, nil, err

@@ -122,14 +122,14 @@ func (w *waitReporter) publish(reason waitReason) {
 	list := w.tracker.Problems()
 	if reason.err != nil {
 		list.Forget(problems.LeaseTaken)
-		w.tracker.NoteProblem(problems.LeaseFails, reason.err)
+		w.tracker.RecordProblem(problems.LeaseFails, reason.err)
 		return
 	}
 
 	list.Forget(problems.StoreFails)
 	if reason.clearsError {
-		list.Solved(problems.LeaseFails)
-		list.Solved(problems.RenewFails)
+		list.Clear(problems.LeaseFails)
+		list.Clear(problems.RenewFails)
 		w.tracker.SetError(nil)
 	}
 	list.ReportWait(reason.level, reason.advice)

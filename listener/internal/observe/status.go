@@ -210,7 +210,7 @@ func (v *View) summarize(m *measurement, start time.Time, err error) *progress.M
 		oldest = v.finder.storedAt(m.next)
 	}
 	if m.next != nil && !m.isUnderived {
-		first = eventinfo.Place(m.next)
+		first = eventinfo.CheckpointAt(m.next)
 	}
 
 	return &progress.Measurement{Model: m.model, End: m.end, First: first, Oldest: oldest, IsEmpty: m.next == nil}

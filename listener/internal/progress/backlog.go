@@ -126,9 +126,9 @@ func (t *Tracker) describeBacklog(s *Status) {
 	}
 }
 
-// NoteTaken records how many events the listener has taken from the subscription and not handled yet. oldest is the
+// RecordTaken records how many events the listener has taken from the subscription and not handled yet. oldest is the
 // first of them, or nil if there are none.
-func (t *Tracker) NoteTaken(events int, oldest *eventstore.ResolvedEvent) {
+func (t *Tracker) RecordTaken(events int, oldest *eventstore.ResolvedEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -175,8 +175,8 @@ func (t *Tracker) passed() eventstore.Checkpoint {
 	return ordering.Later(t.now.At.Checkpoint, at)
 }
 
-// NoteNoBacklog records that the listener has caught up. It does nothing while a taken event is still unhandled.
-func (t *Tracker) NoteNoBacklog() {
+// RecordNoBacklog records that the listener has caught up. It does nothing while a taken event is still unhandled.
+func (t *Tracker) RecordNoBacklog() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

@@ -77,17 +77,19 @@ func (t *Tracker) KeepsUp() bool {
 	return len(t.trend) < trendLength
 }
 
-// IsCutOff reports whether this instance has been unable to reach the event store for two minutes.
-func (t *Tracker) IsCutOff() bool { return t.problems.Lasts(problems.ServerFails) >= unhealthyAfter }
+// IsDisconnected reports whether this instance has been unable to reach the event store for two minutes.
+func (t *Tracker) IsDisconnected() bool {
+	return t.problems.Lasts(problems.ServerFails) >= unhealthyAfter
+}
 
-// IsStrained reports whether another instance might do better: for two minutes, this one has not reached the event
+// IsUnhealthy reports whether another instance might do better: for two minutes, this one has not reached the event
 // store, or it has handled events and still fallen further behind.
 //
 // Both the age and the amount of the unhandled events must have grown. The age alone grows in a rebuild that passes an
 // import, and the amount alone when the log gets many events that the listener leaves out. A handler that hangs or
 // fails does not count.
-func (t *Tracker) IsStrained() bool {
-	if t.IsCutOff() {
+func (t *Tracker) IsUnhealthy() bool {
+	if t.IsDisconnected() {
 		return true
 	}
 

@@ -23,7 +23,7 @@ func (s liveSource) Stats() subscription.Stats {
 func TestALookBetweenTwoEventsDoesNotEndTheTrend(t *testing.T) {
 	tracker := &Tracker{sub: liveSource{buffered: 3}, backlog: backlog{isBusy: true, oldest: time.Now().Add(-time.Minute)}}
 	tracker.recordTrend()
-	tracker.NoteTaken(0, nil)
+	tracker.RecordTaken(0, nil)
 	tracker.recordTrend()
 	require.Len(t, tracker.trend, 2)
 

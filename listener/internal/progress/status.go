@@ -144,7 +144,7 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 			Next:         own.Next,
 		},
 	}
-	if own.State == Waiting && head.Snapshot().Crew.IsPaused {
+	if own.State == Waiting && head.Snapshot().Instances.IsPaused {
 		sum.Status.State = Paused
 	}
 

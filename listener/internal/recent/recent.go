@@ -33,7 +33,7 @@ func New(stream string) *Events { return &Events{stream: stream} }
 
 // Event is what is remembered of an event.
 type Event struct {
-	Place     eventstore.Checkpoint // the event's position in the followed stream
+	Position  eventstore.Checkpoint // the event's position in the followed stream
 	Created   time.Time
 	IsGivenUp bool
 }
@@ -78,10 +78,10 @@ func newEntry(e *eventstore.ResolvedEvent) entry {
 		named = e.Original()
 	}
 	if named == nil {
-		return entry{position: eventinfo.Place(e), created: e.Link.Created.UnixNano()}
+		return entry{position: eventinfo.CheckpointAt(e), created: e.Link.Created.UnixNano()}
 	}
 	return entry{
-		position: eventinfo.Place(e),
+		position: eventinfo.CheckpointAt(e),
 		stream:   hashOf(named.Stream),
 		number:   named.Number,
 		created:  named.Created.UnixNano(),
@@ -98,9 +98,9 @@ func (r *Events) ForgetFrom(at eventstore.Checkpoint) {
 	r.oldest = 0
 }
 
-// NoteReplayed records that ReplayFailed has passed an event to the handler with success. The two names differ for a
+// RecordReplayed records that ReplayFailed has passed an event to the handler with success. The two names differ for a
 // link.
-func (r *Events) NoteReplayed(received, target eventinfo.Name) {
+func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -117,8 +117,8 @@ func (r *Events) NoteReplayed(received, target eventinfo.Name) {
 	}
 }
 
-// Recall returns what is remembered of an event. created is zero if it is not known.
-func (r *Events) Recall(name eventinfo.Name, created time.Time) (_ Event, isKnown bool) {
+// Lookup returns what is remembered of an event. created is zero if it is not known.
+func (r *Events) Lookup(name eventinfo.Name, created time.Time) (_ Event, isKnown bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -126,12 +126,12 @@ func (r *Events) Recall(name eventinfo.Name, created time.Time) (_ Event, isKnow
 	if e == nil {
 		return Event{}, false
 	}
-	return Event{Place: e.position, Created: time.Unix(0, e.created), IsGivenUp: e.givenUpAt != 0}, true
+	return Event{Position: e.position, Created: time.Unix(0, e.created), IsGivenUp: e.givenUpAt != 0}, true
 }
 
-// RecallGivenUp returns the number of an event that the listener has given up on, if that is the named event, or an
+// LookupGivenUp returns the number of an event that the listener has given up on, if that is the named event, or an
 // earlier one of its stream since the named one was created.
-func (r *Events) RecallGivenUp(name eventinfo.Name, created time.Time) (number int64, isFound bool) {
+func (r *Events) LookupGivenUp(name eventinfo.Name, created time.Time) (number int64, isFound bool) {
 	stream, isEvent := hashOf(name.Stream), r.matcher(name, created)
 	mayBeSameWrite := func(e *entry) bool {
 		return e.stream == stream && e.number < name.Number && !created.IsZero() && e.givenUpAt >= created.UnixNano()

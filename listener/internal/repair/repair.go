@@ -27,12 +27,12 @@ import (
 
 // Model is a read model in which each stream has its own rows.
 type Model[T any] struct {
-	Settings *settings.Settings
-	Keeper   *states.Keeper
-	Store    states.TxStore[T]
-	Handle   func(ctx context.Context, tx T, events []eventstore.ResolvedEvent) error
-	Read     func(ctx context.Context, tx T, stream string) (string, error)
-	Delete   func(ctx context.Context, tx T, stream string) error
+	Settings   *settings.Settings
+	StateStore *states.StateStore
+	Store      states.TxStore[T]
+	Handle     func(ctx context.Context, tx T, events []eventstore.ResolvedEvent) error
+	Read       func(ctx context.Context, tx T, stream string) (string, error)
+	Delete     func(ctx context.Context, tx T, stream string) error
 }
 
 // Difference has the rows of a stream as they were stored and as they were rebuilt. It mirrors listener.Difference.
@@ -107,7 +107,7 @@ func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error 
 	for {
 		var err error
 		if j.scan == nil || j.scan.checkConnection() != nil {
-			j.scan, err = newScan(ctx, j.Settings, j.Keeper)
+			j.scan, err = newScan(ctx, j.Settings, j.StateStore)
 		}
 		if err == nil {
 			err = attempt(j.scan)
@@ -120,7 +120,7 @@ func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error 
 		if giveUpAt.IsZero() {
 			giveUpAt = time.Now().Add(timing.FollowerLag)
 		}
-		isPermanent := errkind.IsFinal(err) || errkind.IsOtherHistory(err) || errors.Is(err, errkind.ErrNoCheckpoint)
+		isPermanent := errkind.IsPermanent(err) || errkind.IsOtherHistory(err) || errors.Is(err, errkind.ErrNoCheckpoint)
 		if isPermanent || time.Now().After(giveUpAt) {
 			return err
 		}

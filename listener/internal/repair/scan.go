@@ -33,7 +33,7 @@ var (
 // connection may lead to another node or a restored backup.
 type scan struct {
 	cfg        *settings.Settings
-	stateStore *states.Keeper
+	stateStore *states.StateStore
 	connection int64
 	layout     checkpoints.Layout
 	parts      []part // one for each partition, or a single one if the listener has no partitions
@@ -64,7 +64,7 @@ func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.S
 }
 
 // newScan loads the listener's checkpoints, checks that the node has reached them, and reads the log after them.
-func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Keeper) (*scan, error) {
+func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.StateStore) (*scan, error) {
 	s := &scan{
 		cfg:        cfg,
 		stateStore: stateStore,

@@ -40,7 +40,7 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 
 	end, err := r.cfg.EndOf(ctx, r.cfg.Stream)
 	if err != nil {
-		return false, timing.UnlessEnded(ctx, err)
+		return false, timing.UnlessCanceled(ctx, err)
 	}
 
 	order, err := pastEnd.checkpoint.Compare(end)
@@ -60,7 +60,7 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 
 	err = pause.For(ctx, timing.FollowerPoll)
 	if err != nil {
-		return false, timing.UnlessEnded(ctx, err)
+		return false, timing.UnlessCanceled(ctx, err)
 	}
 	return true, nil
 }

@@ -70,7 +70,7 @@ func (r *replay) run(ctx context.Context) (err error) {
 
 	for record, err := range r.records(ctx) {
 		isNew := err == nil && record.Event.Link.Number > last
-		isAhead := record.Listener == r.cfg.Name && !record.IsVoid && record.IsAfter(passed(record.Partition))
+		isAhead := record.Listener == r.cfg.Name && !record.IsObsolete && record.IsAfter(passed(record.Partition))
 		if isNew || isAhead {
 			break
 		}
@@ -79,7 +79,7 @@ func (r *replay) run(ctx context.Context) (err error) {
 		}
 
 		isReplaced := record.Event.Link.Number < newest[identify(&record.Failure)]
-		err = r.replayNext(ctx, &record, record.IsVoid || isReplaced)
+		err = r.replayNext(ctx, &record, record.IsObsolete || isReplaced)
 		if err != nil {
 			return errors.Join(err, r.saveAndTruncate(ctx))
 		}
@@ -128,7 +128,7 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 		if err != nil || record.Event.Link.Number > last {
 			return newest, err
 		}
-		if record.Listener == r.cfg.Name && !record.IsVoid {
+		if record.Listener == r.cfg.Name && !record.IsObsolete {
 			newest[identify(&record.Failure)] = record.Event.Link.Number
 		}
 	}
@@ -175,7 +175,7 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 	}
 
 	if f.Event.Link.Number > r.next {
-		err := r.failures.NoteLost(ctx, f.Event.Link)
+		err := r.failures.RecordLost(ctx, f.Event.Link)
 		if err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 		if s.result.handled > 0 {
 			if f.Event.Event != nil { // otherwise the handler has only got the record
 				failed := identify(f)
-				r.tracker.Recent().NoteReplayed(failed.received, failed.target)
+				r.tracker.Recent().RecordReplayed(failed.received, failed.target)
 			}
 			r.warnOfOrder(ctx, f)
 		}
@@ -242,7 +242,7 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 			return err
 		}
 		if r.hasForeign { // truncation cannot remove the replayed records, so invalidate them
-			_, err := r.failures.MakeVoid(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
+			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {
 				return err
 			}

@@ -32,7 +32,7 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 		if err != nil {
 			return Ahead{}, err
 		}
-		if own.concerns(record.Listener, record.Partition) && !record.IsVoid && record.IsAfter(from) {
+		if own.concerns(record.Listener, record.Partition) && !record.IsObsolete && record.IsAfter(from) {
 			candidates = append(candidates, record.withoutData())
 		}
 	}

@@ -79,15 +79,15 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 	return end
 }
 
-// ErrVoid is the error of a Guard whose event needs a new record.
-var ErrVoid = errors.New("another instance has started and made the record void")
+// ErrObsolete is the error of a Guard whose event needs a new record.
+var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrVoid if a new record may have been invalidated: that is, if the stream's metadata no
+// checkNotInvalidated returns ErrObsolete if a new record may have been invalidated: that is, if the stream's metadata no
 // longer gives expected, an earlier result of invalidationList.end.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {
-		err = ErrVoid
+		err = ErrObsolete
 	}
 	if err != nil {
 		return fmt.Errorf("record the failed event: %w", err)
@@ -95,10 +95,10 @@ func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	return nil
 }
 
-// MakeVoid invalidates the records of this listener or partition whose number is below before and whose event is after
+// Invalidate invalidates the records of this listener or partition whose number is below before and whose event is after
 // the checkpoint. It drops the entries of the stored list that are no longer needed, and returns the previous list as
 // JSON.
-func (l *Log) MakeVoid(ctx context.Context, before int64, after eventstore.Checkpoint) (previous string, err error) {
+func (l *Log) Invalidate(ctx context.Context, before int64, after eventstore.Checkpoint) (previous string, err error) {
 	err = l.setCustom(ctx, invalidationsKey, func(m *eventstore.StreamMetadata) any {
 		previous = cmp.Or(string(m.Custom[invalidationsKey]), "[]")
 		next := invalidation{l.cfg.Name, before, after, l.cfg.PartitionName()}

@@ -37,7 +37,7 @@ func (l *Log) Stream() string { return l.stream }
 type Guard func(ctx context.Context, at eventstore.Checkpoint) error
 
 // Add stores a link to an event that is given up on, with the error and the number of attempts. The guard returns
-// ErrVoid if another process may have invalidated the record in the meantime.
+// ErrObsolete if another process may have invalidated the record in the meantime.
 func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int, cause error) (Guard, error) {
 	current, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err != nil {

@@ -30,8 +30,8 @@ const (
 	// StreamStore is such an event itself.
 	PassOthers = 30 * time.Second
 
-	// Turn is how long other instances get to try, once one has found that it cannot keep up or handle an event.
-	Turn = 10 * time.Minute
+	// HandoverPeriod is how long other instances get to try, once one has found that it cannot keep up or handle an event.
+	HandoverPeriod = 10 * time.Minute
 
 	// FirstPoll and LastPoll are the shortest and the longest pause between two looks at the store or the server.
 	FirstPoll = 5 * time.Millisecond
@@ -82,7 +82,7 @@ func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Cont
 	switch {
 	case !wasCanceled || !isClosed || errors.Is(err, eventstore.ErrClosed):
 		return err
-	case UnlessEnded(open, err) == nil:
+	case UnlessCanceled(open, err) == nil:
 		return eventstore.ErrClosed
 	}
 	return fmt.Errorf("%w: %w", eventstore.ErrClosed, err)
@@ -103,10 +103,10 @@ func WithGrace(ctx context.Context, d time.Duration) (context.Context, context.C
 	}
 }
 
-// UnlessEnded returns err, or nil if ctx is done and has caused err, so that Run then stops without an error. This
+// UnlessCanceled returns err, or nil if ctx is done and has caused err, so that Run then stops without an error. This
 // includes a connection that was lost at that moment. err can come from another context than ctx, for example when a
 // pause has canceled one before the deadline of the other.
-func UnlessEnded(ctx context.Context, err error) error {
+func UnlessCanceled(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil {
 		return err
 	}

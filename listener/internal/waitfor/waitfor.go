@@ -173,7 +173,7 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 // yet.
 func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
 	w := &waiter{event: name}
-	if name.Stream == g.cfg.Stream && !g.cfg.Picks() && g.cfg.Partitions == 0 {
+	if name.Stream == g.cfg.Stream && !g.cfg.SelectsEvents() && g.cfg.Partitions == 0 {
 		w.record = eventstore.At(name.Number)
 		w.found(w.record, eventstore.After(name.Number))
 	}
@@ -226,7 +226,7 @@ func (g *waitScope) confirm(ctx context.Context, w *waiter) error {
 // lookUpRecent looks up an event among those that the runners have recently received.
 func (g *waitScope) lookUpRecent(name eventinfo.Name, created time.Time) (_ recent.Event, isKnown bool) {
 	for _, r := range g.runners {
-		e, isKnown := r.Tracker.Recent().Recall(name, created)
+		e, isKnown := r.Tracker.Recent().Lookup(name, created)
 		if isKnown {
 			return e, true
 		}
