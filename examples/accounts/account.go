@@ -32,6 +32,7 @@ func newAccounts(storage eventsrc.Storage) *accountView {
 	return eventsrc.NewView(stream, eventsrc.ViewConfig[Event, Account]{Evolve: evolve})
 }
 
+// evolve applies an event to an account and returns the new state.
 func evolve(a Account, e typed.Event[Event]) Account {
 	switch e := e.Value.(type) {
 	case Deposited:
@@ -42,7 +43,7 @@ func evolve(a Account, e typed.Event[Event]) Account {
 	return a
 }
 
-// decision returns the events that change an account, or an error if the change is not allowed.
+// decision is a business rule: it returns the events that change an account, or an error if the change is not allowed.
 type decision func(Account) ([]Event, error)
 
 func deposit(cents int64) decision {

@@ -16,9 +16,9 @@ type unmet struct {
 
 func (e *unmet) Error() string { return e.reason }
 
-// checkConditions evaluates the If-Match and If-None-Match headers of a request according to RFC 9110. now is the token
-// of the current state, whose sequence is -1 if the account does not exist, and responses must use it as their ETag.
-// The error is an *unmet.
+// checkConditions evaluates the If-Match and If-None-Match headers of a request according to RFC 9110, and returns an
+// *unmet if the request must not proceed. now identifies the account's current state, and responses must use it as
+// their ETag. Its sequence is -1 if the account does not exist.
 func checkConditions(r *http.Request, now eventsrc.Token) error {
 	if header := r.Header.Values("If-Match"); header != nil {
 		switch found, valid := findETag(header, now, false); {
@@ -28,6 +28,7 @@ func checkConditions(r *http.Request, now eventsrc.Token) error {
 			return &unmet{http.StatusPreconditionFailed, "the current ETag does not match If-Match"}
 		}
 	}
+
 	if header := r.Header.Values("If-None-Match"); header != nil {
 		switch found, valid := findETag(header, now, true); {
 		case !valid:
@@ -51,15 +52,18 @@ func findETag(header []string, now eventsrc.Token, weak bool) (found, valid bool
 	if strings.Trim(list, " \t") == "*" {
 		return now.Sequence >= 0, true
 	}
+
 	for {
 		if list = strings.TrimLeft(list, ", \t"); list == "" {
 			return found, true
 		}
+
 		first := firstETag.FindStringSubmatch(list)
 		if first == nil {
 			return false, false
 		}
 		list = list[len(first[0]):]
+
 		token, err := eventsrc.ParseToken(first[1]) // ETags from other programs may not be tokens
 		if err == nil && token == now && now.Sequence >= 0 && (weak || !strings.HasPrefix(first[1], "W/")) {
 			found = true

@@ -42,6 +42,7 @@ func newAuction(client *eventstore.Client) (http.Handler, error) {
 		return nil, err
 	}
 	a := &auction{client, lots}
+
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", http.RedirectHandler("/lots/1", http.StatusFound))
 	mux.HandleFunc("GET /lots/{lot}", func(w http.ResponseWriter, r *http.Request) { _ = page.Execute(w, r.PathValue("lot")) })
@@ -58,6 +59,7 @@ const (
 	maxForm = 4096
 )
 
+// isName reports whether s is valid as the name of a bidder or a lot.
 func isName(s string) bool { return s != "" && len(s) <= maxName && utf8.ValidString(s) }
 
 // bid stores a bid if it is higher than all earlier ones, even when many people bid at the same moment.
@@ -69,6 +71,7 @@ func (a *auction) bid(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("a bid needs a positive number of cents, and the bidder and lot names must be 1 to %d bytes of UTF-8", maxName), http.StatusBadRequest)
 		return
 	}
+
 	_, err = a.lots.StoreIfValid(r.Context(), r.PathValue("lot"), bid, func(_ context.Context, past []typed.Event[Bid]) error {
 		if len(past) > 0 && past[len(past)-1].Value.Cents >= bid.Cents { // the last bid is always the highest
 			return errTooLow
@@ -93,6 +96,7 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 	if last, err := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 31); err == nil {
 		from = eventstore.After(int64(last))
 	}
+
 	out := http.NewResponseController(w)
 	sub, err := subscription.Open(ctx, a.client, subscription.Config{
 		Stream: "lot-" + r.PathValue("lot"), From: from,
@@ -108,12 +112,15 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer func() { _ = sub.Close() }()
+
 	w.Header().Set("Content-Type", "text/event-stream")
 	_ = out.Flush()
+
 	for e, err := range typed.Events(lotEvents, sub.Events(ctx)) {
 		if err != nil {
 			return // the browser will reconnect
 		}
+
 		data, err := json.Marshal(e.Value)
 		if err != nil {
 			return

@@ -42,7 +42,7 @@ func (a *account) apply(eventType string, m movement) {
 // balances is the in-memory read model, keyed by account name.
 type balances map[string]*account
 
-// follow applies the events of all accounts to the read model, and returns after the last event of the plan.
+// follow applies the events of all accounts to the read model, and returns once it has applied p.Events of them.
 func (b balances) follow(ctx context.Context, client *eventstore.Client, p plan) error {
 	l, err := b.newListener(client, p)
 	if err != nil {
@@ -60,10 +60,12 @@ func (b balances) newListener(client *eventstore.Client, p plan) (*listener.List
 		if err := e.Event.Decode(&m); err != nil {
 			return err
 		}
+
 		if b[m.Account] == nil {
 			b[m.Account] = new(account)
 		}
 		b[m.Account].apply(e.Event.Type, m)
+
 		handled++
 		if handled == p.Events {
 			l.Stop()
@@ -79,6 +81,7 @@ func (b balances) accounts() (map[string]*account, error) { return b, nil }
 func report(out io.Writer, accounts map[string]*account, events int) error {
 	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(table, "account\tmovements\tbalance\tstate\t")
+
 	var all account
 	for _, name := range slices.Sorted(maps.Keys(accounts)) {
 		a := accounts[name]
@@ -95,6 +98,7 @@ func report(out io.Writer, accounts map[string]*account, events int) error {
 	if err := table.Flush(); err != nil {
 		return err
 	}
+
 	if all.Balance != all.Deposits-all.Withdrawals || all.Events != events {
 		return fmt.Errorf("the sum of the balances is %s after %d events, want %s after %d events",
 			cents(all.Balance), all.Events, cents(all.Deposits-all.Withdrawals), events)
@@ -103,6 +107,7 @@ func report(out io.Writer, accounts map[string]*account, events int) error {
 	return err
 }
 
+// cents formats an amount in cents, such as 1250, as 12.50.
 func cents(n int64) string { return fmt.Sprintf("%d.%02d", n/100, n%100) }
 
 func rate(n int, d time.Duration) string {

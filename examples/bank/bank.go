@@ -25,8 +25,8 @@ type movement struct {
 // closed.
 type bank struct {
 	random  *rand.Rand
-	left    int
-	balance []int64
+	left    int     // how many events remain to be generated
+	balance []int64 // in cents, for each account that has been opened
 	// closing is the index of the account that the next events will empty and close, or -1.
 	closing int
 }
@@ -46,6 +46,7 @@ func (b *bank) next() (account string, e eventstore.EventData) {
 		b.balance = append(b.balance, 0)
 		return b.event(opened, i, 0)
 	}
+
 	if b.closing < 0 && b.left == 1 { // the last two events close an account
 		b.closing = len(b.balance) - 1
 	}
@@ -56,6 +57,7 @@ func (b *bank) next() (account string, e eventstore.EventData) {
 		b.closing = -1
 		return b.event(closed, i, 0)
 	}
+
 	i := b.random.IntN(len(b.balance))
 	if amount := 1 + b.random.Int64N(10_000); amount <= b.balance[i] && b.random.IntN(2) == 0 {
 		return b.event(withdrawn, i, -amount)
@@ -63,6 +65,7 @@ func (b *bank) next() (account string, e eventstore.EventData) {
 	return b.event(deposited, i, 1+b.random.Int64N(10_000))
 }
 
+// event adds change to the balance of account i, and returns the account's name and the event that records it.
 func (b *bank) event(eventType string, i int, change int64) (account string, e eventstore.EventData) {
 	b.balance[i] += change
 	account = accountName(i)

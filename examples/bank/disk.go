@@ -17,7 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/boltstore"
 )
 
-// disk is the read model in a bbolt file, which also holds the listener's checkpoint and the plan of the run.
+// disk stores the account balances in a bbolt file, together with the listener's checkpoint and the run's settings.
 type disk struct {
 	*bbolt.DB
 	checkpoints *boltstore.Store
@@ -25,11 +25,11 @@ type disk struct {
 
 var (
 	accountBucket = []byte("accounts") // maps account names to JSON; its sequence counts the applied events
-	runBucket     = []byte("run")      // the plan as JSON
+	runBucket     = []byte("run")      // holds the run's settings as JSON, under planKey
 	planKey       = []byte("plan")
 )
 
-// The bucket and the name of the checkpoint.
+// The listener's checkpoint is stored in this bbolt bucket, under this name.
 const (
 	checkpointBucket = "checkpoints"
 	checkpointName   = "balances"
@@ -39,6 +39,7 @@ func openDisk(dir string) (*disk, error) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
+
 	path := filepath.Join(dir, "bank.db")
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
 	if errors.Is(err, bolterrors.ErrTimeout) {
@@ -47,6 +48,7 @@ func openDisk(dir string) (*disk, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
+
 	checkpoints, err := boltstore.New(db, checkpointBucket)
 	if err != nil {
 		_ = db.Close()
@@ -55,8 +57,9 @@ func openDisk(dir string) (*disk, error) {
 	return &disk{db, checkpoints}, nil
 }
 
-// begin returns the plan that is stored in the directory, and the number of events that the read model has handled. If
-// there is no stored plan, it stores p. It returns an error if a flag that the user set contradicts the stored plan.
+// begin starts or resumes a run. It returns the run's stored settings and the number of events that the read model has
+// handled. If no settings are stored, it stores p. set has the names of the flags that the user set, and begin returns
+// an error if such a flag contradicts the stored settings.
 func (d *disk) begin(p plan, set map[string]bool) (stored plan, projected int, err error) {
 	stored = p
 	err = d.Update(func(tx *bbolt.Tx) error {
@@ -65,9 +68,11 @@ func (d *disk) begin(p plan, set map[string]bool) (stored plan, projected int, e
 				return err
 			}
 		}
+
 		if v := tx.Bucket(runBucket).Get(planKey); v != nil {
 			return json.Unmarshal(v, &stored)
 		}
+
 		v, err := json.Marshal(p)
 		if err != nil {
 			return err
@@ -77,10 +82,12 @@ func (d *disk) begin(p plan, set map[string]bool) (stored plan, projected int, e
 	if err != nil {
 		return p, 0, err
 	}
+
 	if set["seed"] && p.Seed != stored.Seed || set["events"] && p.Events != stored.Events {
 		return p, 0, fmt.Errorf("%s contains a run with -seed %d -events %d: use these values or another directory",
 			filepath.Dir(d.Path()), stored.Seed, stored.Events)
 	}
+
 	projected, err = d.applied()
 	return stored, projected, err
 }
@@ -94,13 +101,14 @@ func (d *disk) applied() (n int, err error) {
 	return n, err
 }
 
-// follow applies the events of all accounts to the read model, and returns after the last event of the plan. Because
+// follow applies the events of all accounts to the read model, and returns once it contains p.Events of them. Because
 // the accounts and the checkpoint are stored in the same transaction, each event is applied exactly once.
 func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) error {
 	applied, err := d.applied()
 	if err != nil || applied == p.Events { // an earlier run may have handled all events
 		return err
 	}
+
 	l, err := d.newListener(client, p)
 	if err != nil {
 		return err
@@ -128,8 +136,8 @@ func (d *disk) newListener(client *eventstore.Client, p plan) (*listener.Listene
 	return l, err
 }
 
-// resetIfOutdated starts the balances over if an earlier version of this program has stored them. That version followed the
-// stream $ce-CATEGORY, so its checkpoint is an event number, which means nothing in $all.
+// resetIfOutdated deletes the balances and the checkpoint if an earlier version of this program stored them. That
+// version followed the stream $ce-CATEGORY, so its checkpoint is an event number, which means nothing in $all.
 func (d *disk) resetIfOutdated(ctx context.Context, l *listener.Listener) error {
 	at, err := d.checkpoints.Load(ctx, checkpointName)
 	if errors.Is(err, listener.ErrNoCheckpoint) {
@@ -139,6 +147,7 @@ func (d *disk) resetIfOutdated(ctx context.Context, l *listener.Listener) error 
 	if err != nil || !isNumber {
 		return err
 	}
+
 	return listener.Reset(ctx, l, func(_ context.Context, tx *bbolt.Tx) error { return deleteAccounts(tx) })
 }
 
@@ -151,11 +160,13 @@ func deleteAccounts(tx *bbolt.Tx) error {
 	return err
 }
 
+// apply updates the stored account that an event belongs to.
 func apply(tx *bbolt.Tx, e *eventstore.Event) error {
 	var m movement
 	if err := e.Decode(&m); err != nil {
 		return err
 	}
+
 	var a account
 	bucket, key := tx.Bucket(accountBucket), []byte(m.Account)
 	if v := bucket.Get(key); v != nil {
@@ -163,6 +174,7 @@ func apply(tx *bbolt.Tx, e *eventstore.Event) error {
 			return err
 		}
 	}
+
 	a.apply(e.Type, m)
 	v, err := json.Marshal(a)
 	if err != nil {

@@ -20,13 +20,15 @@ type calendar struct {
 }
 
 func openCalendar(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool, store *pgxstore.Store) (*calendar, error) {
-	// The lock is for replicas that start together. until is when a reservation expires, or NULL once it is confirmed.
+	// The advisory lock keeps replicas that start together from creating the table at the same time. The column until
+	// is when a reservation expires, or NULL once it is confirmed.
 	_, err := pool.Exec(ctx, `SELECT pg_advisory_xact_lock(1);
 		CREATE TABLE IF NOT EXISTS nights_v1 (room text, night text, guest text, until timestamptz, PRIMARY KEY (room, night));
 		CREATE INDEX IF NOT EXISTS nights_v1_until ON nights_v1 (until)`)
 	if err != nil {
 		return nil, err
 	}
+
 	l, err := newListener(client, store)
 	return &calendar{pool: pool, listener: l}, err
 }
@@ -44,7 +46,7 @@ func updateNights(_ context.Context, tx *pgxstore.Tx, e typed.Event[RoomEvent]) 
 	return nil
 }
 
-// reset empties the calendar, so that the listener builds it again, in whichever process it runs.
+// reset empties the calendar, so that the listener builds it again, even if the listener runs in another process.
 func (c *calendar) reset(ctx context.Context) error {
 	return listener.Reset(ctx, c.listener, func(ctx context.Context, tx *pgxstore.Tx) error {
 		_, err := tx.Exec(ctx, "TRUNCATE nights_v1")

@@ -43,7 +43,7 @@ func (n *names) add(ctx context.Context, request, name string) error {
 	return err
 }
 
-// rename releases one name and takes another atomically, so that the room always has exactly one.
+// rename releases a room's old name and takes the new name atomically, so that the room always has exactly one name.
 func (n *names) rename(ctx context.Context, request, from, to string) error {
 	_, err := eventsrc.Transact(ctx, n.storage, func(tx *eventsrc.Tx) error {
 		room, err := n.rooms.Read(tx, from)
@@ -58,6 +58,7 @@ func (n *names) rename(ctx context.Context, request, from, to string) error {
 		case other.Value != "":
 			return errTaken
 		}
+
 		n.rooms.Emit(tx, from, Assigned{})
 		n.rooms.Emit(tx, to, Assigned{Room: room.Value})
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
-// nights has the rows of the calendar that belong to the stream of a room.
+// nights tells listener.Verify and listener.Repair how to read and delete the calendar's rows for one room's stream.
 var nights = listener.Rows[*pgxstore.Tx]{
 	Read: func(ctx context.Context, tx *pgxstore.Tx, stream string) (text string, err error) {
 		const query = "SELECT coalesce(jsonb_agg(n ORDER BY night), '[]')::text FROM nights_v1 n WHERE room = $1"
@@ -25,13 +25,14 @@ var nights = listener.Rows[*pgxstore.Tx]{
 	},
 }
 
-// openForJob opens the calendar for -verify and -repair. It creates nothing, because even CREATE INDEX IF NOT EXISTS can keep the
-// running listener waiting.
+// openForJob opens the calendar for the flags -verify and -repair. It creates no table or index, because even CREATE
+// INDEX IF NOT EXISTS can block the running listener.
 func openForJob(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool) (*calendar, error) {
 	store, err := pgxstore.New(ctx, pool, "checkpoints")
 	if err != nil {
 		return nil, err
 	}
+
 	l, err := newListener(client, store)
 	return &calendar{pool: pool, listener: l}, err
 }
@@ -50,6 +51,7 @@ func (c *calendar) verify(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if findings > 0 {
 		return fmt.Errorf("streams that are wrong or were not checked: %d; correct wrong ones with -repair", findings)
 	}

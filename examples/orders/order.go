@@ -33,7 +33,7 @@ func (o Order) confirm() []OrderEvent {
 }
 
 func (o Order) cancel() []OrderEvent {
-	if !o.AwaitsPayment { // it holds no items, or has paid for them
+	if !o.AwaitsPayment { // the order holds no items, or has paid for them
 		return []OrderEvent{DeclineIgnored{}}
 	}
 	return []OrderEvent{Canceled{Item: o.Item, Quantity: o.Quantity}}

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/feed"
 )
 
-// articleIndex is a full-text index in SQLite. Each generation is a table, such as articles_1, which holds the text of
-// each article under the article's number as its rowid.
+// articleIndex is a full-text index in SQLite. Each rebuild creates a new generation of the index, which is a table
+// such as articles_1. The table holds the text of each article under the article's number as its rowid.
 type articleIndex struct{ db *sql.DB }
 
 func openIndex(ctx context.Context, db *sql.DB) (*articleIndex, error) {
@@ -24,13 +24,14 @@ func in(generation int, statement string) string {
 	return strings.ReplaceAll(statement, "{n}", fmt.Sprint(generation))
 }
 
-// Generations lists the generations that exist, and reports which one is live.
+// Generations lists the generations that exist, and reports which one is live, that is, answers searches.
 func (x *articleIndex) Generations(ctx context.Context) (live int, others []int, err error) {
 	rows, err := x.db.QueryContext(ctx, `SELECT number, live FROM generations`)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer func() { _ = rows.Close() }()
+
 	for rows.Next() {
 		var number int
 		var isLive bool
@@ -74,7 +75,7 @@ func (x *articleIndex) Write(ctx context.Context, generation int, articles []fee
 	})
 }
 
-// Switch marks a generation as the live one.
+// Switch makes a generation the one that answers searches.
 func (x *articleIndex) Switch(ctx context.Context, generation int) error {
 	_, err := x.db.ExecContext(ctx, `UPDATE generations SET live = (number = ?)`, generation)
 	return err
@@ -94,6 +95,7 @@ func (x *articleIndex) find(ctx context.Context, words []string) (found []string
 	for i, word := range words {
 		query[i] = `"` + strings.ReplaceAll(word, `"`, `""`) + `"`
 	}
+
 	// Use a transaction, so that the generation cannot be deleted between the two statements.
 	err = x.inTx(ctx, func(tx *sql.Tx) error {
 		var live int
@@ -104,11 +106,13 @@ func (x *articleIndex) find(ctx context.Context, words []string) (found []string
 		if err != nil {
 			return err
 		}
+
 		rows, err := tx.QueryContext(ctx, in(live, `SELECT rowid || ': ' || text FROM articles_{n} WHERE text MATCH ? ORDER BY rank LIMIT 10`), strings.Join(query, " "))
 		if err != nil {
 			return err
 		}
 		defer func() { _ = rows.Close() }()
+
 		for rows.Next() {
 			var article string
 			if err := rows.Scan(&article); err != nil {
@@ -121,12 +125,14 @@ func (x *articleIndex) find(ctx context.Context, words []string) (found []string
 	return found, err
 }
 
+// inTx calls do in a transaction, which it commits unless do returns an error.
 func (x *articleIndex) inTx(ctx context.Context, do func(tx *sql.Tx) error) error {
 	tx, err := x.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
+
 	if err := do(tx); err != nil {
 		return err
 	}

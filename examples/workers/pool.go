@@ -13,7 +13,7 @@ import (
 
 // worker is a child process that runs this same program and has joined the group.
 type worker struct {
-	name   int
+	name   int // 1 or 2, as printed in the output
 	cmd    *exec.Cmd
 	input  io.Closer // closing it makes the worker exit
 	output io.Reader
@@ -29,17 +29,18 @@ type message struct {
 	err     error // why the worker exited
 }
 
-// workerEnded is the kind of the last message of each worker.
+// workerEnded is the kind of the message that reports that a worker's process has exited. It is the worker's last.
 const workerEnded = ""
 
-// pool starts two workers and calls write once both have joined. It kills the first worker in the middle of an order,
-// and returns when all orders have been processed.
+// pool runs two worker processes, and calls write once both have joined the consumer group. It kills the first worker
+// in the middle of an order, and returns when all orders have been processed.
 func pool(ctx context.Context, target, stream string, b *book, out io.Writer, write func() error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	all := make(chan message) // receives the messages of both workers; it is not closed
 	var listeners sync.WaitGroup
 	defer listeners.Wait()
 	defer cancel() // kills any workers that are still running
+
 	var workers []*worker
 	for name, stuck := range []int{killedAt, 0} {
 		w, err := start(ctx, name+1, "-connect", target, "-stream", stream, "-stuck", strconv.Itoa(stuck))
@@ -49,6 +50,7 @@ func pool(ctx context.Context, target, stream string, b *book, out io.Writer, wr
 		workers = append(workers, w)
 		listeners.Go(func() { w.listen(ctx, all) })
 	}
+
 	for ready, running := 0, len(workers); running > 0; {
 		var s message
 		select {
@@ -56,6 +58,7 @@ func pool(ctx context.Context, target, stream string, b *book, out io.Writer, wr
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+
 		switch s.kind {
 		case workerReady:
 			if ready++; ready < len(workers) {
@@ -85,11 +88,13 @@ func pool(ctx context.Context, target, stream string, b *book, out io.Writer, wr
 	return nil
 }
 
+// start runs this program again as a worker process, with pipes to its standard input and output.
 func start(ctx context.Context, name int, args ...string) (*worker, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
+
 	w := &worker{name: name, cmd: exec.CommandContext(ctx, self, append([]string{workerCommand}, args...)...)} //nolint:gosec // it starts itself
 	w.cmd.Stderr = os.Stderr
 	if w.input, err = w.cmd.StdinPipe(); err != nil {
@@ -98,6 +103,7 @@ func start(ctx context.Context, name int, args ...string) (*worker, error) {
 	if w.output, err = w.cmd.StdoutPipe(); err != nil {
 		return nil, err
 	}
+
 	return w, w.cmd.Start()
 }
 
@@ -110,6 +116,7 @@ func (w *worker) listen(ctx context.Context, all chan<- message) {
 		case <-ctx.Done():
 		}
 	}
+
 	for lines := bufio.NewScanner(w.output); lines.Scan(); {
 		var s message
 		if _, err := fmt.Sscanf(lines.Text(), lineFormat, &s.kind, &s.order, &s.retries); err == nil {
