@@ -8,35 +8,35 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// unmet is the error for a request whose preconditions failed.
-type unmet struct {
+// conditionError is the error for a request whose preconditions failed.
+type conditionError struct {
 	status int // the HTTP status code of the response
 	reason string
 }
 
-func (e *unmet) Error() string { return e.reason }
+func (e *conditionError) Error() string { return e.reason }
 
-// checkConditions evaluates the If-Match and If-None-Match headers of a request according to RFC 9110, and returns an
-// *unmet if the request must not proceed. now identifies the account's current state, and responses must use it as
-// their ETag. Its sequence is -1 if the account does not exist.
+// checkConditions evaluates the If-Match and If-None-Match headers of a request according to RFC 9110, and returns a
+// *conditionError if the request must not proceed. now identifies the account's current state, and responses must use
+// it as their ETag. Its sequence is -1 if the account does not exist.
 func checkConditions(r *http.Request, now eventsrc.Token) error {
 	if header := r.Header.Values("If-Match"); header != nil {
 		switch found, valid := findETag(header, now, false); {
 		case !valid:
-			return &unmet{http.StatusBadRequest, "If-Match is not a list of ETags"}
+			return &conditionError{http.StatusBadRequest, "If-Match is not a list of ETags"}
 		case !found:
-			return &unmet{http.StatusPreconditionFailed, "the current ETag does not match If-Match"}
+			return &conditionError{http.StatusPreconditionFailed, "the current ETag does not match If-Match"}
 		}
 	}
 
 	if header := r.Header.Values("If-None-Match"); header != nil {
 		switch found, valid := findETag(header, now, true); {
 		case !valid:
-			return &unmet{http.StatusBadRequest, "If-None-Match is not a list of ETags"}
+			return &conditionError{http.StatusBadRequest, "If-None-Match is not a list of ETags"}
 		case found && (r.Method == http.MethodGet || r.Method == http.MethodHead):
-			return &unmet{http.StatusNotModified, "the current ETag still matches If-None-Match"}
+			return &conditionError{http.StatusNotModified, "the current ETag still matches If-None-Match"}
 		case found:
-			return &unmet{http.StatusPreconditionFailed, "the current ETag matches If-None-Match"}
+			return &conditionError{http.StatusPreconditionFailed, "the current ETag matches If-None-Match"}
 		}
 	}
 	return nil

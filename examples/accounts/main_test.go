@@ -165,7 +165,7 @@ func TestConditions(t *testing.T) {
 		name, value, _ := strings.Cut(c.header, ": ")
 		for method, expected := range map[string]int{http.MethodGet: c.read, http.MethodHead: c.read, http.MethodPost: c.write} {
 			status := 0
-			var condition *unmet
+			var condition *conditionError
 			if err := checkConditions(&http.Request{Method: method, Header: http.Header{name: {value}}}, c.token); err != nil {
 				require.ErrorAs(t, err, &condition)
 				status = condition.status

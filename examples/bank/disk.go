@@ -57,10 +57,10 @@ func openDisk(dir string) (*disk, error) {
 	return &disk{db, checkpoints}, nil
 }
 
-// begin starts or resumes a run. It returns the run's stored settings and the number of events that the read model has
-// handled. If no settings are stored, it stores p. set has the names of the flags that the user set, and begin returns
-// an error if such a flag contradicts the stored settings.
-func (d *disk) begin(p plan, set map[string]bool) (stored plan, projected int, err error) {
+// startOrResume returns the stored settings of the run, and the number of events that the read model has handled. If no
+// settings are stored, it stores p. It returns an error if a flag that the user set, which set lists by name,
+// contradicts the stored settings.
+func (d *disk) startOrResume(p plan, set map[string]bool) (stored plan, projected int, err error) {
 	stored = p
 	err = d.Update(func(tx *bbolt.Tx) error {
 		for _, name := range [][]byte{accountBucket, runBucket} {

@@ -53,7 +53,7 @@ func TestTheBalancesOnDiskAreRightUnderEverySchedule(t *testing.T) {
 		require.NoError(t, err)
 		defer d.Close()
 		d.NoSync = true
-		_, _, err = d.begin(sample, nil)
+		_, _, err = d.startOrResume(sample, nil)
 		require.NoError(t, err)
 		require.NoError(t, listenertest.Check(t.Context(), listenertest.Model{
 			New:   func() (*listener.Listener, error) { return d.newListener(client, sample) },

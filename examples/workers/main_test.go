@@ -42,8 +42,8 @@ func TestTheWorkSurvives(t *testing.T) {
 }
 
 func TestAWorkerThatEndsTooEarlyIsAnError(t *testing.T) {
-	b := &book{orders: 1, done: make(map[int64][]entry)}
-	err := pool(t.Context(), "nonsense://127.0.0.1", "s", b, io.Discard, nil)
+	b := &orderLog{orders: 1, done: make(map[int64][]entry)}
+	err := runWorkers(t.Context(), "nonsense://127.0.0.1", "s", b, io.Discard, nil)
 	require.ErrorContains(t, err, "exited before all orders were processed: exit status 1")
 	require.ErrorContains(t, run(t.Context(), []string{"-orders", "99"}, io.Discard), "-orders must be at least 100, got 99")
 }

@@ -29,12 +29,12 @@ type message struct {
 	err     error // why the worker exited
 }
 
-// workerEnded is the kind of the message that reports that a worker's process has exited. It is the worker's last.
-const workerEnded = ""
+// workerExited is the kind of the message that reports that a worker's process has exited. It is the worker's last.
+const workerExited = ""
 
-// pool runs two worker processes, and calls write once both have joined the consumer group. It kills the first worker
-// in the middle of an order, and returns when all orders have been processed.
-func pool(ctx context.Context, target, stream string, b *book, out io.Writer, write func() error) error {
+// runWorkers runs two worker processes, and calls write once both have joined the consumer group. It kills the first
+// worker in the middle of an order, and returns when all orders have been processed.
+func runWorkers(ctx context.Context, target, stream string, b *orderLog, out io.Writer, write func() error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	all := make(chan message) // receives the messages of both workers; it is not closed
 	var listeners sync.WaitGroup
@@ -52,14 +52,14 @@ func pool(ctx context.Context, target, stream string, b *book, out io.Writer, wr
 	}
 
 	for ready, running := 0, len(workers); running > 0; {
-		var s message
+		var m message
 		select {
-		case s = <-all:
+		case m = <-all:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 
-		switch s.kind {
+		switch m.kind {
 		case workerReady:
 			if ready++; ready < len(workers) {
 				continue
@@ -67,21 +67,21 @@ func pool(ctx context.Context, target, stream string, b *book, out io.Writer, wr
 			if err := write(); err != nil {
 				return err
 			}
-		case workerBegan:
-			b.killed, s.from.killed = s.order, true
-			if err := s.from.cmd.Process.Kill(); err != nil {
+		case workerStuck:
+			b.killed, m.from.killed = m.order, true
+			if err := m.from.cmd.Process.Kill(); err != nil {
 				return err
 			}
-			_, _ = fmt.Fprintf(out, "worker %d, process %d, was killed in the middle of order %d\n", s.from.name, s.from.cmd.Process.Pid, s.order)
+			_, _ = fmt.Fprintf(out, "worker %d, process %d, was killed in the middle of order %d\n", m.from.name, m.from.cmd.Process.Pid, m.order)
 		case workerDone:
-			if b.add(s.order, entry{s.from.name, s.retries}); b.complete() {
+			if b.add(m.order, entry{m.from.name, m.retries}); b.complete() {
 				for _, w := range workers {
 					_ = w.input.Close()
 				}
 			}
-		case workerEnded:
-			if running--; !s.from.killed && !b.complete() {
-				return fmt.Errorf("worker %d exited before all orders were processed: %w", s.from.name, s.err)
+		case workerExited:
+			if running--; !m.from.killed && !b.complete() {
+				return fmt.Errorf("worker %d exited before all orders were processed: %w", m.from.name, m.err)
 			}
 		}
 	}
@@ -109,19 +109,19 @@ func start(ctx context.Context, name int, args ...string) (*worker, error) {
 
 // listen forwards a worker's messages to the channel all until the worker exits.
 func (w *worker) listen(ctx context.Context, all chan<- message) {
-	send := func(s message) {
-		s.from = w
+	send := func(m message) {
+		m.from = w
 		select {
-		case all <- s:
+		case all <- m:
 		case <-ctx.Done():
 		}
 	}
 
 	for lines := bufio.NewScanner(w.output); lines.Scan(); {
-		var s message
-		if _, err := fmt.Sscanf(lines.Text(), lineFormat, &s.kind, &s.order, &s.retries); err == nil {
-			send(s)
+		var m message
+		if _, err := fmt.Sscanf(lines.Text(), lineFormat, &m.kind, &m.order, &m.retries); err == nil {
+			send(m)
 		}
 	}
-	send(message{kind: workerEnded, err: w.cmd.Wait()})
+	send(message{kind: workerExited, err: w.cmd.Wait()})
 }
