@@ -17,7 +17,10 @@ type (
 func (Deposited) accountEvent() {}
 func (Withdrawn) accountEvent() {}
 
-var accountEvents = typed.NewRegistry[Event](typed.JSON[Deposited]("money-deposited"), typed.JSON[Withdrawn]("money-withdrawn"))
+var accountEvents = typed.NewRegistry[Event](
+	typed.JSON[Deposited]("money-deposited"),
+	typed.JSON[Withdrawn]("money-withdrawn"),
+)
 
 // Account is the state that is built from an account's events.
 type Account struct {

@@ -21,7 +21,8 @@ func (e *conditionError) Error() string { return e.reason }
 // it as their ETag. Its sequence is -1 if the account does not exist.
 func checkConditions(r *http.Request, now eventsrc.Token) error {
 	if header := r.Header.Values("If-Match"); header != nil {
-		switch found, valid := findETag(header, now, false); {
+		found, valid := findETag(header, now, strongOnly)
+		switch {
 		case !valid:
 			return &conditionError{http.StatusBadRequest, "If-Match is not a list of ETags"}
 		case !found:
@@ -30,10 +31,12 @@ func checkConditions(r *http.Request, now eventsrc.Token) error {
 	}
 
 	if header := r.Header.Values("If-None-Match"); header != nil {
-		switch found, valid := findETag(header, now, true); {
+		found, valid := findETag(header, now, allowWeak)
+		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+		switch {
 		case !valid:
 			return &conditionError{http.StatusBadRequest, "If-None-Match is not a list of ETags"}
-		case found && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+		case found && isRead:
 			return &conditionError{http.StatusNotModified, "the current ETag still matches If-None-Match"}
 		case found:
 			return &conditionError{http.StatusPreconditionFailed, "the current ETag matches If-None-Match"}
@@ -45,6 +48,12 @@ func checkConditions(r *http.Request, now eventsrc.Token) error {
 // firstETag matches the first ETag of a list, and the comma after it.
 var firstETag = regexp.MustCompile(`^((?:W/)?"[^\x00-\x20"\x7f]*")[ \t]*(?:,|$)`)
 
+// The values of findETag's parameter weak.
+const (
+	strongOnly = false
+	allowWeak  = true
+)
+
 // findETag reports whether a header matches the current state. The header is either *, which matches any state, or a
 // list of ETags. Weak ETags, which begin with W/, match only if weak is true, because If-Match must not accept them.
 func findETag(header []string, now eventsrc.Token, weak bool) (found, valid bool) {
@@ -54,7 +63,8 @@ func findETag(header []string, now eventsrc.Token, weak bool) (found, valid bool
 	}
 
 	for {
-		if list = strings.TrimLeft(list, ", \t"); list == "" {
+		list = strings.TrimLeft(list, ", \t")
+		if list == "" {
 			return found, true
 		}
 
@@ -65,7 +75,8 @@ func findETag(header []string, now eventsrc.Token, weak bool) (found, valid bool
 		list = list[len(first[0]):]
 
 		token, err := eventsrc.ParseToken(first[1]) // ETags from other programs may not be tokens
-		if err == nil && token == now && now.Sequence >= 0 && (weak || !strings.HasPrefix(first[1], "W/")) {
+		isAllowed := weak || !strings.HasPrefix(first[1], "W/")
+		if err == nil && token == now && now.Sequence >= 0 && isAllowed {
 			found = true
 		}
 	}

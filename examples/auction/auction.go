@@ -68,7 +68,8 @@ func (a *auction) bid(w http.ResponseWriter, r *http.Request) {
 	cents, err := strconv.ParseInt(r.FormValue("cents"), 10, 64)
 	bid := Bid{Bidder: r.FormValue("bidder"), Cents: cents}
 	if err != nil || bid.Cents < 1 || !isName(bid.Bidder) || !isName(r.PathValue("lot")) {
-		http.Error(w, fmt.Sprintf("a bid needs a positive number of cents, and the bidder and lot names must be 1 to %d bytes of UTF-8", maxName), http.StatusBadRequest)
+		const format = "a bid needs a positive number of cents, and the bidder and lot names must be 1 to %d bytes of UTF-8"
+		http.Error(w, fmt.Sprintf(format, maxName), http.StatusBadRequest)
 		return
 	}
 
@@ -99,7 +100,8 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 
 	out := http.NewResponseController(w)
 	sub, err := subscription.Open(ctx, a.client, subscription.Config{
-		Stream: "lot-" + r.PathValue("lot"), From: from,
+		Stream: "lot-" + r.PathValue("lot"),
+		From:   from,
 		OnNotice: func(n subscription.Notice) {
 			if n.Kind == subscription.NoticeBeyond { // the page shows bids that the server has lost
 				_, _ = fmt.Fprint(w, "event: reload\ndata:\n\n")
@@ -125,7 +127,10 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		if _, err := fmt.Fprintf(w, "id: %d\ndata: %s\n\n", e.Original().Number, data); err != nil || out.Flush() != nil {
+		if _, err := fmt.Fprintf(w, "id: %d\ndata: %s\n\n", e.Original().Number, data); err != nil {
+			return
+		}
+		if err := out.Flush(); err != nil {
 			return
 		}
 	}

@@ -103,7 +103,8 @@ func report(out io.Writer, accounts map[string]*account, events int) error {
 		return fmt.Errorf("the sum of the balances is %s after %d events, want %s after %d events",
 			cents(all.Balance), all.Events, cents(all.Deposits-all.Withdrawals), events)
 	}
-	_, err := fmt.Fprintf(out, "\nsum %s = deposits %s - withdrawals %s\n", cents(all.Balance), cents(all.Deposits), cents(all.Withdrawals))
+	_, err := fmt.Fprintf(out, "\nsum %s = deposits %s - withdrawals %s\n",
+		cents(all.Balance), cents(all.Deposits), cents(all.Withdrawals))
 	return err
 }
 

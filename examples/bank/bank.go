@@ -34,7 +34,8 @@ type bank struct {
 const accounts = 10
 
 func newBank(seed uint64, events int) *bank {
-	return &bank{random: rand.New(rand.NewPCG(seed, 0)), left: events, closing: -1} // #nosec G404 -- the events must be reproducible from the seed
+	random := rand.New(rand.NewPCG(seed, 0)) // #nosec G404 -- the events must be reproducible from the seed
+	return &bank{random: random, left: events, closing: -1}
 }
 
 func accountName(i int) string { return fmt.Sprintf("account-%02d", i+1) }
@@ -59,7 +60,8 @@ func (b *bank) next() (account string, e eventstore.EventData) {
 	}
 
 	i := b.random.IntN(len(b.balance))
-	if amount := 1 + b.random.Int64N(10_000); amount <= b.balance[i] && b.random.IntN(2) == 0 {
+	amount := 1 + b.random.Int64N(10_000)
+	if amount <= b.balance[i] && b.random.IntN(2) == 0 {
 		return b.event(withdrawn, i, -amount)
 	}
 	return b.event(deposited, i, 1+b.random.Int64N(10_000))

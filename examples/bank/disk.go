@@ -83,7 +83,9 @@ func (d *disk) startOrResume(p plan, set map[string]bool) (stored plan, projecte
 		return p, 0, err
 	}
 
-	if set["seed"] && p.Seed != stored.Seed || set["events"] && p.Events != stored.Events {
+	seedDiffers := set["seed"] && p.Seed != stored.Seed
+	eventsDiffer := set["events"] && p.Events != stored.Events
+	if seedDiffers || eventsDiffer {
 		return p, 0, fmt.Errorf("%s contains a run with -seed %d -events %d: use these values or another directory",
 			filepath.Dir(d.Path()), stored.Seed, stored.Events)
 	}
@@ -122,7 +124,12 @@ func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) er
 
 func (d *disk) newListener(client *eventstore.Client, p plan) (*listener.Listener, error) {
 	var l *listener.Listener
-	cfg := listener.Config{Name: checkpointName, Stream: eventstore.AllStreams, Where: eventstore.Category(p.Category), SaveEvery: batchSize}
+	cfg := listener.Config{
+		Name:      checkpointName,
+		Stream:    eventstore.AllStreams,
+		Where:     eventstore.Category(p.Category),
+		SaveEvery: batchSize,
+	}
 	l, err := listener.NewTx(client, cfg, d.checkpoints, func(_ context.Context, tx *bbolt.Tx, e eventstore.ResolvedEvent) error {
 		n, err := tx.Bucket(accountBucket).NextSequence()
 		if err != nil {

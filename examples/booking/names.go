@@ -23,9 +23,10 @@ type names struct {
 }
 
 func newNames(storage eventsrc.Storage) *names {
-	return &names{storage: storage, rooms: eventsrc.NewView(eventsrc.NewStream(storage, "name", nameEvents), eventsrc.ViewConfig[Assigned, string]{
+	rooms := eventsrc.NewView(eventsrc.NewStream(storage, "name", nameEvents), eventsrc.ViewConfig[Assigned, string]{
 		Evolve: func(_ string, e typed.Event[Assigned]) string { return e.Value.Room },
-	})}
+	})
+	return &names{storage: storage, rooms: rooms}
 }
 
 var (
@@ -50,7 +51,8 @@ func (n *names) rename(ctx context.Context, request, from, to string) error {
 		if err != nil {
 			return err
 		}
-		switch other, err := n.rooms.Read(tx, to); {
+		other, err := n.rooms.Read(tx, to)
+		switch {
 		case err != nil:
 			return err
 		case room.Value == "":

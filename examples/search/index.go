@@ -15,7 +15,8 @@ import (
 type articleIndex struct{ db *sql.DB }
 
 func openIndex(ctx context.Context, db *sql.DB) (*articleIndex, error) {
-	_, err := db.ExecContext(ctx, `CREATE TABLE IF NOT EXISTS generations (number INTEGER PRIMARY KEY, live BOOLEAN NOT NULL DEFAULT FALSE)`)
+	const create = `CREATE TABLE IF NOT EXISTS generations (number INTEGER PRIMARY KEY, live BOOLEAN NOT NULL DEFAULT FALSE)`
+	_, err := db.ExecContext(ctx, create)
 	return &articleIndex{db}, err
 }
 
@@ -63,7 +64,8 @@ func (x *articleIndex) Write(ctx context.Context, generation int, articles []fee
 		for _, a := range articles {
 			var err error
 			if a.Exists() {
-				_, err = tx.ExecContext(ctx, in(generation, `INSERT OR REPLACE INTO articles_{n} (rowid, text) VALUES (?, ?)`), a.Key, a.Value.Text)
+				upsert := in(generation, `INSERT OR REPLACE INTO articles_{n} (rowid, text) VALUES (?, ?)`)
+				_, err = tx.ExecContext(ctx, upsert, a.Key, a.Value.Text)
 			} else {
 				_, err = tx.ExecContext(ctx, in(generation, `DELETE FROM articles_{n} WHERE rowid = ?`), a.Key)
 			}
@@ -84,7 +86,8 @@ func (x *articleIndex) Switch(ctx context.Context, generation int) error {
 // Delete drops a generation's table.
 func (x *articleIndex) Delete(ctx context.Context, generation int) error {
 	return x.inTx(ctx, func(tx *sql.Tx) error {
-		_, err := tx.ExecContext(ctx, in(generation, `DROP TABLE IF EXISTS articles_{n}; DELETE FROM generations WHERE number = {n}`))
+		drop := in(generation, `DROP TABLE IF EXISTS articles_{n}; DELETE FROM generations WHERE number = {n}`)
+		_, err := tx.ExecContext(ctx, drop)
 		return err
 	})
 }
@@ -107,7 +110,8 @@ func (x *articleIndex) find(ctx context.Context, words []string) (found []string
 			return err
 		}
 
-		rows, err := tx.QueryContext(ctx, in(live, `SELECT rowid || ': ' || text FROM articles_{n} WHERE text MATCH ? ORDER BY rank LIMIT 10`), strings.Join(query, " "))
+		statement := in(live, `SELECT rowid || ': ' || text FROM articles_{n} WHERE text MATCH ? ORDER BY rank LIMIT 10`)
+		rows, err := tx.QueryContext(ctx, statement, strings.Join(query, " "))
 		if err != nil {
 			return err
 		}

@@ -61,26 +61,31 @@ func runWorkers(ctx context.Context, target, stream string, b *orderLog, out io.
 
 		switch m.kind {
 		case workerReady:
-			if ready++; ready < len(workers) {
+			ready++
+			if ready < len(workers) {
 				continue
 			}
 			if err := write(); err != nil {
 				return err
 			}
 		case workerStuck:
-			b.killed, m.from.killed = m.order, true
+			b.killed = m.order
+			m.from.killed = true
 			if err := m.from.cmd.Process.Kill(); err != nil {
 				return err
 			}
-			_, _ = fmt.Fprintf(out, "worker %d, process %d, was killed in the middle of order %d\n", m.from.name, m.from.cmd.Process.Pid, m.order)
+			_, _ = fmt.Fprintf(out, "worker %d, process %d, was killed in the middle of order %d\n",
+				m.from.name, m.from.cmd.Process.Pid, m.order)
 		case workerDone:
-			if b.add(m.order, entry{m.from.name, m.retries}); b.complete() {
+			b.add(m.order, entry{m.from.name, m.retries})
+			if b.complete() {
 				for _, w := range workers {
 					_ = w.input.Close()
 				}
 			}
 		case workerExited:
-			if running--; !m.from.killed && !b.complete() {
+			running--
+			if !m.from.killed && !b.complete() {
 				return fmt.Errorf("worker %d exited before all orders were processed: %w", m.from.name, m.err)
 			}
 		}
@@ -95,7 +100,8 @@ func start(ctx context.Context, name int, args ...string) (*worker, error) {
 		return nil, err
 	}
 
-	w := &worker{name: name, cmd: exec.CommandContext(ctx, self, append([]string{workerCommand}, args...)...)} //nolint:gosec // it starts itself
+	cmd := exec.CommandContext(ctx, self, append([]string{workerCommand}, args...)...) //nolint:gosec // it starts itself
+	w := &worker{name: name, cmd: cmd}
 	w.cmd.Stderr = os.Stderr
 	if w.input, err = w.cmd.StdinPipe(); err != nil {
 		return nil, err
