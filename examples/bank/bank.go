@@ -67,7 +67,7 @@ func (b *bank) next() (account string, e eventstore.EventData) {
 	return b.event(deposited, i, 1+b.random.Int64N(10_000))
 }
 
-// event adds change to the balance of account i, and returns the account's name and the event that records it.
+// event adds change to the balance of account i, and returns the account's name and an event that records the change.
 func (b *bank) event(eventType string, i int, change int64) (account string, e eventstore.EventData) {
 	b.balance[i] += change
 	account = accountName(i)

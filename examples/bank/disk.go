@@ -58,8 +58,8 @@ func openDisk(dir string) (*disk, error) {
 }
 
 // startOrResume returns the stored settings of the run, and the number of events that the read model has handled. If no
-// settings are stored, it stores p. It returns an error if a flag that the user set, which set lists by name,
-// contradicts the stored settings.
+// settings are stored, it stores p. set holds the names of the flags that the user set. If one of those flags
+// contradicts the stored settings, startOrResume returns an error.
 func (d *disk) startOrResume(p plan, set map[string]bool) (stored plan, projected int, err error) {
 	stored = p
 	err = d.Update(func(tx *bbolt.Tx) error {

@@ -20,7 +20,7 @@ type calendar struct {
 }
 
 func openCalendar(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool, store *pgxstore.Store) (*calendar, error) {
-	// The advisory lock keeps replicas that start together from creating the table at the same time. The column until
+	// The advisory lock keeps replicas that start together from creating the table at the same time. The column "until"
 	// is when a reservation expires, or NULL once it is confirmed.
 	_, err := pool.Exec(ctx, `SELECT pg_advisory_xact_lock(1);
 		CREATE TABLE IF NOT EXISTS nights_v1 (room text, night text, guest text, until timestamptz, PRIMARY KEY (room, night));

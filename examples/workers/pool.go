@@ -29,7 +29,7 @@ type message struct {
 	err     error // why the worker exited
 }
 
-// workerExited is the kind of the message that reports that a worker's process has exited. It is the worker's last.
+// workerExited is the kind of each worker's last message, which reports that the worker's process has exited.
 const workerExited = ""
 
 // runWorkers runs two worker processes, and calls write once both have joined the consumer group. It kills the first
