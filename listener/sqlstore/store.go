@@ -11,6 +11,7 @@
 //
 // The ID of a checkpoint (see [listener.CheckpointID]) is kept in a second row, named "$id:" followed by the
 // checkpoint's name, and is updated in the same transaction. It is ignored if you change only the checkpoint with SQL.
+// So do not give a listener a name that begins with "$id:".
 //
 // # Leases
 //
