@@ -6,7 +6,7 @@
 //
 //  1. Nothing is in flight.
 //  2. Its order does not matter: no append of AppendAsync is in flight, or it and all of those have caller-chosen IDs.
-//  3. It follows the append before it. Either it expects the last event of that append, so that the server refuses it
+//  3. It follows the append before it. Either it expects the last event of that append, so that the server rejects it
 //     if it arrives first. Or both have new ids, the server keeps the order of requests, and there are no batches.
 //
 // The appends behind it join its request if they can be batched with it. Under rules 2 and 3 the queue first collects
@@ -39,8 +39,9 @@ const (
 const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
-	// enough is the size from which appends do not gather any longer. More would hardly save the server any work. With
-	// several batches, the callers of one can go on while the server stores the next.
+	// enough is the total size at which waiting appends are sent without waiting for more to join their batch. A larger
+	// batch would hardly save the server any work. And with several batches, the callers of one can go on while the
+	// server stores the next.
 	enough = 16 << 10
 
 	noStream = -1 // the lowest exact version. Any and StreamExists are lower
@@ -52,18 +53,20 @@ type Append[T any] struct {
 	Sequence      uint64 // a later call has a higher number
 	Expected      int64
 	Events        int
-	Header, Size  int // how many bytes a frame needs at most without the events, and for the events
+	Header, Size  int // upper bounds on the bytes of the frame without the events, and of the events
 	Login         []byte
 	RequireLeader bool
-	Metadata      bool // it is for the metadata of the stream
-	Async         bool // it must be stored before later appends
+	Metadata      bool // the append writes the metadata of the stream
+	Async         bool // the append must be stored before later appends
 	IDs           IDs
 
-	sent      bool
-	follows   bool   // it was sent under rule 3
-	unchecked bool   // it has followed, or was followed, without a version that makes the server check the order
-	retries   bool   // its request makes another attempt
-	group     uint64 // 0 until it goes back to waiting. Only appends of the same group share a request
+	sent    bool // the append is in flight
+	follows bool // the append was pipelined behind the previous append (rule 3)
+	// unchecked means that the append was pipelined before or behind another append without an exact version, so that
+	// the server does not check their order.
+	unchecked bool
+	retries   bool   // an attempt of the append's request has failed, and the request is being retried
+	group     uint64 // 0 until the append returns to waiting; only appends of one group share a request
 	link      linked.Link[Append[T]]
 }
 
@@ -74,10 +77,12 @@ func (a *Append[T]) prev() *Append[T] { return a.link.Prev() }
 
 func (a *Append[T]) isExact() bool { return a.Expected >= noStream }
 
-// isUnordered reports whether the append has no order among others of its kind.
+// isUnordered reports whether the append has caller-chosen IDs and no exact version. Such appends may be stored in any
+// order relative to each other.
 func (a *Append[T]) isUnordered() bool { return a.IDs == OwnIDs && !a.isExact() }
 
-// continues reports whether the expected version is right if the events directly follow those of prev.
+// continues reports whether a can be stored directly after prev: both have events, neither writes metadata, and a
+// expects the last event of prev, or the same Any or StreamExists as prev.
 func (a *Append[T]) continues(prev *Append[T]) bool {
 	expected := prev.Expected
 	if prev.isExact() {
@@ -86,11 +91,13 @@ func (a *Append[T]) continues(prev *Append[T]) bool {
 	return a.Expected == expected && a.Events > 0 && prev.Events > 0 && !a.Metadata && !prev.Metadata
 }
 
+// hasSenderOf reports whether both appends have the same credentials and the same RequireLeader setting.
 func (a *Append[T]) hasSenderOf(b *Append[T]) bool {
 	return a.RequireLeader == b.RequireLeader && bytes.Equal(a.Login, b.Login)
 }
 
-// mayShare reports whether the append can be in one request with others. docs/maintainers/client.md has the reasons.
+// mayShare reports whether the append may be batched into one request with others. docs/maintainers/client.md has the
+// reasons.
 func (a *Append[T]) mayShare() bool {
 	return a.Events > 0 && !a.Metadata && a.Expected != noStream && (a.IDs == NewIDs || a.isExact())
 }
@@ -100,20 +107,22 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends     linked.List[Append[T]]
-	next        *Append[T] // the first append that waits. While draining, earlier ones wait too
-	waitingSize int
-	groups      uint64
+	next        *Append[T] // the next append to send; while draining, earlier appends may be waiting too
+	waitingSize int        // the total Size of the waiting appends
+	groups      uint64     // the last number that was used for Append.group
 
-	sent      int // appends that are under way
-	async     int // of these: those with Async
-	unordered int // of these: those for which isUnordered is true
+	sent      int // the number of appends in flight
+	async     int // how many appends in flight have Async set
+	unordered int // how many appends in flight have Async set and are unordered
 
-	due       bool // the appends that wait have gathered for long enough
-	pipelined bool // rule 3 was used since rule 1 last held
-	draining  bool // appends have gone back to waiting, so only rule 1 holds
-	careful   bool // the last request has failed, so rule 3 does not hold
+	due       bool // the waiting appends have waited long enough for a larger batch
+	pipelined bool // a request was pipelined (rule 3) since the queue last had nothing in flight
+	draining  bool // appends have returned to waiting, so nothing is sent until nothing is in flight
+	careful   bool // the last request has failed or left the queue draining, so nothing is pipelined
 
-	stored []mark // the unchecked appends that have succeeded, as far as pending ones are compared with them
+	// stored lists where pipelined appends without an exact version were stored, in call order, so that a resent append
+	// can be checked for being out of order. Entries that no pending append needs are dropped.
+	stored []mark
 }
 
 // First returns the oldest append, or nil if the queue is empty.
@@ -133,6 +142,7 @@ func (q *Queue[T]) Remove(a *Append[T]) {
 	if q.next == a {
 		q.next = a.Next()
 	}
+
 	q.appends.Remove(&a.link)
 	q.waitingSize -= a.Size
 	if a.sent {
@@ -166,6 +176,7 @@ func (q *Queue[T]) Plan() (first *Append[T], n int) {
 	if !q.Server.Batches || !first.mayShare() {
 		return first, 1
 	}
+
 	n, size := 1, first.Header+first.Size
 	for a := first.Next(); a != nil && a.group == first.group && a.mayShare() && a.continues(a.prev()) && a.hasSenderOf(first); a = a.Next() {
 		if size += a.Size; size > MaxBatch {
@@ -183,25 +194,30 @@ func (q *Queue[T]) Send(n int) (follows bool) {
 		q.pipelined = true
 		q.next.unchecked, q.next.prev().unchecked = !q.next.isExact(), !q.next.isExact()
 	}
+
 	for range n {
 		a := q.next
 		q.next, a.follows, a.retries = a.Next(), follows, false
 		q.setSent(a, true)
 	}
+
 	q.due = q.due && q.next != nil
 	return follows
 }
 
+// maySend reports whether the waiting append a may be sent now under one of the three rules in the package comment. a
+// may be nil.
 func (q *Queue[T]) maySend(a *Append[T]) bool {
 	return a != nil && (q.sent == 0 || !q.draining && !a.Metadata && (q.mayOvertake(a) || q.mayFollow(a)))
 }
 
-// mayOvertake is rule 2.
+// mayOvertake reports whether it does not matter if a is stored before the appends in flight (rule 2).
 func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
 	return q.async == 0 || q.async == q.unordered && a.isUnordered()
 }
 
-// mayFollow is rule 3.
+// mayFollow reports whether a may be pipelined, that is, sent before the previous append has its reply, without the
+// risk of being stored first (rule 3).
 func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	switch s := q.Server; {
 	case q.careful || a.prev().retries || !a.continues(a.prev()):
@@ -213,12 +229,13 @@ func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	}
 }
 
-// setSent moves an append from waiting to under way, or back.
+// setSent moves an append from waiting to in flight, or back, and updates the counters of the queue.
 func (q *Queue[T]) setSent(a *Append[T], sent bool) {
 	n := -1
 	if a.sent = sent; sent {
 		n = 1
 	}
+
 	q.waitingSize -= n * a.Size
 	if a.Async {
 		q.async += n
@@ -226,6 +243,7 @@ func (q *Queue[T]) setSent(a *Append[T], sent bool) {
 			q.unordered += n
 		}
 	}
+
 	if q.sent += n; q.sent == 0 {
 		q.next, q.draining, q.pipelined = q.First(), false, false
 	}

@@ -10,10 +10,10 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	Failed       Outcome = iota // for a reason that applies to all its appends
-	Stored                      // the stream has its events, or the first of them
-	WrongVersion                // the server has refused the expected version
-	Invalid                     // the server has refused one of its events
+	Failed       Outcome = iota // the request failed for a reason that applies to all its appends
+	Stored                      // the stream has all events of the request, or a prefix of them
+	WrongVersion                // the server has rejected the expected version
+	Invalid                     // the server has rejected one of its events
 	Withdrawn                   // the client makes no further attempt with this request
 )
 
@@ -23,10 +23,10 @@ type Result struct {
 	Unknown bool // the server may have stored an earlier attempt
 
 	First  int64 // for Stored: the number of the first event
-	Events int   // for Stored: how many events the stream has
+	Events int   // for Stored: how many events of the request the stream has
 
 	Current    int64 // for WrongVersion: the number of the last event of the stream
-	HasCurrent bool  // servers before 4.0 do not send it
+	HasCurrent bool  // Current is set; servers before 4.0 do not send it
 }
 
 // Verdict is what the result of a request means for one of its appends.
@@ -34,12 +34,12 @@ type Verdict uint8
 
 // The verdicts. After Again the append waits, and after all others it has left the queue.
 const (
-	Done      Verdict = iota // the result is that of the append
+	Done      Verdict = iota // the append has the same result as the request
 	Again                    // the append needs another request
-	Cut                      // the stream has only its first events
-	Misplaced                // the stream has its events, but on the wrong side of those of another append
+	Cut                      // the stream has only a prefix of the append's events
+	Misplaced                // the append is stored, but out of order with another append
 
-	alone // Again, in a request of its own. Resolve does not return it
+	alone // the append must be resent in a request of its own; Resolve reports this as Again
 )
 
 // Interrupt records that an attempt has failed, so that the request for the n appends starting at first needs a retry.
@@ -58,17 +58,20 @@ func (q *Queue[T]) IsOvertaken(a *Append[T]) bool {
 }
 
 // Resolve applies a result to the n appends starting at first, and calls each for them in order. offset is the number
-// of events in the request that precede those of the append. each may remove the append.
+// of events in the request that precede the events of the append. each may remove the append.
 func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Append[T], offset int, v Verdict)) {
-	// The stream has not reached the version yet. Either an earlier request has failed, or this one has overtaken it.
+	// The stream has not reached the version that this pipelined request expects. Either an earlier request has failed,
+	// or this request has overtaken it.
 	if r.Outcome == WrongVersion && first.follows && first.isExact() && (!r.HasCurrent || r.Current <= first.Expected) {
 		r.Outcome = Withdrawn
 		if !q.careful && first.prev() != nil && !first.prev().retries {
 			q.Server.HasReordered = true
 		}
 	}
+
 	q.careful = r.Outcome != Stored || q.draining
 	q.groups++
+
 	group, offset, again := q.groups, 0, false
 	for a := first; n > 0; n-- {
 		next, v := a.Next(), Done
@@ -82,6 +85,7 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 		case a != first || n > 1:
 			v = judgeRefused(a, offset, again, &r)
 		}
+
 		if a.group = group; v == alone {
 			q.groups++
 			a.group, v = q.groups, Again
@@ -92,12 +96,15 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 		} else {
 			q.Remove(a)
 		}
+
 		events := a.Events
 		each(a, offset, v)
 		a, offset = next, offset+events
 	}
 }
 
+// judgeStored decides what a successful request means for one of its appends, whose events start at offset in the
+// request. The server may have stored only a prefix of the request.
 func (q *Queue[T]) judgeStored(a *Append[T], offset int, r *Result) Verdict {
 	switch {
 	case offset >= r.Events && a.Events > 0:
@@ -110,30 +117,32 @@ func (q *Queue[T]) judgeStored(a *Append[T], offset int, r *Result) Verdict {
 	return Done
 }
 
-// mark is an append that has succeeded, with the number of its first event.
+// mark records where a successful append was stored: its sequence number, and the event number of its first event.
 type mark struct {
 	sequence uint64
 	number   int64
 }
 
-// confirm reports whether an unchecked append is stored in order with those that have succeeded. Only one that was sent
-// again can be out of order.
+// confirm reports whether an append whose order the server has not checked is stored in call order with the other
+// successful appends, and if so, records it. number is the number of its first event. Only a resent append can be out
+// of order.
 func (q *Queue[T]) confirm(a *Append[T], number int64) bool {
 	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m mark, sequence uint64) int { return cmp.Compare(m.sequence, sequence) })
 	if a.group != 0 && (i > 0 && q.stored[i-1].number > number || i < len(q.stored) && q.stored[i].number < number) {
 		return false
 	}
+
 	if q.stored = slices.Insert(q.stored, i, mark{a.Sequence, number}); a == q.First() {
 		q.stored = slices.Delete(q.stored, 0, i)
 	}
 	return true
 }
 
-// judgeRefused gives an append of a batch that has failed the result that it would have got alone. again says that an
-// earlier append of the batch is sent again.
+// judgeRefused decides what the failure of a batch means for one of its appends, so that the append gets the result
+// that it would have got in a request of its own. again means that an earlier append of the batch will be resent.
 func judgeRefused[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
-	case r.Outcome == Invalid: // the reply does not say which event is the cause, and a proxy may refuse only the size
+	case r.Outcome == Invalid: // the reply does not say which event is the cause, and a proxy may reject only the size
 		return alone
 	case r.Outcome != WrongVersion:
 		return Done

@@ -1,5 +1,6 @@
-// Package mark has the types for the check of a history. The root package implements the check and runs it in its reader, and
-// internal/app/history runs it for checkpoints. C is always eventstore.Checkpoint, which this layer cannot import.
+// Package mark has the types for checking that the server still has a record that was read earlier, and so that its
+// history has not changed. The root package implements the check and runs it in its reader, and internal/app/history
+// runs it for checkpoints. C is always eventstore.Checkpoint, which this layer cannot import.
 package mark
 
 import (
@@ -13,33 +14,39 @@ import (
 
 // Mark identifies a record of a stream or of $all. The zero value identifies none.
 type Mark[C any] struct {
-	At C         // at the record
-	ID uuid.UUID // of the record, also if it is a link
+	At C         // the checkpoint at the record
+	ID uuid.UUID // the ID of the record itself, even if it is a link
 	// Target is the ID of a link's target. It takes precedence over the link's own ID, because a projection that
 	// rewrites a lost link gives it a new ID, and a program may derive the ID of a link from its number.
 	Target uuid.UUID
-	// Created is the time of the record in Unix milliseconds, or 0. Without it, a missing record of $all counts as Gone.
+	// Created is the time of the record in Unix milliseconds, or 0. Without it, a missing record of $all counts as
+	// Gone.
 	Created int64
-	IsLarge bool // the record and its target have LargeRecord bytes
+	IsLarge bool // the record or its target has at least LargeRecord bytes
 
-	Projection, Epoch int // of the record of a stream, if a projection has written it; set only by package history
+	// Projection and Epoch are the ID and epoch of the projection that has written the record of a stream, if any. Only
+	// package history sets them.
+	Projection, Epoch int
 }
 
-// LargeRecord is the size from which records are checked one at a time. Hundreds of smaller ones fit into the send queue of a server.
+// LargeRecord is the size from which records are checked one at a time. Hundreds of smaller records fit into the send
+// queue of a server.
 const LargeRecord = 16 << 10
 
 // IsZero reports whether the mark identifies no record.
 func (m *Mark[C]) IsZero() bool { return m.ID == uuid.Nil }
 
-// SetTarget adds the target of a link with this data.
+// SetTarget records the ID of a link's target, and sets IsLarge if size is at least LargeRecord. link is the data of
+// the link. It does nothing for a link to a negative event number.
 func (m *Mark[C]) SetTarget(link []byte, id uuid.UUID, size int) {
 	if !bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) { // -1 is the last event, which changes
 		m.Target, m.IsLarge = id, m.IsLarge || size >= LargeRecord
 	}
 }
 
-// SetCreated adds the time of a record of $all, unless some servers hide the record's stream there. Such a record can be missing
-// although it is neither scavenged nor lost. See docs/maintainers/protocol.md, "Streams that `$all` hides".
+// SetCreated records the time of a record of $all, unless some servers hide the record's stream there. Such a record
+// can be missing although it is neither scavenged nor lost. See docs/maintainers/protocol.md, "Streams that `$all`
+// hides".
 func (m *Mark[C]) SetCreated(stream string, created time.Time) {
 	mayBeHidden := stream == "$epoch-information" || strings.HasPrefix(stream, "$persistentsubscription-$all::")
 	if !mayBeHidden {
@@ -53,14 +60,14 @@ type Verdict int
 // The verdicts.
 const (
 	Unknown   Verdict = iota // the mark was not compared, or the read has failed
-	Same                     // the record of the mark
-	Gone                     // no record: it was truncated, has expired, or was deleted or scavenged. Also for the zero Mark
-	Unreached                // the stream ends before the mark. The node may be a follower that lags, so ask again later
-	Changed                  // another record, or the middle of one
+	Same                     // the server has the record that the mark identifies
+	Gone                     // the record was truncated, deleted or scavenged, or has expired; also for the zero Mark
+	Unreached                // the stream ends before the record; the node may be a lagging follower, so ask again
+	Changed                  // the position holds another record, or is in the middle of a record
 )
 
-// A follower, or a leader that was just elected, may not have the last events yet. So a mark that is Unreached is checked again
-// after each LagPause, and counts as lost after LagTimeout.
+// A follower, or a leader that was just elected, may not have the last events yet. So a mark that is Unreached is
+// checked again after each LagPause, and counts as lost after LagTimeout.
 const (
 	LagTimeout = 10 * time.Second
 	LagPause   = 250 * time.Millisecond
@@ -71,8 +78,9 @@ func (v Verdict) Holds() bool { return v == Same || v == Gone }
 
 // Checker is implemented by the result of Client.Pager.
 type Checker[C any] interface {
-	// Check compares a mark with the server. That takes one request if the record is there. With Changed, the error matches
-	// eventstore.ErrHistoryChanged. With any other error the verdict is Unknown. A mark without an ID only has its place checked.
+	// Check compares a mark with the server. That takes one request if the record is there. With Changed, the error
+	// matches eventstore.ErrHistoryChanged. With any other error the result is Unknown. For a mark without an ID, only
+	// the position is checked.
 	Check(ctx context.Context, m Mark[C]) (Verdict, error)
 	// Resume makes the first Read the continuation of a read that has returned the record of m on a connection.
 	Resume(m Mark[C], connection int64)

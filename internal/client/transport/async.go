@@ -8,18 +8,20 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// async is the part of a call that was made with Start. No goroutine waits for such a call. When it is settled, it
-// gives back its slots itself. The end of its context settles it.
+// async holds the state of a call that was made with Start, and so runs without a goroutine that waits for it. Such a
+// call releases its slots in the in-flight limits itself when it completes. Canceling its context completes it.
 type async struct {
-	ctx          context.Context //nolint:containedctx // the operation goes on after Start has returned
-	state        atomic.Uint32   // the bits claimed, settled and awaited
-	stopWatching func() bool     // set by watchContext; then expire may run at any time, even after the call is settled
+	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned
+	state atomic.Uint32   // a combination of the bits below
+	// stopWatching unregisters the callback that completes the call when ctx is done. It is nil until watchContext
+	// registers the callback, which may then run at any time, even after the call has completed.
+	stopWatching func() bool
 }
 
 const (
-	claimed uint32 = 1 << iota // a goroutine is settling the call
-	settled                    // the result is written
-	awaited                    // a goroutine waits for done; without it, the value for done is not sent, which is faster
+	claimed uint32 = 1 << iota // a goroutine has won the right to complete the call
+	settled                    // the result has been written
+	awaited                    // a goroutine waits on Call.done; otherwise the send is skipped, which is faster
 )
 
 func (a *async) reset() {
@@ -27,7 +29,7 @@ func (a *async) reset() {
 	a.state.Store(0)
 }
 
-// Start sends the request without waiting for the reply. ctx applies to the whole operation. When the call is settled,
+// Start sends the request without waiting for the reply. ctx applies to the whole operation. When the call completes,
 // the transport releases the slots taken by EnterAppend.
 func (c *Call) Start(ctx context.Context) {
 	c.async.ctx = ctx //nolint:fatcontext // first, because Discard needs it after a hook has panicked
@@ -37,8 +39,8 @@ func (c *Call) Start(ctx context.Context) {
 	c.send(c.async.ctx) //nolint:contextcheck // it is ctx, as the hooks have wrapped it
 }
 
-// Wait blocks until a started call is settled and returns true, after which Err has the result. It returns false if ctx
-// is done first.
+// Wait blocks until a started call has completed and returns true, after which Err has the result. It returns false if
+// ctx is done first.
 func (c *Call) Wait(ctx context.Context) bool {
 	if c.async.state.Load() != claimed|settled {
 		done := c.outcome()
@@ -55,27 +57,28 @@ func (c *Call) Wait(ctx context.Context) bool {
 			<-done
 		}
 	}
+
 	c.reportEnd(c.async.ctx, c.err) //nolint:contextcheck // the context of the call, not that of Wait
 	return true
 }
 
-// Err returns why a settled call has failed, or nil.
+// Err returns why a completed call has failed, or nil.
 func (c *Call) Err() error { return c.err }
 
 // Context returns the context of a call that was started, as the observer has wrapped it.
 func (c *Call) Context() context.Context { return c.async.ctx }
 
-// Discard ends a call that was started and whose result is not needed.
+// Discard cancels a call that was started and whose result is not needed.
 func (c *Call) Discard() {
 	_ = c.cancel()
 	c.finish(context.Canceled)
-	c.Wait(c.async.ctx) // another goroutine may be settling it
+	c.Wait(c.async.ctx) // another goroutine may be completing the call
 }
 
-// outcome returns a channel that can be received from when the call is settled.
+// outcome returns a channel that becomes ready when the async call has completed.
 func (c *Call) outcome() <-chan struct{} {
 	if c.async.state.Or(awaited) == claimed|settled {
-		c.async.state.Store(claimed | settled) // no other goroutine writes it any more
+		c.async.state.Store(claimed | settled) // no other goroutine writes the state any more
 		return closedChannel
 	}
 	return c.done
@@ -87,10 +90,13 @@ var closedChannel = func() <-chan struct{} {
 	return c
 }()
 
+// finishAsync completes an async call with err: it releases the call's slots and wakes a waiting goroutine. If several
+// goroutines try to complete the call, only the first has an effect.
 func (c *Call) finishAsync(err error) {
 	if c.async.state.Or(claimed)&claimed != 0 {
 		return
 	}
+
 	if c.async.stopWatching != nil {
 		c.async.stopWatching()
 	}
@@ -100,6 +106,7 @@ func (c *Call) finishAsync(err error) {
 		c.t.Leave(false)
 		c.t.leavePage(c.page.window)
 	}
+
 	if c.isTimed() {
 		c.took = time.Since(c.startedAt)
 	}
@@ -109,8 +116,8 @@ func (c *Call) finishAsync(err error) {
 	}
 }
 
-// watchContext makes the end of the context settle an async call. It is called before the call may have to wait for
-// long.
+// watchContext arranges for an async call to complete as soon as its context is done. The transport does this only
+// before the call may have to wait for long.
 func (c *Call) watchContext() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,8 +130,8 @@ func (c *Call) watchContextLocked() {
 	}
 }
 
-// expired reports whether the call is async and its context has ended.
+// expired reports whether the call is async and its context is done.
 func (c *Call) expired() bool { return c.async.ctx != nil && c.async.ctx.Err() != nil }
 
-// expire settles an async call whose context has ended, unless it is settled already.
+// expire fails an async call with the error of its context, which is done. A completed call keeps its result.
 func (c *Call) expire() { c.wake(pause.ContextError(c.async.ctx, c.cancel())) }

@@ -19,14 +19,15 @@ func (Probe) Command() messages.Command { return messages.Ping }
 // AppendTo implements messages.Request.
 func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 
-// stayBehindAppends waits until a call that is not an append cannot overtake earlier appends. A change waits for their
-// results, because servers can reorder requests. A Ping only has to be sent after them, except over gRPC, where calls
-// have no order.
+// stayBehindAppends keeps a call that is not an append from overtaking earlier appends. A request that changes a stream
+// waits for their results, because servers can reorder requests. A Ping waits only until they are sent, except over
+// gRPC, where calls have no order.
 func (c *Call) stayBehindAppends(ctx context.Context) error {
 	switch c.request.(type) {
 	case Probe, *emptyAppend:
 		return nil
 	}
+
 	switch c.request.Command() {
 	case messages.Ping:
 		return c.t.streams.waitFor(ctx, "", c.t.Protocol().Ordered)
@@ -42,6 +43,8 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 	return t.streams.waitFor(ctx, queueName(stream), false)
 }
 
+// waitFor blocks until the appends that are now in the named queue have completed, or with sentOnly, have been sent.
+// The name "" stands for all queues. Without a connection, the caller counts against Config.MaxWaiting.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
 	t, names, counted := s.t, []string{name}, false
 	last := t.sequence.Load()
@@ -50,12 +53,14 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 		names = slices.Collect(maps.Keys(s.queues))
 		s.mu.Unlock()
 	}
+
 	for len(names) > 0 {
 		changed, _ := s.nextChange(names[0], last, sentOnly)
 		if changed == nil {
 			names = names[1:]
 			continue
 		}
+
 		if !counted && t.live.Load() == nil && t.running.Err() == nil {
 			if t.FailFast || !t.waiting.enter(false) {
 				return t.cannotWait()
@@ -63,6 +68,7 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 			counted = true
 			defer t.waiting.leave()
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -73,15 +79,18 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns nil if a queue is past the appends up to the sequence number last. Otherwise it returns a channel
-// that is closed when the queue changes, and why the appends are late, if that is known.
+// nextChange returns nil if the named queue has no pending append with a sequence number up to last. With sentOnly, an
+// append that has been sent is no longer pending. Otherwise it returns a channel that is closed when the queue changes,
+// and the error that delays the appends, if there is one.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	q := s.queues[name]
 	if q == nil || q.IsPast(last, sentOnly) && (q.submitting == 0 || q.submitting > last) {
 		return nil, nil
 	}
+
 	if q.changed == nil {
 		q.changed = make(chan struct{})
 	}

@@ -11,7 +11,8 @@ import (
 // The methods in this file turn appends into a request, and give them their results. They are called with streams.mu
 // held.
 
-// newRequest returns the request for the n appends from first on: the append itself, or a batch.
+// newRequest marks n waiting appends, starting at first, as sent, and returns the request that carries them. That is
+// the append itself if n is 1, and otherwise a new batch.
 func (q *streamQueue) newRequest(first *entry, n int) *Write {
 	w := first.Owner
 	switch {
@@ -22,9 +23,11 @@ func (q *streamQueue) newRequest(first *entry, n int) *Write {
 		w.unsendable = fmt.Errorf("%w: %w", errOvertaken, w.lastErr)
 		w.mu.Unlock()
 	}
+
 	w.first = first
 	w.appends = n
 	w.callers = n
+
 	w.follows = q.Send(n)
 	if !w.follows {
 		q.line = q.s.t.lineOf(q.s.t.live.Load())
@@ -34,6 +37,7 @@ func (q *streamQueue) newRequest(first *entry, n int) *Write {
 	return w
 }
 
+// newBatch returns one request with the events of n appends, starting at first. The appends become its members.
 func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	m := first.Owner
 	b := q.s.t.BeginAppend(m.credentials)
@@ -44,6 +48,7 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	b.Append.Expected = m.Append.Expected
 	b.Append.RequireLeader = m.Append.RequireLeader
 	b.setHistory(&m.history)
+
 	a := first
 	for range n {
 		m = a.Owner
@@ -55,18 +60,21 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	return b
 }
 
-// drop is called for a member whose context has ended. If the batch is certainly not stored, the member fails without
-// MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have the same events, so
-// that the server recognizes it. The batch then needs a copy of the data, which the caller may change from now on.
+// drop detaches the append m, whose context is done, from its batch. If the batch is certainly not stored, m fails
+// without MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have the same
+// events, so that the server recognizes it. The batch then needs a copy of m's data, which the caller may change from
+// now on.
 //
 // A batch without callers still waits for its reply, because a repeat of one of its events must not overtake it.
 func (q *streamQueue) drop(m *Write) {
 	b := m.batch
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	m.setHistory(&b.history)
 	q.Abandon(&m.entry)
 	b.callers--
+
 	switch {
 	case b.callers == 0 && !b.awaitsReply && !b.replied:
 		b.abandoned = true
@@ -81,13 +89,15 @@ func (q *streamQueue) drop(m *Write) {
 	}
 }
 
-// resolve ends a request, and gives each of its appends a result or lets it wait again. It returns those with a result,
-// linked by nextSettled. The newest is first, so that a caller that waits for all of them is woken once.
+// resolve applies the result of the request w to its appends: each completes, or waits for another request. It returns
+// the completed appends as a list that is linked by nextSettled. The newest is first, so that a caller that waits for
+// all of them is woken only once.
 func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 	w.mu.Lock()
 	result := w.resultOf(err)
 	history := w.history
 	w.mu.Unlock()
+
 	first := w.first
 	n := w.appends
 	if n > 1 {
@@ -96,19 +106,22 @@ func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 		w.first = nil
 	}
 	q.s.requests--
-	again := history
-	if again.replied { // the refusal does not count, because another append may be its cause
+
+	again := history   // for the appends that are sent again
+	if again.replied { // the rejection does not count as an attempt, because another append may have caused it
 		again.attempts--
 		again.replied = false
 	}
-	if result.Outcome == appendqueue.Stored { // the appends that are sent again are the part that the stream does not have
+	if result.Outcome == appendqueue.Stored { // only appends that the stream does not have are sent again
 		again.outcomeUnknown = false
 	}
+
 	var reply messages.AppendCompleted
 	if err == nil {
 		reply = w.Completed
 		q.failure = nil
 	}
+
 	q.Resolve(first, n, result, func(a *entry, offset int, v appendqueue.Verdict) {
 		m := a.Owner
 		m.batch = nil
@@ -130,6 +143,7 @@ func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 		default:
 			m.result = err
 		}
+
 		if m != w {
 			m.setHistory(&history)
 			m.Completed = reply
@@ -138,6 +152,7 @@ func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 				m.Completed.Last = m.Completed.First + int64(a.Events) - 1
 			}
 		}
+
 		m.queue = nil
 		m.nextSettled = settled
 		settled = m

@@ -14,6 +14,7 @@ func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
 	if !s.needsLeader || s.t.Protocol().Chains { // a chain goes only to the leader
 		return s.needsLeader, nil
 	}
+
 	for attempt := 1; ; attempt++ {
 		if since20, err := s.KnowsFilters(ctx); since20 || err != nil {
 			return since20 && admin, err
@@ -25,23 +26,27 @@ func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
 }
 
 const (
-	// orderProbes is so large that four threads do not finish so many requests in their order by chance.
+	// orderProbes is how many appends probeOrder sends to test whether a server keeps their order. It is so large that
+	// four server threads do not finish that many requests in order by chance.
 	orderProbes = 256
 	// orderAttempts is how often the probes are sent if some get no usable reply.
 	orderAttempts = 3
 )
 
-// probeOrder asks a server before 20.6, which keeps the order only with the option BetterOrdering. It sends appends without
-// events to different streams, with a version that no stream has. The writer refuses them in the order in which it gets them.
+// probeOrder tests whether a server before 20.6 handles appends to different streams in order, which it does only with
+// the option BetterOrdering. It sends appends without events, with a version that no stream has, and the server's
+// writer rejects them in the order in which it gets them. known is false if a reply is missing or unusable.
 func (s Session) probeOrder(ctx context.Context) (keeps, known bool, err error) {
 	c := s.Chain()
 	if c.Broken() {
 		return false, false, nil
 	}
+
 	links := make([]*Link, orderProbes)
 	for i := range links {
 		links[i] = c.send(&messages.Append{Stream: "order-question-" + strconv.Itoa(i), Expected: math.MaxInt32 - 1})
 	}
+
 	keeps, known = true, true
 	for i, l := range links {
 		if err := l.Wait(ctx); err != nil {

@@ -2,13 +2,14 @@ package transport
 
 import "context"
 
-// checkCredentials returns an error if the server cannot read the credentials of a call, which are nil for those of the
-// client. It waits for a connection only if that depends on the server.
+// checkCredentials returns an error if the server cannot read the credentials of a call. ofCall is nil if the call uses
+// the client's credentials. It waits for a connection only if the answer depends on the server's version.
 func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
 	credentials := t.credentials.Or(ofCall)
 	if !t.dialer.NeedsOldServer(credentials) {
 		return nil
 	}
+
 	c, err := t.waitForConnection(ctx)
 	if err != nil {
 		return err
@@ -16,11 +17,13 @@ func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
 	return t.dialer.CheckCredentials(ctx, c.Conn, credentials)
 }
 
-// renewCredentials is node.Credentials.Renew with a context that Close cancels too.
+// renewCredentials asks Config.Supply for credentials to replace those that the server has rejected, and reports
+// whether the client now has different ones. Closing the transport cancels it.
 func (t *Transport) renewCredentials(ctx context.Context, rejected []byte) (hasOthers bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stop := context.AfterFunc(t.running, cancel) //nolint:contextcheck // it only cancels ctx
 	defer stop()
+
 	return t.credentials.Renew(ctx, rejected)
 }

@@ -8,18 +8,18 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/linked"
 )
 
-// limiter limits what is in flight: the number of operations, or the bytes of appends. It has max slots. While slots
-// are free, taking one costs one atomic operation. When there are none, callers wait in a queue.
+// limiter is a weighted semaphore with max slots. It limits what is in flight, such as operations or the bytes of
+// appends. While slots are free, taking some costs one atomic operation. Otherwise callers wait in a FIFO queue.
 type limiter struct {
 	max         int64
 	waitLimit   *waitLimit
 	used        atomic.Int64
-	waiterCount atomic.Int64 // the waiters and the drainers, which can be read without the lock
+	waiterCount atomic.Int64 // len(waiters) + len(drainers), readable without the lock
 
 	mu       sync.Mutex
-	waiters  linked.List[waiter] // so that removing one costs the same in a queue of any length
-	unused   sync.Pool           // of *waiter, so that waiting allocates nothing
-	drainers []chan struct{}     // closed when no slot is used
+	waiters  linked.List[waiter] // a linked list, so that removing a waiter takes constant time
+	unused   sync.Pool           // recycles *waiter values, so that waiting allocates nothing
+	drainers []chan struct{}     // one for each caller of waitUntilUnused; closed when no slot is used
 }
 
 // waiter is a caller that waits for n slots.
@@ -35,7 +35,7 @@ type waitLimit struct {
 	n   atomic.Int64
 }
 
-// enter counts one more caller. It returns false if too many are waiting. With must, it always returns true.
+// enter counts one more waiting caller, or returns false if too many are waiting. With must, it ignores the limit.
 func (w *waitLimit) enter(must bool) bool {
 	if n := w.n.Add(1); must || w.max < 0 || n <= w.max {
 		return true
@@ -46,7 +46,7 @@ func (w *waitLimit) enter(must bool) bool {
 
 func (w *waitLimit) leave() { w.n.Add(-1) }
 
-// acquire takes n slots, and waits for them until ctx ends. If n is larger than max, it takes all slots.
+// acquire takes n slots, and waits for them until ctx is done. If n is larger than max, it takes all slots.
 func (l *limiter) acquire(ctx context.Context, n int64) error {
 	n = min(n, l.max)
 	if l.tryAcquire(n) {
@@ -55,6 +55,7 @@ func (l *limiter) acquire(ctx context.Context, n int64) error {
 	return l.wait(ctx, n)
 }
 
+// wait queues the caller until it gets n slots or ctx is done. It returns ErrQueueFull if too many callers wait.
 func (l *limiter) wait(ctx context.Context, n int64) error {
 	l.mu.Lock()
 	// Count the caller before the second attempt. A release after that attempt then sees that a caller waits.
@@ -64,6 +65,7 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 		l.mu.Unlock()
 		return nil
 	}
+
 	if !l.waitLimit.enter(false) {
 		l.waiterCount.Add(-1)
 		l.mu.Unlock()
@@ -73,11 +75,13 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 	w := l.push(n)
 	defer l.unused.Put(w)
 	l.mu.Unlock()
+
 	select {
 	case <-w.ready:
 		return nil
 	case <-ctx.Done():
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {
@@ -94,7 +98,8 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 // tryAcquire takes n slots if they are free and no other caller waits.
 func (l *limiter) tryAcquire(n int64) bool { return l.waiterCount.Load() == 0 && l.take(n) }
 
-// take never lets used exceed the limit, not even for a moment: a release in that moment would wake nobody.
+// take takes n slots if they are free. It never lets used exceed max, not even for a moment, because a release in that
+// moment would wake nobody.
 func (l *limiter) take(n int64) bool {
 	for used := l.used.Load(); used+n <= l.max; used = l.used.Load() {
 		if l.used.CompareAndSwap(used, used+n) {
@@ -104,12 +109,13 @@ func (l *limiter) take(n int64) bool {
 	return false
 }
 
-// release gives back n slots. The callers that have waited longest get them.
+// release frees n slots. The callers that have waited longest get them.
 func (l *limiter) release(n int64) {
 	l.used.Add(-min(n, l.max))
 	if l.waiterCount.Load() == 0 {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.wakeWaiters()
@@ -139,6 +145,7 @@ func (l *limiter) remove(w *waiter) {
 	l.waiterCount.Add(-1)
 }
 
+// wakeDrainers wakes the callers of waitUntilUnused if no slot is used. It is called with mu held.
 func (l *limiter) wakeDrainers() {
 	if len(l.drainers) > 0 && l.used.Load() == 0 {
 		for _, e := range l.drainers {
@@ -149,7 +156,7 @@ func (l *limiter) wakeDrainers() {
 	}
 }
 
-// waitUntilUnused waits until no slot is used, or until ctx ends.
+// waitUntilUnused waits until no slot is used, or until ctx is done.
 func (l *limiter) waitUntilUnused(ctx context.Context) error {
 	done := make(chan struct{})
 	l.mu.Lock()
@@ -157,6 +164,7 @@ func (l *limiter) waitUntilUnused(ctx context.Context) error {
 	l.drainers = append(l.drainers, done)
 	l.wakeDrainers()
 	l.mu.Unlock()
+
 	select {
 	case <-done:
 		return nil

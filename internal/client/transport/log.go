@@ -21,6 +21,7 @@ func DefaultLogger() *slog.Logger {
 	})
 }
 
+// defaultHandler forwards warnings and errors to the handler of slog.Default, at a limited rate for each message.
 type defaultHandler struct {
 	limit   *throttle.Limiter
 	handler func() slog.Handler
@@ -35,6 +36,7 @@ func (h *defaultHandler) Handle(ctx context.Context, r slog.Record) error {
 	if !allowed {
 		return nil
 	}
+
 	if dropped > 0 {
 		r = r.Clone()
 		r.AddAttrs(slog.Int("dropped", dropped))

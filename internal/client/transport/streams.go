@@ -18,15 +18,15 @@ type streams struct {
 	mu     sync.Mutex // guards the fields below, and all queues
 	server appendqueue.Server
 	queues map[string]*streamQueue
-	unused []*streamQueue // for other streams, so that an append allocates nothing
+	unused []*streamQueue // emptied queues, kept for reuse so that an append allocates nothing
 
-	gathering []*streamQueue // they wait for the timer
+	gathering []*streamQueue // the queues that delay sending until timer fires, to collect a larger batch
 	timer     *time.Timer    // runs while gathering is not empty
 
-	disconnected bool
-	appends      int64 // in all queues, without abandoned ones
-	requests     int64 // that are under way
-	counted      int64 // what countWaiting has added to Transport.waiting
+	disconnected bool  // the transport has no connection
+	appends      int64 // the number of appends in all queues, not counting abandoned ones
+	requests     int64 // the number of append requests in flight
+	counted      int64 // how much countWaiting has added to Transport.waiting
 }
 
 // streamQueue has the pending appends to one stream.
@@ -35,18 +35,19 @@ type streamQueue struct {
 	s    *streams
 	name string
 
-	submitting uint64        // the sequence number of the request that sendAndUnlock submits, or 0
+	submitting uint64        // the sequence number of the request that is being submitted, or 0
 	gathering  bool          // the queue is in streams.gathering
-	watched    bool          // its appends may wait for long, so their contexts are watched
-	line       line          // of the last request that follows no other
+	watched    bool          // the appends may wait for long, so a canceled context completes them at once
+	line       line          // the connection and credentials of the last request that was not pipelined
 	failure    error         // why the last attempt has failed, or nil
 	changed    chan struct{} // made by waitFor, and closed by the next change
 }
 
-// gatherTime is how long an append waits for further ones at most, if it need not wait for a reply.
+// gatherTime is the longest time that an append which could be sent is delayed, so that later appends can join its
+// batch.
 const gatherTime = time.Millisecond
 
-// MetadataPrefix begins the name of the stream that has the metadata of another stream.
+// MetadataPrefix is the prefix of the name of the stream that has the metadata of another stream.
 const MetadataPrefix = "$$"
 
 // queueName returns the name of the queue for a stream. A stream and its metadata share a queue, so that a change of
@@ -57,6 +58,7 @@ func queueName(stream string) string { return strings.TrimPrefix(stream, Metadat
 func (s *streams) add(w *Write) {
 	name := queueName(w.Append.Stream)
 	s.mu.Lock()
+
 	q := s.queues[name]
 	isFirst := q == nil
 	switch {
@@ -69,34 +71,40 @@ func (s *streams) add(w *Write) {
 	case s.disconnected:
 		s.counted++
 	}
+
 	w.sequence = s.t.sequence.Add(1)
 	w.queue, w.entry.Sequence = q, w.sequence
 	q.Add(&w.entry)
 	s.appends++
+
 	if isFirst {
 		q.newRequest(&w.entry, 1)
 		s.mu.Unlock()
 		s.t.submit(&w.Call)
 		return
 	}
+
 	if w.admitted = true; q.watched || s.disconnected {
 		w.watchContext()
 	}
 	q.sendAndUnlock()
 }
 
+// newQueue registers an empty queue under name, reusing an old queue if possible. It is called with mu held.
 func (s *streams) newQueue(name string) (q *streamQueue) {
 	if n := len(s.unused); n > 0 {
 		q, s.unused = s.unused[n-1], s.unused[:n-1]
 	} else {
 		q = new(streamQueue)
 	}
+
 	q.Server, q.s, q.name = &s.server, s, name
 	s.queues[name] = q
 	return q
 }
 
-// cannotWait returns the error of a new call that must not wait for a connection.
+// cannotWait returns the error for a new call that finds no connection and may not wait for one, because
+// Config.FailFast is set or too many calls are waiting.
 func (t *Transport) cannotWait() error {
 	if t.FailFast {
 		return disconnected{t.disconnectCause()}
@@ -104,21 +112,23 @@ func (t *Transport) cannotWait() error {
 	return ErrQueueFull
 }
 
-// finish is called when a request has its result. It sends the next request before it wakes the callers, so that the
-// server does not wait for them.
+// finish passes the result of the request w to its appends. It sends the next request before it wakes their callers, so
+// that the server does not have to wait for them.
 func (s *streams) finish(w *Write, err error) {
 	s.mu.Lock()
 	q, isBatch := w.queue, w.appends > 1
-	if q == nil { // it is abandoned
+	if q == nil { // the request is abandoned
 		s.mu.Unlock()
 		return
 	}
+
 	settled := q.resolve(w, err)
 	q.watched = q.watched && err != nil
 	q.sendAndUnlock()
 	if isBatch {
 		w.Recycle()
 	}
+
 	for settled != nil {
 		m := settled
 		settled = m.nextSettled
@@ -126,8 +136,9 @@ func (s *streams) finish(w *Write, err error) {
 	}
 }
 
-// interrupt is called before a request gets another attempt. It settles the async appends whose contexts have ended. It
-// returns how many appends the request has left, and whether it must be withdrawn instead.
+// interrupt prepares the request w for a retry after a failed attempt, and fails its async appends whose contexts are
+// done. It returns how many appends the request has left. withdraw means that a retry could reorder them, so they must
+// return to the queue instead.
 func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
 	var expired []*Write
 	s.mu.Lock()
@@ -142,6 +153,7 @@ func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) 
 		appends, withdraw = w.callers-len(expired), q.Interrupt(w.first, w.appends)
 	}
 	s.mu.Unlock()
+
 	for _, m := range expired {
 		m.expire()
 	}
@@ -156,6 +168,7 @@ func (s *streams) remove(w *Write) {
 		s.mu.Unlock()
 		return
 	}
+
 	q.abandon(w)
 	isEmpty := b != nil && b.isAbandoned()
 	if isEmpty {
@@ -167,16 +180,19 @@ func (s *streams) remove(w *Write) {
 	}
 }
 
+// abandon gives up an append whose caller has stopped waiting. It leaves the queue at once, unless it is in a batch. It
+// is called with streams.mu held.
 func (q *streamQueue) abandon(w *Write) {
 	w.queue = nil
 	q.s.appends--
+
 	switch {
 	case w.batch != nil:
 		q.drop(w)
 		return
 	case w.first != nil:
 		q.s.requests--
-	case q.failure != nil: // its error will say why it has waited
+	case q.failure != nil: // so that the append's error says why it had to wait
 		w.mu.Lock()
 		w.lastErr = q.failure
 		w.mu.Unlock()
@@ -184,7 +200,8 @@ func (q *streamQueue) abandon(w *Write) {
 	q.Remove(&w.entry)
 }
 
-// maxSends is how many requests a caller or the read loop sends for others. A new goroutine sends the rest.
+// maxSends limits how many queued requests one goroutine sends in a row, so that a caller or the read loop is not kept
+// busy with the appends of others. A new goroutine sends the rest.
 const maxSends = 64
 
 // sendAndUnlock sends the requests that may be sent now, and unlocks streams.mu. It does not hold the lock while it
@@ -197,6 +214,7 @@ func (q *streamQueue) sendAndUnlock() {
 			q.removeOrGather()
 			break
 		}
+
 		q.submitting = w.sequence
 		if sent == maxSends {
 			s.t.Workers.Go(func() {
@@ -205,10 +223,12 @@ func (q *streamQueue) sendAndUnlock() {
 			})
 			break
 		}
+
 		s.countWaiting()
 		s.mu.Unlock()
 		q.submit(w)
 	}
+
 	if q.changed != nil {
 		close(q.changed)
 		q.changed = nil
@@ -217,14 +237,14 @@ func (q *streamQueue) sendAndUnlock() {
 	s.mu.Unlock()
 }
 
-// submit submits a request, and then locks streams.mu.
+// submit passes a request of the queue to the transport. It is called without streams.mu, and returns with it held.
 func (q *streamQueue) submit(w *Write) {
 	q.s.t.submit(&w.Call)
 	q.s.mu.Lock()
 	q.submitting = 0
 }
 
-// next returns the request that is to be sent now, or nil. It leaves out appends whose contexts have ended.
+// next returns the request that is to be sent now, or nil. It drops appends whose contexts are done.
 func (q *streamQueue) next() *Write {
 	for {
 		first, n := q.Plan()
@@ -237,6 +257,7 @@ func (q *streamQueue) next() *Write {
 	}
 }
 
+// dropExpired abandons each of the n appends starting at a whose context is done, and reports whether there were any.
 func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 	for ; n > 0; n-- {
 		w := a.Owner
@@ -254,8 +275,8 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 	return dropped
 }
 
-// removeOrGather is called when the queue has nothing to send. It removes an empty queue, and starts the timer if appends
-// gather.
+// removeOrGather handles a queue that has nothing to send now. It recycles the queue if it is empty. If appends are
+// waiting only to form a larger batch, it makes sure that the timer will send them.
 func (q *streamQueue) removeOrGather() {
 	switch s := q.s; {
 	case q.First() == nil && q.name != "":
@@ -271,9 +292,10 @@ func (q *streamQueue) removeOrGather() {
 	}
 }
 
-// endGathering is called by the timer.
+// endGathering sends the appends that were delayed to form larger batches. It runs when the timer fires.
 func (s *streams) endGathering() {
 	defer s.t.Workers.Done()
+
 	s.mu.Lock()
 	queues := s.gathering
 	s.gathering = nil
@@ -286,7 +308,7 @@ func (s *streams) endGathering() {
 	s.mu.Unlock()
 }
 
-// close stops the timer, so that Close does not wait for it.
+// close stops the batching timer and does its work at once, so that Transport.Close does not have to wait for it.
 func (s *streams) close() {
 	s.mu.Lock()
 	stopped := s.timer != nil && s.timer.Stop()
@@ -296,7 +318,7 @@ func (s *streams) close() {
 	}
 }
 
-// watch makes the end of their contexts settle the async appends.
+// watch arranges for each async append in the queue to complete as soon as its context is done.
 func (q *streamQueue) watch() {
 	for a := q.First(); a != nil && !q.watched; a = a.Next() {
 		if w := a.Owner; w.queue != nil {
@@ -306,7 +328,8 @@ func (q *streamQueue) watch() {
 	q.watched = true
 }
 
-// updateServer is called before the transport uses a new connection, and when it learns more about the server.
+// updateServer decides again whether appends may be batched and pipelined. The transport calls it before it uses a new
+// connection, and when it learns more about the server.
 func (s *streams) updateServer() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -314,10 +337,12 @@ func (s *streams) updateServer() {
 	s.t.batches.Store(s.server.Batches)
 }
 
-// setDisconnected says whether the transport has no connection. The appends may then wait for a long time.
+// setDisconnected records whether the transport has no connection. Without one, appends may wait for long, so they
+// count against Config.MaxWaiting and their contexts are watched.
 func (s *streams) setDisconnected(disconnected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.disconnected = disconnected
 	s.countWaiting()
 	if disconnected {
@@ -327,8 +352,8 @@ func (s *streams) setDisconnected(disconnected bool) {
 	}
 }
 
-// countWaiting makes Transport.waiting count each append while there is no connection. Transport.queue counts only one
-// for each request.
+// countWaiting updates Transport.waiting, so that each pending append counts against Config.MaxWaiting while there is
+// no connection. Transport.queue counts only one for each request, so this adds the rest.
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
