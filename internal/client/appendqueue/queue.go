@@ -39,10 +39,10 @@ const (
 const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
-	// enough is the total size at which waiting appends are sent without waiting for more to join their batch. A larger
+	// gatherLimit is the total size at which waiting appends are sent without waiting for more to join their batch. A larger
 	// batch would hardly save the server any work. And with several batches, the callers of one can go on while the
 	// server stores the next.
-	enough = 16 << 10
+	gatherLimit = 16 << 10
 
 	noStream = -1 // the lowest exact version. Any and StreamExists are lower
 )
@@ -115,14 +115,14 @@ type Queue[T any] struct {
 	async     int // how many appends in flight have Async set
 	unordered int // how many appends in flight have Async set and are unordered
 
-	due       bool // the waiting appends have waited long enough for a larger batch
-	pipelined bool // a request was pipelined (rule 3) since the queue last had nothing in flight
-	draining  bool // appends have returned to waiting, so nothing is sent until nothing is in flight
-	careful   bool // the last request has failed or left the queue draining, so nothing is pipelined
+	due        bool // the waiting appends have waited long enough for a larger batch
+	pipelined  bool // a request was pipelined (rule 3) since the queue last had nothing in flight
+	draining   bool // appends have returned to waiting, so nothing is sent until nothing is in flight
+	lastFailed bool // the last request has failed or left the queue draining, so nothing is pipelined
 
 	// stored lists where pipelined appends without an exact version were stored, in call order, so that a resent append
 	// can be checked for being out of order. Entries that no pending append needs are dropped.
-	stored []mark
+	stored []storedAppend
 }
 
 // First returns the oldest append, or nil if the queue is empty.
@@ -165,7 +165,7 @@ func (q *Queue[T]) Due() { q.due = q.next != nil }
 // Gathers reports whether the waiting appends are held back only to collect a larger batch, until Due is called.
 func (q *Queue[T]) Gathers() bool {
 	a := q.next
-	return q.sent > 0 && q.maySend(a) && q.Server.Batches && a.mayShare() && a.group == 0 && !q.due && q.waitingSize < enough
+	return q.sent > 0 && q.maySend(a) && q.Server.Batches && a.mayShare() && a.group == 0 && !q.due && q.waitingSize < gatherLimit
 }
 
 // Plan returns the appends that are to be sent now in one request: first and those after it, n in all. n can be 0.
@@ -220,7 +220,7 @@ func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
 // risk of being stored first (rule 3).
 func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	switch s := q.Server; {
-	case q.careful || a.prev().retries || !a.continues(a.prev()):
+	case q.lastFailed || a.prev().retries || !a.continues(a.prev()):
 		return false
 	case a.isExact():
 		return !s.HasReordered

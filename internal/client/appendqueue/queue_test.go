@@ -77,7 +77,7 @@ func due(p *play) { p.Due() }
 func end(first string, r Result) step {
 	return func(p *play) {
 		p.Resolve(p.appends[first], p.requests[first], r, func(a *Append[string], _ int, v Verdict) {
-			p.log = append(p.log, a.Owner+":"+map[Verdict]string{Done: "done", Again: "again", Cut: "cut", Misplaced: "misplaced"}[v])
+			p.log = append(p.log, a.Owner+":"+map[Verdict]string{Done: "done", Again: "again", PartlyStored: "cut", OutOfOrder: "misplaced"}[v])
 		})
 	}
 }
@@ -86,7 +86,7 @@ func stored(first string, number int64, events int) step {
 	return end(first, Result{Outcome: Stored, First: number, Events: events})
 }
 
-func refused(first string, current int64) step {
+func rejected(first string, current int64) step {
 	return end(first, Result{Outcome: WrongVersion, Current: current, HasCurrent: true})
 }
 
@@ -194,13 +194,13 @@ func TestTheResultOfABatch(t *testing.T) {
 		"withdrawn":                  {plain, end("b", Result{Outcome: Withdrawn}), "b:again c:again d:again [b c d]"},
 		"withdrawn, maybe stored":    {plain, end("b", Result{Outcome: Withdrawn, Unknown: true}), alone},
 		"the same, with versions":    {exact, end("b", Result{Outcome: Withdrawn, Unknown: true}), "b:again c:again d:again [b c d]"},
-		"the stream does not exist":  {plain, refused("b", -1), failed},
-		"all versions are wrong":     {exact, refused("b", 2), failed},
-		"the first version is wrong": {exact, refused("b", 6), "b:done c:again d:again [c d]"},
-		"no version seems wrong":     {exact, refused("b", 5), alone},
+		"the stream does not exist":  {plain, rejected("b", -1), failed},
+		"all versions are wrong":     {exact, rejected("b", 2), failed},
+		"the first version is wrong": {exact, rejected("b", 6), "b:done c:again d:again [c d]"},
+		"no version seems wrong":     {exact, rejected("b", 5), alone},
 		"the reply has no version":   {exact, end("b", Result{Outcome: WrongVersion}), alone},
 		"it may be stored in part":   {exact, end("b", Result{Outcome: WrongVersion, Unknown: true, Current: 6, HasCurrent: true}), alone},
-		"it may repeat events":       {[]step{add(5, ownIDs), add(6), add(7)}, refused("b", 6), alone},
+		"it may repeat events":       {[]step{add(5, ownIDs), add(6), add(7)}, rejected("b", 6), alone},
 	} {
 		steps := append(append([]step{anyAppend}, test.batch...), stored("a", 0, 1), test.result)
 		require.Equal(t, "[a] a:done [b c d] "+test.want, strings.Join(run(batches, steps...).log, " "), name)
@@ -212,15 +212,15 @@ func TestFailuresOfRequestsThatFollowEachOther(t *testing.T) {
 	plain := func(more ...step) []step { return append([]step{anyAppend, anyAppend, anyAppend}, more...) }
 	table{
 		"after one has overtaken, they go one at a time": {
-			noBatches, exact(refused("b", 0), refused("c", 0), stored("a", 1, 1), stored("b", 2, 1), add(3)),
+			noBatches, exact(rejected("b", 0), rejected("c", 0), stored("a", 1, 1), stored("b", 2, 1), add(3)),
 			"[a] [b] [c] b:again c:again a:done [b] b:done [c]",
 		},
 		"after a busy server, they follow again when one is stored": {
-			noBatches, exact(fail("a", false), refused("b", 0), refused("c", 0), stored("a", 1, 1)),
+			noBatches, exact(fail("a", false), rejected("b", 0), rejected("c", 0), stored("a", 1, 1)),
 			"[a] [b] [c] a:again b:again c:again [a] a:done [b] [c]",
 		},
 		"a version that has passed is final": {
-			noBatches, exact(refused("a", 9), refused("b", 9), refused("c", 9)), "[a] [b] [c] a:done b:done c:done",
+			noBatches, exact(rejected("a", 9), rejected("b", 9), rejected("c", 9)), "[a] [b] [c] a:done b:done c:done",
 		},
 		"a lost connection": {
 			inOrder, plain(fail("a", true), fail("b", true), anyAppend, fail("c", true), stored("a", 0, 1)),

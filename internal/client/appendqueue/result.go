@@ -34,10 +34,10 @@ type Verdict uint8
 
 // The verdicts. After Again the append waits, and after all others it has left the queue.
 const (
-	Done      Verdict = iota // the append has the same result as the request
-	Again                    // the append needs another request
-	Cut                      // the stream has only a prefix of the append's events
-	Misplaced                // the append is stored, but out of order with another append
+	Done         Verdict = iota // the append has the same result as the request
+	Again                       // the append needs another request
+	PartlyStored                // the stream has only a prefix of the append's events
+	OutOfOrder                  // the append is stored, but out of order with another append
 
 	alone // the append must be resent in a request of its own; Resolve reports this as Again
 )
@@ -64,12 +64,12 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	// or this request has overtaken it.
 	if r.Outcome == WrongVersion && first.follows && first.isExact() && (!r.HasCurrent || r.Current <= first.Expected) {
 		r.Outcome = Withdrawn
-		if !q.careful && first.prev() != nil && !first.prev().retries {
+		if !q.lastFailed && first.prev() != nil && !first.prev().retries {
 			q.Server.HasReordered = true
 		}
 	}
 
-	q.careful = r.Outcome != Stored || q.draining
+	q.lastFailed = r.Outcome != Stored || q.draining
 	q.groups++
 
 	group, offset, again := q.groups, 0, false
@@ -77,13 +77,13 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 		next, v := a.Next(), Done
 		switch {
 		case r.Outcome == Stored:
-			v = q.judgeStored(a, offset, &r)
+			v = q.classifyStored(a, offset, &r)
 		case r.Outcome == Withdrawn && (a.isExact() || !r.Unknown):
 			v = Again
 		case r.Outcome == Withdrawn: // the server recognizes stored events only at the start of a request
 			v = alone
 		case a != first || n > 1:
-			v = judgeRefused(a, offset, again, &r)
+			v = classifyRejected(a, offset, again, &r)
 		}
 
 		if a.group = group; v == alone {
@@ -103,44 +103,44 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	}
 }
 
-// judgeStored decides what a successful request means for one of its appends, whose events start at offset in the
+// classifyStored decides what a successful request means for one of its appends, whose events start at offset in the
 // request. The server may have stored only a prefix of the request.
-func (q *Queue[T]) judgeStored(a *Append[T], offset int, r *Result) Verdict {
+func (q *Queue[T]) classifyStored(a *Append[T], offset int, r *Result) Verdict {
 	switch {
 	case offset >= r.Events && a.Events > 0:
 		return Again
 	case offset+a.Events > r.Events:
-		return Cut
-	case a.unchecked && !q.confirm(a, r.First+int64(offset)):
-		return Misplaced
+		return PartlyStored
+	case a.unchecked && !q.confirmOrder(a, r.First+int64(offset)):
+		return OutOfOrder
 	}
 	return Done
 }
 
-// mark records where a successful append was stored: its sequence number, and the event number of its first event.
-type mark struct {
+// storedAppend records where a successful append was stored: its sequence number, and the event number of its first event.
+type storedAppend struct {
 	sequence uint64
 	number   int64
 }
 
-// confirm reports whether an append whose order the server has not checked is stored in call order with the other
+// confirmOrder reports whether an append whose order the server has not checked is stored in call order with the other
 // successful appends, and if so, records it. number is the number of its first event. Only a resent append can be out
 // of order.
-func (q *Queue[T]) confirm(a *Append[T], number int64) bool {
-	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m mark, sequence uint64) int { return cmp.Compare(m.sequence, sequence) })
+func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
+	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int { return cmp.Compare(m.sequence, sequence) })
 	if a.group != 0 && (i > 0 && q.stored[i-1].number > number || i < len(q.stored) && q.stored[i].number < number) {
 		return false
 	}
 
-	if q.stored = slices.Insert(q.stored, i, mark{a.Sequence, number}); a == q.First() {
+	if q.stored = slices.Insert(q.stored, i, storedAppend{a.Sequence, number}); a == q.First() {
 		q.stored = slices.Delete(q.stored, 0, i)
 	}
 	return true
 }
 
-// judgeRefused decides what the failure of a batch means for one of its appends, so that the append gets the result
+// classifyRejected decides what the failure of a batch means for one of its appends, so that the append gets the result
 // that it would have got in a request of its own. again means that an earlier append of the batch will be resent.
-func judgeRefused[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
+func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
 	case r.Outcome == Invalid: // the reply does not say which event is the cause, and a proxy may reject only the size
 		return alone

@@ -19,9 +19,9 @@ type async struct {
 }
 
 const (
-	claimed uint32 = 1 << iota // a goroutine has won the right to complete the call
-	settled                    // the result has been written
-	awaited                    // a goroutine waits on Call.done; otherwise the send is skipped, which is faster
+	claimed   uint32 = 1 << iota // a goroutine has won the right to complete the call
+	completed                    // the result has been written
+	awaited                      // a goroutine waits on Call.done; otherwise the send is skipped, which is faster
 )
 
 func (a *async) reset() {
@@ -42,7 +42,7 @@ func (c *Call) Start(ctx context.Context) {
 // Wait blocks until a started call has completed and returns true, after which Err has the result. It returns false if
 // ctx is done first.
 func (c *Call) Wait(ctx context.Context) bool {
-	if c.async.state.Load() != claimed|settled {
+	if c.async.state.Load() != claimed|completed {
 		done := c.outcome()
 		select {
 		case <-done:
@@ -77,8 +77,8 @@ func (c *Call) Discard() {
 
 // outcome returns a channel that becomes ready when the async call has completed.
 func (c *Call) outcome() <-chan struct{} {
-	if c.async.state.Or(awaited) == claimed|settled {
-		c.async.state.Store(claimed | settled) // no other goroutine writes the state any more
+	if c.async.state.Or(awaited) == claimed|completed {
+		c.async.state.Store(claimed | completed) // no other goroutine writes the state any more
 		return closedChannel
 	}
 	return c.done
@@ -111,7 +111,7 @@ func (c *Call) finishAsync(err error) {
 		c.took = time.Since(c.startedAt)
 	}
 	c.err = err
-	if c.async.state.Or(settled)&awaited != 0 {
+	if c.async.state.Or(completed)&awaited != 0 {
 		c.done <- struct{}{}
 	}
 }

@@ -19,10 +19,10 @@ func (Probe) Command() messages.Command { return messages.Ping }
 // AppendTo implements messages.Request.
 func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 
-// stayBehindAppends keeps a call that is not an append from overtaking earlier appends. A request that changes a stream
+// waitForEarlierAppends keeps a call that is not an append from overtaking earlier appends. A request that changes a stream
 // waits for their results, because servers can reorder requests. A Ping waits only until they are sent, except over
 // gRPC, where calls have no order.
-func (c *Call) stayBehindAppends(ctx context.Context) error {
+func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 	switch c.request.(type) {
 	case Probe, *emptyAppend:
 		return nil

@@ -30,9 +30,9 @@ func (q *streamQueue) newRequest(first *entry, n int) *Write {
 
 	w.follows = q.Send(n)
 	if !w.follows {
-		q.line = q.s.t.lineOf(q.s.t.live.Load())
+		q.scope = q.s.t.orderScopeOf(q.s.t.live.Load())
 	}
-	w.line = q.line
+	w.scope = q.scope
 	q.s.requests++
 	return w
 }
@@ -90,9 +90,9 @@ func (q *streamQueue) drop(m *Write) {
 }
 
 // resolve applies the result of the request w to its appends: each completes, or waits for another request. It returns
-// the completed appends as a list that is linked by nextSettled. The newest is first, so that a caller that waits for
+// the completed appends as a list that is linked by nextCompleted. The newest is first, so that a caller that waits for
 // all of them is woken only once.
-func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
+func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	w.mu.Lock()
 	result := w.resultOf(err)
 	history := w.history
@@ -134,10 +134,10 @@ func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 			return
 		case m.queue == nil:
 			return
-		case v == appendqueue.Cut:
-			m.result = errCut
-		case v == appendqueue.Misplaced:
-			m.result = errMisplaced
+		case v == appendqueue.PartlyStored:
+			m.result = errPartlyStored
+		case v == appendqueue.OutOfOrder:
+			m.result = errOutOfOrder
 			history.outcomeUnknown = true
 			m.setHistory(&history)
 		default:
@@ -154,9 +154,9 @@ func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 		}
 
 		m.queue = nil
-		m.nextSettled = settled
-		settled = m
+		m.nextCompleted = finished
+		finished = m
 		q.s.appends--
 	})
-	return settled
+	return finished
 }

@@ -13,12 +13,12 @@ func TestCallersThatGiveUpLeaveTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &limiter{max: 2, waitLimit: &waitLimit{max: -1}}
 		require.True(t, l.tryAcquire(1))
-		impatient, giveUp := context.WithCancel(t.Context())
+		cancelable, giveUp := context.WithCancel(t.Context())
 		served := make(chan int, 7) // has room for all callers
 		for i := range cap(served) {
 			ctx, slots := t.Context(), int64(1)
 			if i%3 == 0 {
-				ctx, slots = impatient, 2
+				ctx, slots = cancelable, 2
 			}
 			go func() {
 				if l.acquire(ctx, slots) == nil {

@@ -38,7 +38,7 @@ type streamQueue struct {
 	submitting uint64        // the sequence number of the request that is being submitted, or 0
 	gathering  bool          // the queue is in streams.gathering
 	watched    bool          // the appends may wait for long, so a canceled context completes them at once
-	line       line          // the connection and credentials of the last request that was not pipelined
+	scope      orderScope    // the connection and credentials of the last request that was not pipelined
 	failure    error         // why the last attempt has failed, or nil
 	changed    chan struct{} // made by waitFor, and closed by the next change
 }
@@ -122,16 +122,16 @@ func (s *streams) finish(w *Write, err error) {
 		return
 	}
 
-	settled := q.resolve(w, err)
+	finished := q.resolve(w, err)
 	q.watched = q.watched && err != nil
 	q.sendAndUnlock()
 	if isBatch {
 		w.Recycle()
 	}
 
-	for settled != nil {
-		m := settled
-		settled = m.nextSettled
+	for finished != nil {
+		m := finished
+		finished = m.nextCompleted
 		m.wake(m.result)
 	}
 }
