@@ -39,9 +39,8 @@ const (
 const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
-	// gatherLimit is the total size at which waiting appends are sent without waiting for more to join their batch. A larger
-	// batch would hardly save the server any work. And with several batches, the callers of one can go on while the
-	// server stores the next.
+	// gatherLimit is the size from which waiting appends are sent at once. A larger batch would hardly save the server
+	// any work, and with several batches, the callers of one can go on while the server stores the next.
 	gatherLimit = 16 << 10
 
 	noStream = -1 // the lowest exact version. Any and StreamExists are lower
@@ -96,10 +95,10 @@ func (a *Append[T]) hasSenderOf(b *Append[T]) bool {
 	return a.RequireLeader == b.RequireLeader && bytes.Equal(a.Login, b.Login)
 }
 
-// mayShare reports whether the append may be batched into one request with others. docs/maintainers/client.md has the
-// reasons.
+// mayShare reports whether the append may be batched with others. docs/maintainers/client.md has the reasons.
 func (a *Append[T]) mayShare() bool {
-	return a.Events > 0 && !a.Metadata && a.Expected != noStream && (a.IDs == NewIDs || a.isExact())
+	isNewOrExact := a.IDs == NewIDs || a.isExact()
+	return a.Events > 0 && !a.Metadata && a.Expected != noStream && isNewOrExact
 }
 
 // Queue holds the pending appends to one stream, in call order. Set Server before the first use.
@@ -142,7 +141,6 @@ func (q *Queue[T]) Remove(a *Append[T]) {
 	if q.next == a {
 		q.next = a.Next()
 	}
-
 	q.appends.Remove(&a.link)
 	q.waitingSize -= a.Size
 	if a.sent {
@@ -165,12 +163,14 @@ func (q *Queue[T]) Due() { q.due = q.next != nil }
 // Gathers reports whether the waiting appends are held back only to collect a larger batch, until Due is called.
 func (q *Queue[T]) Gathers() bool {
 	a := q.next
-	return q.sent > 0 && q.maySend(a) && q.Server.Batches && a.mayShare() && a.group == 0 && !q.due && q.waitingSize < gatherLimit
+	return q.sent > 0 && q.maySend(a) && q.Server.Batches && a.mayShare() &&
+		a.group == 0 && !q.due && q.waitingSize < gatherLimit
 }
 
 // Plan returns the appends that are to be sent now in one request: first and those after it, n in all. n can be 0.
 func (q *Queue[T]) Plan() (first *Append[T], n int) {
-	if first = q.next; !q.maySend(first) || q.Gathers() {
+	first = q.next
+	if !q.maySend(first) || q.Gathers() {
 		return nil, 0
 	}
 	if !q.Server.Batches || !first.mayShare() {
@@ -178,8 +178,10 @@ func (q *Queue[T]) Plan() (first *Append[T], n int) {
 	}
 
 	n, size := 1, first.Header+first.Size
-	for a := first.Next(); a != nil && a.group == first.group && a.mayShare() && a.continues(a.prev()) && a.hasSenderOf(first); a = a.Next() {
-		if size += a.Size; size > MaxBatch {
+	for a := first.Next(); a != nil; a = a.Next() {
+		mayJoin := a.group == first.group && a.mayShare() && a.continues(a.prev()) && a.hasSenderOf(first)
+		size += a.Size
+		if !mayJoin || size > MaxBatch {
 			break
 		}
 		n++
@@ -190,30 +192,41 @@ func (q *Queue[T]) Plan() (first *Append[T], n int) {
 // Send marks the n appends returned by Plan as in flight. It reports whether they are pipelined behind others under
 // rule 3, in which case they must be sent on the same connection.
 func (q *Queue[T]) Send(n int) (follows bool) {
-	if follows = q.sent > 0 && !q.mayOvertake(q.next); follows {
+	follows = q.sent > 0 && !q.mayOvertake(q.next)
+	if follows {
 		q.pipelined = true
-		q.next.unchecked, q.next.prev().unchecked = !q.next.isExact(), !q.next.isExact()
+		q.next.unchecked = !q.next.isExact()
+		q.next.prev().unchecked = q.next.unchecked
 	}
 
 	for range n {
 		a := q.next
-		q.next, a.follows, a.retries = a.Next(), follows, false
+		q.next = a.Next()
+		a.follows = follows
+		a.retries = false
 		q.setSent(a, true)
 	}
-
 	q.due = q.due && q.next != nil
 	return follows
 }
 
-// maySend reports whether the waiting append a may be sent now under one of the three rules in the package comment. a
-// may be nil.
+// maySend reports whether the waiting append a, which may be nil, can be sent now under the rules of the package.
 func (q *Queue[T]) maySend(a *Append[T]) bool {
-	return a != nil && (q.sent == 0 || !q.draining && !a.Metadata && (q.mayOvertake(a) || q.mayFollow(a)))
+	switch {
+	case a == nil:
+		return false
+	case q.sent == 0:
+		return true
+	case q.draining || a.Metadata:
+		return false
+	}
+	return q.mayOvertake(a) || q.mayFollow(a)
 }
 
 // mayOvertake reports whether it does not matter if a is stored before the appends in flight (rule 2).
 func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
-	return q.async == 0 || q.async == q.unordered && a.isUnordered()
+	areAllUnordered := q.async == q.unordered && a.isUnordered()
+	return q.async == 0 || areAllUnordered
 }
 
 // mayFollow reports whether a may be pipelined, that is, sent before the previous append has its reply, without the
@@ -231,8 +244,9 @@ func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 
 // setSent moves an append from waiting to in flight, or back, and updates the counters of the queue.
 func (q *Queue[T]) setSent(a *Append[T], sent bool) {
+	a.sent = sent
 	n := -1
-	if a.sent = sent; sent {
+	if sent {
 		n = 1
 	}
 
@@ -244,8 +258,11 @@ func (q *Queue[T]) setSent(a *Append[T], sent bool) {
 		}
 	}
 
-	if q.sent += n; q.sent == 0 {
-		q.next, q.draining, q.pipelined = q.First(), false, false
+	q.sent += n
+	if q.sent == 0 {
+		q.next = q.First()
+		q.draining = false
+		q.pipelined = false
 	}
 }
 

@@ -45,7 +45,8 @@ const (
 // Interrupt records that an attempt has failed, so that the request for the n appends starting at first needs a retry.
 // If it returns true, the request must end with Withdrawn instead, because a retry could reorder its appends.
 func (q *Queue[T]) Interrupt(first *Append[T], n int) (withdraw bool) {
-	withdraw = q.pipelined && (n == 1 || first.isExact())
+	isSingleOrExact := n == 1 || first.isExact()
+	withdraw = q.pipelined && isSingleOrExact
 	for a := first; n > 0; a, n = a.Next(), n-1 {
 		a.retries = true
 	}
@@ -60,9 +61,10 @@ func (q *Queue[T]) IsOvertaken(a *Append[T]) bool {
 // Resolve applies a result to the n appends starting at first, and calls each for them in order. offset is the number
 // of events in the request that precede the events of the append. each may remove the append.
 func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Append[T], offset int, v Verdict)) {
-	// The stream has not reached the version that this pipelined request expects. Either an earlier request has failed,
+	// If the stream has not reached the version that a pipelined request expects, either an earlier request has failed,
 	// or this request has overtaken it.
-	if r.Outcome == WrongVersion && first.follows && first.isExact() && (!r.HasCurrent || r.Current <= first.Expected) {
+	mayBeEarly := !r.HasCurrent || r.Current <= first.Expected
+	if r.Outcome == WrongVersion && first.follows && first.isExact() && mayBeEarly {
 		r.Outcome = Withdrawn
 		if !q.lastFailed && first.prev() != nil && !first.prev().retries {
 			q.Server.HasReordered = true
@@ -72,26 +74,30 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	q.lastFailed = r.Outcome != Stored || q.draining
 	q.groups++
 
-	group, offset, again := q.groups, 0, false
+	group := q.groups
+	offset, again := 0, false
 	for a := first; n > 0; n-- {
 		next, v := a.Next(), Done
 		switch {
 		case r.Outcome == Stored:
 			v = q.classifyStored(a, offset, &r)
-		case r.Outcome == Withdrawn && (a.isExact() || !r.Unknown):
+		case r.Outcome == Withdrawn && r.Unknown && !a.isExact():
+			v = alone // the server recognizes stored events only at the start of a request
+		case r.Outcome == Withdrawn:
 			v = Again
-		case r.Outcome == Withdrawn: // the server recognizes stored events only at the start of a request
-			v = alone
 		case a != first || n > 1:
 			v = classifyRejected(a, offset, again, &r)
 		}
 
-		if a.group = group; v == alone {
+		a.group = group
+		if v == alone {
 			q.groups++
-			a.group, v = q.groups, Again
+			a.group = q.groups
+			v = Again
 		}
 		if v == Again {
-			again, q.draining = true, true
+			again = true
+			q.draining = true
 			q.setSent(a, false)
 		} else {
 			q.Remove(a)
@@ -99,7 +105,8 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 
 		events := a.Events
 		each(a, offset, v)
-		a, offset = next, offset+events
+		a = next
+		offset += events
 	}
 }
 
@@ -117,7 +124,7 @@ func (q *Queue[T]) classifyStored(a *Append[T], offset int, r *Result) Verdict {
 	return Done
 }
 
-// storedAppend records where a successful append was stored: its sequence number, and the event number of its first event.
+// storedAppend is the sequence number of a successful append, with the number of its first event in the stream.
 type storedAppend struct {
 	sequence uint64
 	number   int64
@@ -127,12 +134,18 @@ type storedAppend struct {
 // successful appends, and if so, records it. number is the number of its first event. Only a resent append can be out
 // of order.
 func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
-	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int { return cmp.Compare(m.sequence, sequence) })
-	if a.group != 0 && (i > 0 && q.stored[i-1].number > number || i < len(q.stored) && q.stored[i].number < number) {
+	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int {
+		return cmp.Compare(m.sequence, sequence)
+	})
+	isTooEarly := i > 0 && q.stored[i-1].number > number
+	isTooLate := i < len(q.stored) && q.stored[i].number < number
+	isOutOfOrder := isTooEarly || isTooLate
+	if a.group != 0 && isOutOfOrder {
 		return false
 	}
 
-	if q.stored = slices.Insert(q.stored, i, storedAppend{a.Sequence, number}); a == q.First() {
+	q.stored = slices.Insert(q.stored, i, storedAppend{a.Sequence, number})
+	if a == q.First() {
 		q.stored = slices.Delete(q.stored, 0, i)
 	}
 	return true
@@ -150,7 +163,9 @@ func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Ve
 		return alone
 	case !a.isExact():
 		return Done
-	case !r.HasCurrent, a.IDs != NewIDs && a.Expected < r.Current: // it succeeds if it repeats stored events
+	case !r.HasCurrent: // the reply does not say which versions are wrong
+		return alone
+	case a.IDs != NewIDs && a.Expected < r.Current: // the append succeeds if it repeats stored events
 		return alone
 	case a.Expected == r.Current && offset == 0: // the same batch would get the same reply
 		return alone

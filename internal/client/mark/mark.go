@@ -39,9 +39,11 @@ func (m *Mark[C]) IsZero() bool { return m.ID == uuid.Nil }
 // SetTarget records the ID of a link's target, and sets IsLarge if size is at least LargeRecord. link is the data of
 // the link. It does nothing for a link to a negative event number.
 func (m *Mark[C]) SetTarget(link []byte, id uuid.UUID, size int) {
-	if !bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) { // -1 is the last event, which changes
-		m.Target, m.IsLarge = id, m.IsLarge || size >= LargeRecord
+	if bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) { // -1 is the last event, which changes
+		return
 	}
+	m.Target = id
+	m.IsLarge = m.IsLarge || size >= LargeRecord
 }
 
 // SetCreated records the time of a record of $all, unless some servers hide the record's stream there. Such a record

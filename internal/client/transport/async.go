@@ -77,7 +77,8 @@ func (c *Call) Discard() {
 
 // outcome returns a channel that becomes ready when the async call has completed.
 func (c *Call) outcome() <-chan struct{} {
-	if c.async.state.Or(awaited) == claimed|completed {
+	previous := c.async.state.Or(awaited)
+	if previous == claimed|completed {
 		c.async.state.Store(claimed | completed) // no other goroutine writes the state any more
 		return closedChannel
 	}
@@ -93,7 +94,8 @@ var closedChannel = func() <-chan struct{} {
 // finishAsync completes an async call with err: it releases the call's slots and wakes a waiting goroutine. If several
 // goroutines try to complete the call, only the first has an effect.
 func (c *Call) finishAsync(err error) {
-	if c.async.state.Or(claimed)&claimed != 0 {
+	previous := c.async.state.Or(claimed)
+	if previous&claimed != 0 {
 		return
 	}
 
@@ -111,7 +113,8 @@ func (c *Call) finishAsync(err error) {
 		c.took = time.Since(c.startedAt)
 	}
 	c.err = err
-	if c.async.state.Or(completed)&awaited != 0 {
+	previous = c.async.state.Or(completed)
+	if previous&awaited != 0 {
 		c.done <- struct{}{}
 	}
 }

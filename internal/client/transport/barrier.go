@@ -19,9 +19,9 @@ func (Probe) Command() messages.Command { return messages.Ping }
 // AppendTo implements messages.Request.
 func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 
-// waitForEarlierAppends keeps a call that is not an append from overtaking earlier appends. A request that changes a stream
-// waits for their results, because servers can reorder requests. A Ping waits only until they are sent, except over
-// gRPC, where calls have no order.
+// waitForEarlierAppends keeps a call that is not an append from overtaking earlier appends. A request that changes a
+// stream waits for their results, because servers can reorder requests. A Ping waits only until they are sent, except
+// over gRPC, where calls have no order.
 func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 	switch c.request.(type) {
 	case Probe, *emptyAppend:
@@ -46,14 +46,16 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 // waitFor blocks until the appends that are now in the named queue have completed, or with sentOnly, have been sent.
 // The name "" stands for all queues. Without a connection, the caller counts against Config.MaxWaiting.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
-	t, names, counted := s.t, []string{name}, false
+	t := s.t
 	last := t.sequence.Load()
+	names := []string{name}
 	if name == "" {
 		s.mu.Lock()
 		names = slices.Collect(maps.Keys(s.queues))
 		s.mu.Unlock()
 	}
 
+	counted := false
 	for len(names) > 0 {
 		changed, _ := s.nextChange(names[0], last, sentOnly)
 		if changed == nil {
@@ -87,7 +89,11 @@ func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <
 	defer s.mu.Unlock()
 
 	q := s.queues[name]
-	if q == nil || q.IsPast(last, sentOnly) && (q.submitting == 0 || q.submitting > last) {
+	if q == nil {
+		return nil, nil
+	}
+	isSubmitting := q.submitting != 0 && q.submitting <= last
+	if q.IsPast(last, sentOnly) && !isSubmitting {
 		return nil, nil
 	}
 

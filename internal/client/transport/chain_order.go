@@ -16,10 +16,13 @@ func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
 	}
 
 	for attempt := 1; ; attempt++ {
-		if since20, err := s.KnowsFilters(ctx); since20 || err != nil {
+		since20, err := s.KnowsFilters(ctx)
+		if since20 || err != nil {
 			return since20 && admin, err
 		}
-		if keeps, known, err := s.probeOrder(ctx); known || err != nil || attempt == orderAttempts {
+
+		keeps, known, err := s.probeOrder(ctx)
+		if known || err != nil || attempt == orderAttempts {
 			return keeps, err
 		}
 	}
@@ -52,7 +55,8 @@ func (s Session) probeOrder(ctx context.Context) (keeps, known bool, err error) 
 		if err := l.Wait(ctx); err != nil {
 			return false, false, err
 		}
-		keeps, known = keeps && l.reply == int64(i+1), known && l.conflict
+		keeps = keeps && l.reply == int64(i+1)
+		known = known && l.conflict
 	}
 	return keeps && known, known, nil
 }

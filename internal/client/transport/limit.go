@@ -37,7 +37,8 @@ type waitLimit struct {
 
 // enter counts one more waiting caller, or returns false if too many are waiting. With must, it ignores the limit.
 func (w *waitLimit) enter(must bool) bool {
-	if n := w.n.Add(1); must || w.max < 0 || n <= w.max {
+	n := w.n.Add(1)
+	if must || w.max < 0 || n <= w.max {
 		return true
 	}
 	w.n.Add(-1)

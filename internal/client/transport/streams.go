@@ -64,16 +64,19 @@ func (s *streams) add(w *Write) {
 	switch {
 	case isFirst:
 		q = s.newQueue(name)
-	case s.disconnected && (s.t.FailFast || !s.t.waiting.enter(false)):
-		s.mu.Unlock()
-		w.wake(s.t.cannotWait())
-		return
 	case s.disconnected:
+		mayWait := !s.t.FailFast && s.t.waiting.enter(false)
+		if !mayWait {
+			s.mu.Unlock()
+			w.wake(s.t.cannotWait())
+			return
+		}
 		s.counted++
 	}
 
 	w.sequence = s.t.sequence.Add(1)
-	w.queue, w.entry.Sequence = q, w.sequence
+	w.queue = q
+	w.entry.Sequence = w.sequence
 	q.Add(&w.entry)
 	s.appends++
 
@@ -84,7 +87,8 @@ func (s *streams) add(w *Write) {
 		return
 	}
 
-	if w.admitted = true; q.watched || s.disconnected {
+	w.admitted = true
+	if q.watched || s.disconnected {
 		w.watchContext()
 	}
 	q.sendAndUnlock()
@@ -93,12 +97,15 @@ func (s *streams) add(w *Write) {
 // newQueue registers an empty queue under name, reusing an old queue if possible. It is called with mu held.
 func (s *streams) newQueue(name string) (q *streamQueue) {
 	if n := len(s.unused); n > 0 {
-		q, s.unused = s.unused[n-1], s.unused[:n-1]
+		q = s.unused[n-1]
+		s.unused = s.unused[:n-1]
 	} else {
 		q = new(streamQueue)
 	}
 
-	q.Server, q.s, q.name = &s.server, s, name
+	q.Server = &s.server
+	q.s = s
+	q.name = name
 	s.queues[name] = q
 	return q
 }
@@ -116,7 +123,8 @@ func (t *Transport) cannotWait() error {
 // that the server does not have to wait for them.
 func (s *streams) finish(w *Write, err error) {
 	s.mu.Lock()
-	q, isBatch := w.queue, w.appends > 1
+	q := w.queue
+	isBatch := w.appends > 1
 	if q == nil { // the request is abandoned
 		s.mu.Unlock()
 		return
@@ -150,7 +158,8 @@ func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) 
 				expired = append(expired, a.Owner)
 			}
 		}
-		appends, withdraw = w.callers-len(expired), q.Interrupt(w.first, w.appends)
+		appends = w.callers - len(expired)
+		withdraw = q.Interrupt(w.first, w.appends)
 	}
 	s.mu.Unlock()
 
@@ -278,14 +287,16 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 // removeOrGather handles a queue that has nothing to send now. It recycles the queue if it is empty. If appends are
 // waiting only to form a larger batch, it makes sure that the timer will send them.
 func (q *streamQueue) removeOrGather() {
-	switch s := q.s; {
+	s := q.s
+	switch {
 	case q.First() == nil && q.name != "":
 		delete(s.queues, q.name)
 		*q = streamQueue{s: s, gathering: q.gathering, changed: q.changed}
 		s.unused = append(s.unused, q)
 	case !q.gathering && q.Gathers():
 		q.gathering = true
-		if s.gathering = append(s.gathering, q); len(s.gathering) == 1 {
+		s.gathering = append(s.gathering, q)
+		if len(s.gathering) == 1 {
 			s.t.Workers.Add(1)
 			s.timer = time.AfterFunc(gatherTime, s.endGathering)
 		}
