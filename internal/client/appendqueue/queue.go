@@ -39,8 +39,9 @@ const (
 const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
-	// gatherLimit is the size from which waiting appends are sent at once. A larger batch would hardly save the server
-	// any work, and with several batches, the callers of one can go on while the server stores the next.
+	// gatherLimit is the total size from which waiting appends are no longer delayed to form a larger batch. A larger
+	// batch would hardly save the server any work, and with several batches, the callers of one can go on while the
+	// server stores the next.
 	gatherLimit = 16 << 10
 
 	noStream = -1 // the lowest exact version. Any and StreamExists are lower

@@ -36,8 +36,8 @@ const LargeRecord = 16 << 10
 // IsZero reports whether the mark identifies no record.
 func (m *Mark[C]) IsZero() bool { return m.ID == uuid.Nil }
 
-// SetTarget records the ID of a link's target, and sets IsLarge if size is at least LargeRecord. link is the data of
-// the link. It does nothing for a link to a negative event number.
+// SetTarget records the ID of a link's target, and sets IsLarge if the target's size is at least LargeRecord. link is
+// the data of the link. It does nothing for a link to a negative event number.
 func (m *Mark[C]) SetTarget(link []byte, id uuid.UUID, size int) {
 	if bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) { // -1 is the last event, which changes
 		return
@@ -64,7 +64,7 @@ const (
 	Unknown   Verdict = iota // the mark was not compared, or the read has failed
 	Same                     // the server has the record that the mark identifies
 	Gone                     // the record was truncated, deleted or scavenged, or has expired; also for the zero Mark
-	Unreached                // the stream ends before the record; the node may be a lagging follower, so ask again
+	Unreached                // the stream ends before the record; the node may be a lagging follower: ask later
 	Changed                  // the position holds another record, or is in the middle of a record
 )
 

@@ -43,8 +43,9 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 	return t.streams.waitFor(ctx, queueName(stream), false)
 }
 
-// waitFor blocks until the appends that are now in the named queue have completed, or with sentOnly, have been sent.
-// The name "" stands for all queues. Without a connection, the caller counts against Config.MaxWaiting.
+// waitFor blocks until the appends that are now in the named queue have completed. With sentOnly, it is enough that
+// they are in flight, unless the queue is pipelining or has appends to resend. The name "" stands for all queues.
+// Without a connection, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
 	t := s.t
 	last := t.sequence.Load()
@@ -81,9 +82,9 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns nil if the named queue has no pending append with a sequence number up to last. With sentOnly, an
-// append that has been sent is no longer pending. Otherwise it returns a channel that is closed when the queue changes,
-// and the error that delays the appends, if there is one.
+// nextChange returns a channel that is closed when the named queue changes, and the error that delays its appends, if
+// that is known. It returns nil instead if the appends up to the sequence number last have completed. With sentOnly, it
+// is enough that they are in flight, unless the queue is pipelining or has appends to resend.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

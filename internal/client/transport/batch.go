@@ -60,10 +60,10 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	return b
 }
 
-// drop detaches the append m, whose context is done, from its batch. If the batch is certainly not stored, m fails
-// without MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have the same
-// events, so that the server recognizes it. The batch then needs a copy of m's data, which the caller may change from
-// now on.
+// drop gives up the append m, which is a member of a batch and whose context is done. If the batch is certainly not
+// stored, m fails without MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have
+// the same events, so that the server recognizes it. The batch then needs a copy of m's data, which the caller may
+// change from now on.
 //
 // A batch without callers still waits for its reply, because a repeat of one of its events must not overtake it.
 func (q *streamQueue) drop(m *Write) {

@@ -37,7 +37,7 @@ type streamQueue struct {
 
 	submitting uint64        // the sequence number of the request that is being submitted, or 0
 	gathering  bool          // the queue is in streams.gathering
-	watched    bool          // the appends may wait for long, so a canceled context completes them at once
+	watched    bool          // the appends may wait for long, so each completes once its context is done
 	scope      orderScope    // the connection and credentials of the last request that was not pipelined
 	failure    error         // why the last attempt has failed, or nil
 	changed    chan struct{} // made by waitFor, and closed by the next change
