@@ -17,7 +17,7 @@ import (
 
 // Config says how a client finds a node and connects to it. Every field that is not marked optional must be set.
 type Config struct {
-	Addr       string           // for the error of Connect
+	Addr       string           // the address that the user gave; the error of Connect avoids repeating it
 	Resolver   cluster.Resolver // returns the node to dial, and is called before each attempt
 	Preference cluster.Preference
 	GRPC       bool // the nodes speak gRPC, and their addresses are those for HTTP
@@ -28,7 +28,7 @@ type Config struct {
 	Dial    func(ctx context.Context, network, addr string) (net.Conn, error)
 	TLS     *tls.Config        // optional: nil connects without TLS
 	LoadTLS func() *tls.Config // optional: returns the configuration for each connection, instead of TLS
-	Name    string             // the server shows it in its statistics
+	Name    string             // the name of the connection, which the server shows in its statistics
 
 	// User and Password are optional, and requests are anonymous without them. Supply is optional, and replaces them.
 	User, Password string
@@ -43,7 +43,7 @@ type Config struct {
 	GossipTimeout       time.Duration
 	LeaderCheckInterval time.Duration // how often a client of a cluster checks whether its node is still the leader
 	Backoff             func() backoff.BackOff
-	MaxAttempts         int // for a call; 0 for any number
+	MaxAttempts         int // the most attempts of one call; 0 means no limit
 	MaxInFlightBytes    int
 
 	Logger  *slog.Logger   // from Workers.Logger
@@ -59,8 +59,8 @@ func (c *Config) HasGossip() bool {
 // Protocol returns the properties of the protocol that the nodes speak.
 func (c *Config) Protocol() *tcpext.Protocol { return tcpext.ProtocolOf(c.GRPC) }
 
-// memberResolver is a Resolver for a cluster, such as *cluster.Gossip. Its methods use the addresses that the nodes
-// advertise.
+// memberResolver is a Resolver that knows the members of a cluster, such as *cluster.Gossip. Its methods use the
+// addresses that the nodes advertise.
 type memberResolver interface {
 	cluster.Resolver
 	Leader(ctx context.Context, not ...string) (addr string, err error)

@@ -23,6 +23,7 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 		defer cancel()
 	}
 	deadline, _ := ctx.Deadline()
+
 	waits := d.Backoff()
 	var failures failures
 	for attempt := 1; ; attempt++ {
@@ -34,12 +35,14 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 		if err == nil {
 			return c, attempt, nil
 		}
+
 		hasTimeLeft := ctx.Err() == nil && time.Now().Before(deadline)
 		if hasTimeLeft {
 			failures.set(addr, err)
 		} else { // an attempt that ran out of time must not hide the earlier failures
 			failures = append(failures, failure{addr, err})
 		}
+
 		isFinal := errors.Is(err, conn.ErrRefused) || errors.Is(err, ErrNotAuthenticated) || errors.Is(err, ErrArgument)
 		if isFinal || pause.Next(ctx, waits) != nil {
 			return nil, attempt, d.newConnectError(ctx, failures)
@@ -59,6 +62,7 @@ func (d *Dialer) Reconnect(ctx context.Context, waits backoff.BackOff, onFailure
 		if err == nil {
 			return c
 		}
+
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -69,12 +73,13 @@ func (d *Dialer) Reconnect(ctx context.Context, waits backoff.BackOff, onFailure
 	}
 }
 
-// pauseSince waits for the next interval. The time since begun, when the last attempt began, counts as a part of it.
+// pauseSince sleeps for the next backoff interval, counted from start, the time at which the last attempt started.
 func pauseSince(ctx context.Context, waits backoff.BackOff, begun time.Time) error {
 	return pause.For(ctx, time.Until(begun.Add(nextInterval(waits))))
 }
 
-// nextInterval returns the next interval of waits. If waits has ended, it starts again.
+// nextInterval returns the next interval of a backoff. If the backoff says to stop, nextInterval resets it and returns
+// stableAfter, so that the retries go on.
 func nextInterval(waits backoff.BackOff) time.Duration {
 	d := waits.NextBackOff()
 	if d == backoff.Stop {

@@ -26,13 +26,14 @@ func (d *Dialer) newConnectError(ctx context.Context, all failures) error {
 	if knowsVersions && !d.GRPC {
 		failed.needsTCPHint = gossip.TCPNeedsOption()
 	}
+
 	if ctx.Err() != nil && !errors.Is(failed, ctx.Err()) {
 		failed.ctxErr = ctx.Err()
 	}
 	return failed
 }
 
-// tcpHint follows the error of a port that refuses connections.
+// tcpHint is advice that is appended to a "connection refused" error, because newer servers disable TCP by default.
 const tcpHint = "; servers from 20.6 on accept TCP only with the option EnableExternalTcp " +
 	"(24.x: EventStore:TcpPlugin:EnableExternalTcp)"
 
@@ -40,7 +41,7 @@ const tcpHint = "; servers from 20.6 on accept TCP only with the option EnableEx
 // reason.
 func (e *connectError) Error() string {
 	var texts []string
-	hinted := -1 // the text that gets the hint
+	hinted := -1 // the index of the text to which tcpHint is appended
 	for _, f := range e.failures {
 		text := addrtext.TrimConnect(f.err.Error(), e.addr)
 		if f.addr == e.addr {
@@ -49,12 +50,14 @@ func (e *connectError) Error() string {
 		if slices.Contains(texts, text) { // the last attempt has failed like an earlier one
 			continue
 		}
+
 		isRefusedByNode := f.addr != "" && sockerr.IsRefused(f.err) // without an address, gossip has failed
 		if e.needsTCPHint && hinted < 0 && isRefusedByNode {
 			hinted = len(texts)
 		}
 		texts = append(texts, text)
 	}
+
 	if hinted >= 0 {
 		texts[hinted] += tcpHint
 	}
@@ -77,8 +80,8 @@ func (e *connectError) Unwrap() []error {
 	return errs
 }
 
-// failures has the last error of each address, in the order of the first errors. If the last attempt ran out of time,
-// its error is at the end.
+// failures lists the last connection error of each address, in the order in which the addresses first failed. If the
+// last attempt ran out of time, its error is an additional entry at the end.
 type failures []failure
 
 type failure struct {
@@ -86,6 +89,7 @@ type failure struct {
 	err  error
 }
 
+// set records err as the last error of addr.
 func (f *failures) set(addr string, err error) {
 	for i := range *f {
 		if (*f)[i].addr == addr {

@@ -21,6 +21,7 @@ func (d *Dialer) CheckCredentials(ctx context.Context, c *Conn, credentials []by
 	if !d.NeedsOldServer(credentials) {
 		return nil
 	}
+
 	isNewer, err := c.ProbeFilters(ctx)
 	if isNewer {
 		return newerLimit(credentials)
@@ -34,6 +35,7 @@ func newerLimit(credentials []byte) error {
 	if len(credentials) == 0 {
 		return nil
 	}
+
 	user := int(credentials[0])
 	password := int(credentials[1+user])
 	const tooLong = "the %s is %d bytes long, but servers from 20.6 on allow at most %d"

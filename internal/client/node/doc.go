@@ -2,8 +2,8 @@
 // hands out connections, and knows nothing of the calls that package transport sends on them.
 //
 // A [Dialer] discovers nodes, dials them, and probes each new connection. A [Supervisor] watches the connection in use,
-// and looks for a better one if its node is lost, cut off or no longer the leader. The transport calls both, and
-// neither calls the transport. docs/maintainers/failover.md describes a failover step by step.
+// and looks for a better one if its node is lost, partitioned from its cluster or no longer the leader. The transport
+// calls both, and neither calls the transport. docs/maintainers/failover.md describes a failover step by step.
 //
 // # Files
 //

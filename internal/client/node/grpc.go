@@ -11,8 +11,9 @@ import (
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// dialThroughBridge returns a function that connects c to a node over gRPC. Its connection is a pipe to a bridge, which
-// ends with it. dial connects to the address to.
+// dialThroughBridge returns a dial function that connects c to a node over gRPC. The function returns an in-memory pipe
+// to a bridge, which translates the TCP protocol to gRPC and stops when the pipe closes. The bridge reaches the node
+// with dial, which connects to the address to.
 func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tls.Config) dialFunc {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		cfg := bridge.Config{
@@ -33,6 +34,7 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 		if config == nil {
 			cfg.RefuseTokens = secure.CheckPlainToken(to)
 		}
+
 		b, err := bridge.Dial(ctx, cfg)
 		if err != nil {
 			return nil, err
@@ -40,6 +42,7 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 		if !b.Since(23, 10, 0) {
 			d.hasSeenOldNode.Store(true)
 		}
+
 		c.bridge = b
 		client, served := b.Pipe()
 		d.Workers.Go(func() { //nolint:contextcheck // it outlives the dial
@@ -53,7 +56,8 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 // node can store only a part of an append when its leader fails.
 func (d *Dialer) MayStorePartialAppends() bool { return d.hasSeenOldNode.Load() }
 
-// token calls Config.Token for a bridge. The function may call Close, which must not wait for the bridge then.
+// token gets a bearer token from Config.Token for a gRPC request. Config.Token may close the client, and Close must not
+// wait for the request in that case.
 func (d *Dialer) token(ctx context.Context) (token string, err error) {
 	d.Workers.Call(func() { token, err = d.Token(ctx) })
 	return token, err

@@ -23,28 +23,29 @@ type Place struct {
 	Count           int32      // the size of a page that stands alone; 0 lets the Reader decide
 }
 
-// plan is the size of a page, with what it takes from the budgets.
+// plan is the number of events to request for a page, with the bytes that the page reserves in the memory budget and in
+// the window, the limit on bytes in flight.
 type plan struct{ count, memory, window int64 }
 
-// request is the request for one page. Until its call is settled, only Shrink may change it.
+// request is the request for one page. Until its call has completed, only Shrink may change it.
 type request struct {
 	plan
 	shared *Shared
 	at     Place
 	call   *transport.Call
-	buffer []byte // for the reply, with Query.Reuse
+	buffer []byte // memory for the reply, kept between pages with Query.Reuse
 
-	stream messages.StreamRead // for a stream
-	all    messages.AllRead    // for $all
-	paged  tcpext.PageRequest
-	size   *int32 // the count in stream or all
+	stream messages.StreamRead // the message, if a stream is read
+	all    messages.AllRead    // the message, if $all is read
+	paged  tcpext.PageRequest  // wraps the message over gRPC, to add the cursor
+	size   *int32              // points to the event count in the message
 
 	isChosen  bool // the caller has chosen the size
 	hasShrunk bool
-	failures  int // attempts that have ended without a reply
+	failures  int // how many attempts were too large, too slow or lost their connection
 }
 
-// encode returns the message of the request.
+// encode builds the protocol message that reads the page, and points q.size at its event count.
 func (q *request) encode(query *Query) messages.Request {
 	at, count := &q.at, int32(q.count)
 	if query.Stream != allStreams {
@@ -53,12 +54,14 @@ func (q *request) encode(query *Query) messages.Request {
 			from = min(from, math.MaxInt64-1)
 			count = int32(min(int64(count), math.MaxInt64-from))
 		}
+
 		q.stream = messages.StreamRead{
 			Stream: query.Stream, From: from, Count: count, ResolveLinks: query.ResolveLinks, RequireLeader: query.RequireLeader, Backward: at.Backward,
 		}
 		q.size = &q.stream.Count
 		return &q.stream
 	}
+
 	if at.Skips {
 		count = min(count+1, MaxCount)
 	}
@@ -70,20 +73,22 @@ func (q *request) encode(query *Query) messages.Request {
 	if at.Filter == nil {
 		return &q.all
 	}
+
 	command := messages.FilteredReadAllEventsForward
 	if at.Backward {
 		command = messages.FilteredReadAllEventsBackward
 	}
-	// The server compares as many events with the filter as the page may have. Servers from 20.6 to 23.10.1 would leave out
-	// transactions if it compared more.
+	// The server compares as many events with the filter as the page may have. Servers from 20.6 to 23.10.1 would leave
+	// out transactions if it compared more.
 	return messages.Of(command, &pb.FilteredReadAllEvents{
 		CommitPosition: &q.all.Commit, PreparePosition: &q.all.Prepare, MaxCount: q.size, MaxSearchWindow: q.size,
 		ResolveLinkTos: proto.Bool(resolves), RequireLeader: proto.Bool(query.RequireLeader), Filter: at.Filter,
 	})
 }
 
-// Shrink implements transport.Page. A page that is too large for the network times out, and one that is too large for the
-// server loses the connection. Both can have other causes too.
+// Shrink implements transport.Page. It reduces the event count after a failure that the size of the page may have
+// caused, and reports whether it did. A page that is too large for the network times out, and a page that is too large
+// for the server loses the connection. Both failures can have other causes too.
 func (q *request) Shrink(cause error, connection int64) bool {
 	var cut *conn.CutError
 	isTooLarge := errors.Is(cause, messages.ErrFrameTooLarge) || errors.Is(cause, conn.ErrAnswerTooLarge)
@@ -91,11 +96,13 @@ func (q *request) Shrink(cause error, connection int64) bool {
 	if !isLost && !errors.As(cause, new(*conn.SlowError)) {
 		return false
 	}
+
 	wasInWindow := isLost && q.window > 0
 	if isTooLarge || wasInWindow {
 		q.shared.noteLoss(connection)
 	}
 	q.failures++
+
 	n := int64(*q.size)
 	smaller := n / 2
 	switch {
@@ -109,6 +116,7 @@ func (q *request) Shrink(cause error, connection int64) bool {
 	if !q.isChosen {
 		smaller = min(smaller, n/4, probeCount)
 	}
+
 	*q.size, q.hasShrunk = int32(max(smaller, 1)), true
 	if isLost && !q.isChosen {
 		q.shared.noteShrunk(int64(*q.size))
@@ -116,8 +124,8 @@ func (q *request) Shrink(cause error, connection int64) bool {
 	return true
 }
 
-// patience returns how many failures without a sign of their cause leave the size as it is. The caller of a single page counts
-// on its size, and one that is expected to be small hardly closes a connection.
+// patience returns how many failures of unknown cause are tolerated before the page shrinks. A caller that asked for a
+// single page relies on its size, and a page that is expected to be small is unlikely to have closed the connection.
 func (q *request) patience(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:

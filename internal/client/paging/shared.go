@@ -12,22 +12,23 @@ import (
 // Shared is what the readers of one client share.
 type Shared struct {
 	t       *transport.Transport
-	cursors atomic.Int64 // the last id of a cursor
+	cursors atomic.Int64 // the last ID that was given to a gRPC cursor
 	memory  atomic.Int64 // the bytes that readers have taken from the memory budget
 
 	mu       sync.Mutex
-	kinds    map[kind]*experience
+	kinds    map[kind]*experience // the measurements of the last page of each kind of read
 	lastLoss loss
 	shrunk   shrunk
 }
 
-// shrunk is the smallest size to which losses have made a page shrink, in the last shrunkTime. Until then no page is larger,
-// because other readers of the same large events would each lose the connection again.
+// shrunk is the smallest event count to which a page has recently shrunk after a lost connection. For shrunkTime, no
+// page of the client is larger, because other readers of the same large events would each lose the connection again.
 type shrunk struct {
 	count int64
 	at    time.Time
 }
 
+// limit returns the most events that a page may have now.
 func (s *shrunk) limit() int64 {
 	if s.count == 0 || time.Since(s.at) > shrunkTime {
 		return MaxCount
@@ -35,28 +36,30 @@ func (s *shrunk) limit() int64 {
 	return s.count
 }
 
-// kind has what reads with similar pages have in common.
+// kind groups reads that are likely to have similar pages: those with the same stream category and filter.
 type kind struct{ category, filter string }
 
-// experience is the last page of a kind.
+// experience holds the measurements of a page, including its total size. They predict the next page of a similar read.
 type experience struct {
 	sample
 	bytes int64
 }
 
-// loss is a connection that has ended while pages were in the window.
+// loss records a connection that was lost while pages were in flight, possibly because they were too large.
 type loss struct {
 	connection int64
 	at         time.Time
-	eventCost  int64 // the least that an event counts in the window since then
+	eventCost  int64 // the least number of bytes that each requested event reserves since then
 }
 
 const (
+	// memoryBudget is how many bytes a client may hold in pages that have grown or are read ahead.
 	memoryBudget = 32 << 20
-	// maxKinds is how many kinds are remembered before the map begins again.
+	// maxKinds is for how many kinds of reads measurements are kept. One more clears them all.
 	maxKinds = 1000
 
-	// An event counts in the window with at least minEventCost. Losses raise that, up to maxEventCost, for lossTime.
+	// Each requested event reserves at least minEventCost bytes of the limit on bytes in flight. Lost connections raise
+	// that minimum, up to maxEventCost, for lossTime.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
@@ -66,7 +69,7 @@ const (
 // NewShared returns the state for the readers of a transport.
 func NewShared(t *transport.Transport) *Shared { return &Shared{t: t} }
 
-// takeMemory takes n bytes from the budget, if it has them.
+// takeMemory reserves n bytes of the memory budget, and reports false if fewer are left.
 func (s *Shared) takeMemory(n int64) bool {
 	for used := s.memory.Load(); used+n <= memoryBudget; used = s.memory.Load() {
 		if s.memory.CompareAndSwap(used, used+n) {
@@ -76,11 +79,13 @@ func (s *Shared) takeMemory(n int64) bool {
 	return false
 }
 
-// eventCost returns with how many bytes an event of this size counts in the window. Over gRPC there is no window.
+// eventCost returns how many bytes to reserve in the window, the limit on bytes in flight, for an event that is
+// expected to have eventBytes. It returns 0 over gRPC, which has no window.
 func (s *Shared) eventCost(eventBytes int64) int64 {
 	if s.t.Protocol().Cursors {
 		return 0
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return max(eventBytes, s.lastLoss.currentCost(), transport.PageWindow/s.shrunk.limit())
@@ -93,7 +98,9 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// noteLoss is called for each page in the window when its connection ends. The server may have closed it because of them.
+// noteLoss makes later pages reserve four times as many bytes per event at least, up to maxEventCost, because the
+// server may have closed a connection over too much pending data. Each page in flight reports the loss, but a
+// connection counts once.
 func (s *Shared) noteLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +109,8 @@ func (s *Shared) noteLoss(connection int64) {
 	}
 }
 
-// noteShrunk is called with the new size of a page after a loss. It matters only for events that exceed maxEventCost.
+// noteShrunk briefly limits all pages of the client to count events, the size to which one page has shrunk after a lost
+// connection. It does so only if the count is so small that the events must exceed maxEventCost.
 func (s *Shared) noteShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -111,7 +119,8 @@ func (s *Shared) noteShrunk(count int64) {
 	}
 }
 
-// kindOf takes the name up to the first dash for the category. Each stream of the server, such as $ce-account, is one of its own.
+// kindOf returns the key under which the measurements of a read are kept. The category is the stream name up to the
+// first dash. Each system stream, such as $ce-account, is a category of its own.
 func kindOf(q *Query) kind {
 	if strings.HasPrefix(q.Stream, "$") {
 		return kind{q.Stream, q.Filter}
@@ -120,7 +129,7 @@ func kindOf(q *Query) kind {
 	return kind{category, q.Filter}
 }
 
-// recall returns the last page of a read like this one, or zero.
+// recall returns the measurements of the last page that was read with the same category and filter as q, or zero.
 func (s *Shared) recall(q *Query) experience {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,10 +139,12 @@ func (s *Shared) recall(q *Query) experience {
 	return experience{}
 }
 
+// learn stores the measurements of a page for later reads with the same category and filter as q.
 func (s *Shared) learn(q *Query, e experience) {
 	k := kindOf(q)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	known := s.kinds[k]
 	if known == nil {
 		if s.kinds == nil || len(s.kinds) >= maxKinds {

@@ -5,8 +5,8 @@ import "time"
 // The numbers of events in a page.
 const (
 	UsualCount = 500
-	MaxCount   = 4096 // servers refuse more
-	probeCount = 40   // 10 MiB, if the events have 256 KiB each
+	MaxCount   = 4096 // servers reject more
+	probeCount = 40   // for events of unknown size: 10 MiB if they have 256 KiB each
 )
 
 const (
@@ -14,20 +14,20 @@ const (
 	pageBytes = 4 << 20
 	// pageTime is how long the network or the caller should need for a page that has grown.
 	pageTime = time.Second
-	// growth is by how many times a read may ask for more events than it has got.
+	// growth is the largest factor by which a read may ask for more events than it has received.
 	growth = 16
 )
 
-// sample is what a page says about the size of the next one.
+// sample holds the measurements of a page from which the size of the next page is computed.
 type sample struct {
-	count      int64         // how many events it has asked for
+	count      int64         // how many events were requested
 	eventBytes int64         // the average size of an event; 0 if no page has had one
-	eventTime  time.Duration // what the network or the caller has needed for an event, whichever was slower
-	mayGrow    bool          // it has arrived without shrinking, and long before the timeout
+	eventTime  time.Duration // the time per event of the network or the caller, whichever was slower
+	mayGrow    bool          // the page arrived without shrinking, and long before the timeout
 }
 
-// nextCount returns the size of the next page, at most limit. Up to the usual size a page grows even if it takes longer than
-// pageTime, because that may be the latency.
+// nextCount returns how many events the next page should have, at most limit. Up to the usual size, pages grow even if
+// they take longer than pageTime, because the cause may be latency and not their size.
 func (s *sample) nextCount(usual, limit int64) int64 {
 	n := min(s.count, usual)
 	if s.mayGrow {

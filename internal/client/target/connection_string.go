@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
-// isConnectionString reports whether s is a connection string and not a URL. A connection string begins with a key,
-// which has only letters and spaces.
+// isConnectionString reports whether s has the key=value format of the .NET client, and is not a URL. That format
+// begins with a key, which has only letters and spaces.
 func isConnectionString(s string) bool {
 	name, _, found := strings.Cut(s, "=")
 	return found && strings.TrimSpace(name) != "" && strings.IndexFunc(name, func(r rune) bool {
@@ -21,14 +21,14 @@ func isConnectionString(s string) bool {
 	}) < 0
 }
 
-// netKey is a key of a connection string of the .NET client. It is translated to a key of this client, or it has no
-// effect here. note is the reason for that, and is also in docs/reference/client-mappings.md.
+// netKey describes a key in a connection string of the .NET client. The key is translated to a key of this client,
+// gives the address or the credentials, or has no effect here.
 type netKey struct {
 	name  string
-	key   string                         // of this client
+	key   string                         // the equivalent key of this client
 	value func(v string) (string, error) // translates the value. "" means the default of this client
-	check func(v string) error           // for a key without effect
-	note  string
+	check func(v string) error           // validates the value of a key that has no effect
+	note  string                         // why the key has no effect, as in docs/reference/client-mappings.md
 }
 
 var netKeys = []netKey{
@@ -135,12 +135,14 @@ func parseConnectionString(s string) (Target, error) {
 		if strings.TrimSpace(part) == "" {
 			continue
 		}
+
 		name, value, found := strings.Cut(part, "=")
 		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
 		if !found {
 			// This may be the rest of a password that contains a semicolon, so the error must not contain it.
 			return Target{}, transport.Argument("connection string: expected key=value after ';'; in a password, write %%3B for a semicolon")
 		}
+
 		k := netKeyNamed(name)
 		if k == nil && !isConnectionString(name+"=") { // it may be a part of a password
 			return Target{}, transport.Argument("connection string: invalid key; keys may contain only letters and spaces")
@@ -148,6 +150,7 @@ func parseConnectionString(s string) (Target, error) {
 		if k == nil {
 			return Target{}, transport.Argument("connection string: %w", unknownKey(name, netKeyNames()))
 		}
+
 		if _, twice := given[k.name]; twice {
 			return Target{}, transport.Argument("connection string: key %s is given twice", k.name)
 		}
@@ -156,9 +159,11 @@ func parseConnectionString(s string) (Target, error) {
 			return Target{}, transport.Argument("connection string: key %s: %w", k.name, err)
 		}
 	}
+
 	if err := t.setAddress(given); err != nil {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
+
 	if t.Settings["tls"] != "true" && t.Settings["gossip"] != "https" { // these keys may be there without TLS
 		delete(t.Settings, "tlsServerName")
 		delete(t.Settings, "tlsInsecureSkipVerify")
@@ -166,12 +171,14 @@ func parseConnectionString(s string) (Target, error) {
 	if t.isNode() { // the .NET client accepts the key for one node too
 		delete(t.Settings, "gossipTimeout")
 	}
+
 	if err := t.check(); err != nil {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
 	return t, nil
 }
 
+// translate validates the value of a .NET key, and adds the equivalent setting to t if there is one.
 func (k *netKey) translate(t *Target, value string) error {
 	switch {
 	case k.check != nil:
@@ -179,6 +186,7 @@ func (k *netKey) translate(t *Target, value string) error {
 	case k.value == nil: // setAddress reads the key
 		return nil
 	}
+
 	v, err := k.value(value)
 	if err != nil {
 		return err
@@ -186,7 +194,7 @@ func (k *netKey) translate(t *Target, value string) error {
 	return t.set(keyNamed(k.key), v)
 }
 
-// setAddress reads the keys for the address and the credentials.
+// setAddress sets the scheme, the addresses and the credentials of t from the keys of a .NET connection string.
 func (t *Target) setAddress(given map[string]string) error {
 	if user, found := given["DefaultUserCredentials"]; found {
 		var colon bool
@@ -195,10 +203,12 @@ func (t *Target) setAddress(given map[string]string) error {
 			return errors.New("DefaultUserCredentials must be user:password")
 		}
 	}
+
 	port, err := gossipPort(given)
 	if err != nil {
 		return err
 	}
+
 	connect, one := given["ConnectTo"]
 	name, dns := given["ClusterDns"]
 	seeds, gossip := given["GossipSeeds"]
@@ -227,11 +237,13 @@ func gossipPort(given map[string]string) (int, error) {
 	return DefaultGossipPort, nil
 }
 
+// connectTo sets the scheme, the address and any credentials of t from the URL in the .NET key ConnectTo.
 func (t *Target) connectTo(v string, gossipPort int) error {
 	u, err := url.Parse(v)
 	if err != nil { // its text may contain the password
 		return errors.New("ConnectTo is not a valid URL; want tcp://user:password@host:port or discover://user:password@name:port")
 	}
+
 	port := DefaultPort
 	switch u.Scheme {
 	case "tcp":
@@ -243,6 +255,7 @@ func (t *Target) connectTo(v string, gossipPort int) error {
 	if strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
 		return errors.New("ConnectTo must end after the port")
 	}
+
 	if u.User != nil { // it replaces DefaultUserCredentials
 		t.User = u.User.Username()
 		t.Password, _ = u.User.Password()
@@ -251,13 +264,15 @@ func (t *Target) connectTo(v string, gossipPort int) error {
 	return t.address(u.Host, port)
 }
 
+// address validates host[:port] and appends it to the addresses of t. port is the default.
 func (t *Target) address(v string, port int) error {
 	addr, err := hostPort(v, port)
 	t.add(addr)
 	return err
 }
 
-// seeds parses host:port,host:port. Each may begin with http:// or https://.
+// seeds sets the gossip seeds of t from a list such as host:port,host:port. Either all seeds begin with http://, all
+// with https://, or none has a scheme.
 func (t *Target) seeds(v string) error {
 	scheme := ""
 	for i, seed := range strings.Split(v, ",") {
@@ -268,11 +283,13 @@ func (t *Target) seeds(v string) error {
 		if i > 0 && how != scheme || how != "" && how != "http" && how != "https" {
 			return errors.New("GossipSeeds must all begin with http://, all with https://, or all without a scheme")
 		}
+
 		scheme = how
 		if err := t.address(strings.TrimSuffix(host, "/"), DefaultGossipPort); err != nil {
 			return err
 		}
 	}
+
 	t.Scheme = "gossip"
 	if scheme != "" {
 		return t.set(keyNamed("gossip"), scheme)

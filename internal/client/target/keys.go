@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// key is a setting of a target. docs/reference/settings.md lists all keys, which a test compares.
+// key is a setting that a connection string can have. A test checks that docs/reference/settings.md lists all keys.
 type key struct {
 	name string
 	set  func(o *Options, value string) error
@@ -86,6 +86,7 @@ func keyNames() []string {
 	return names
 }
 
+// duration returns a setter that parses a positive duration into an option, and caps it at pause.Longest.
 func duration(field func(*Options) *time.Duration) func(*Options, string) error {
 	return func(o *Options, v string) error {
 		d, err := time.ParseDuration(v)
@@ -125,7 +126,8 @@ func parseBool(v string) (bool, error) {
 	return false, errors.New("want true or false")
 }
 
-// parsePreference is cluster.ParsePreference with an error that quotes only a short value.
+// parsePreference parses a node preference, such as "leader". Its error quotes only a short value, because a longer
+// value may contain a password.
 func parsePreference(v string) (cluster.Preference, error) {
 	p, err := cluster.ParsePreference(v)
 	if err != nil && !shortValue().MatchString(v) {
@@ -134,7 +136,7 @@ func parsePreference(v string) (cluster.Preference, error) {
 	return p, err
 }
 
-// nearest returns the most similar name, for the hint in an error.
+// nearest returns the element of names that is most similar to name, for the "did you mean" in an error.
 func nearest(name string, names []string) string {
 	best, least := "", len(name)+1000
 	for _, n := range names {
@@ -152,6 +154,7 @@ func distance(a, b string) int {
 	for j := range row {
 		row[j] = j
 	}
+
 	for i := range len(a) {
 		diagonal := row[0]
 		row[0] = i + 1

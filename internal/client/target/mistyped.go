@@ -12,7 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
-// trim removes what files, forms and shells leave around a target: blanks, line ends, a byte-order mark and quotes.
+// trim removes what files, forms and shells leave around a connection string: blanks, line ends, a byte-order mark and
+// quotes.
 func trim(s string) string {
 	s = strings.TrimFunc(s, isAround)
 	for _, quote := range []string{`"`, `'`} {
@@ -25,11 +26,13 @@ func trim(s string) string {
 
 func isAround(r rune) bool { return unicode.IsSpace(r) || r == '\uFEFF' }
 
-// credentials matches a target, or ConnectTo in a connection string, up to the end of a valid login and password.
+// credentials matches a URL from its scheme to the @ after a validly escaped user name and password. The URL is either
+// the whole connection string or the value of the .NET key ConnectTo.
 var credentials = lazy.Regexp(`(?i)(?:^|connect\s?to\s*=\s*)[\w+]+://(?:[\w.:~!$&'()*+,=-]|%[0-9a-f]{2})*@`)
 
-// hide returns the error of a target that could not be parsed. If an @ is not after a valid login, the cause is probably
-// a character in the password, and hide says how to write that.
+// hide returns the error to report for the connection string s, whose parsing failed with err. If s has an @ that does
+// not follow valid credentials, the cause is probably an unescaped character in the password, so hide replaces err with
+// advice on escaping.
 func hide(s string, err error) error {
 	if rest := credentials().ReplaceAllString(s, ""); !strings.Contains(rest, "@") {
 		return err
@@ -39,7 +42,7 @@ func hide(s string, err error) error {
 		"Encode any others as their UTF-8 bytes, such as %%C3%%A4 for ä", exampleFor(s))
 }
 
-// exampleFor returns the form of a valid target with the same protocol as a mistyped one.
+// exampleFor returns an example of a valid connection string, for an error message. It has the same protocol as s.
 func exampleFor(s string) string {
 	if name, _, _ := strings.Cut(s, ":"); isOfficial(name) {
 		return fmt.Sprintf("kurrentdb://user:password@host:%d", DefaultHTTPPort)
@@ -47,13 +50,14 @@ func exampleFor(s string) string {
 	return fmt.Sprintf("tcp://user:password@host:%d", DefaultPort)
 }
 
-// Without the @ or the host, a password is where the host or the port should be. So these errors quote neither.
+// These errors quote neither the host nor the port. If a connection string lacks the @ or the host, the password is
+// parsed as one of them.
 var (
 	errHost = errors.New("invalid host: want host:port, or [address]:port for an IPv6 address")
 	errPort = errors.New("port must be 1 to 65535, and a password must be followed by @ and the host")
 )
 
-// urlProblem returns the cause of an error of url.Parse, whose text quotes the URL and parts of it.
+// urlProblem returns a replacement for an error of url.Parse, whose text quotes the URL and could reveal the password.
 func urlProblem(err error) error {
 	if strings.Contains(err.Error(), "invalid port") {
 		return errPort
@@ -61,8 +65,8 @@ func urlProblem(err error) error {
 	return errors.New("it contains an invalid character, such as a space")
 }
 
-// exampleHost returns host[:port] with a port, for the advice in an error. It returns another example unless the text is
-// clearly an address, and not user:password or a password.
+// exampleHost returns a host:port to suggest in an error message, with port as the default. It uses s only if s is
+// clearly an address. Otherwise it uses a placeholder, because s may be user:password or a password.
 func exampleHost(s string, port int) string {
 	addr, _ := hostPort(s, port) // an invalid address has no host
 	host, _, _ := net.SplitHostPort(addr)
@@ -88,8 +92,8 @@ func invalidValue(key, value string, err error) error {
 	return fmt.Errorf("key %s: %w", key, err)
 }
 
-// unknownKey returns the error for a key that is none of names. It quotes only a key that resembles a known one, because
-// another one may be the rest of a password after a ? or a semicolon.
+// unknownKey returns the error for a key that is none of names. It quotes only a key that resembles a known one,
+// because another one may be the rest of a password after a ? or a semicolon.
 func unknownKey(name string, names []string) error {
 	near := nearest(removeSpaces(name), names)
 	switch {

@@ -12,10 +12,10 @@ const (
 	grpcCluster = "kurrentdb+discover"
 )
 
-// scheme is what the scheme of a target means.
+// scheme describes a URL scheme of a connection string, such as tcp or esdb+discover.
 type scheme struct {
-	name    string // in a parsed target
-	port    int    // the default
+	name    string // the canonical name, as in Target.Scheme
+	port    int    // the default port
 	tls     bool   // the scheme itself asks for TLS
 	several bool   // the target may have several hosts
 }
@@ -32,14 +32,15 @@ func schemeNamed(name string) (scheme, error) {
 	case "kurrentdb+discover", "kurrent+discover", "kdb+discover", "esdb+discover":
 		return scheme{name: grpcCluster, port: DefaultHTTPPort, several: true}, nil
 	}
+
 	const want = "want tcp, tls, discover, gossip, kurrentdb or kurrentdb+discover"
-	if !likeName().MatchString(name) { // a program may have put a whole target there
+	if !likeName().MatchString(name) { // it may be a whole connection string, with a password
 		return scheme{}, errors.New("unknown scheme, " + want)
 	}
 	return scheme{}, fmt.Errorf("unknown scheme %q, %s", name, want)
 }
 
-// isOfficial reports whether a scheme is one of the official gRPC clients.
+// isOfficial reports whether name is a URL scheme of the official gRPC clients.
 func isOfficial(name string) bool {
 	s, _ := schemeNamed(name) // an unknown scheme has no name
 	return s.name == grpcNode || s.name == grpcCluster
@@ -57,6 +58,7 @@ func (t *Target) setHosts(s scheme, hosts []string) error {
 	if t.Scheme == grpcNode && len(hosts) > 1 { // official clients then use gossip
 		t.Scheme = grpcCluster
 	}
+
 	for _, host := range hosts {
 		if err := t.address(host, s.port); err != nil {
 			return err

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// setting is a key with its value, as a target has them.
+// setting is one key=value pair of a connection string.
 type setting struct{ name, value string }
 
-// parseQuery reads the settings of a URL.
+// parseQuery adds the settings in the query of a URL to t, and validates them. gRPC uses TLS unless they disable it.
 func (t *Target) parseQuery(raw string) error {
 	var settings []setting
 	for pair := range strings.SplitSeq(raw, "&") {
@@ -27,6 +27,7 @@ func (t *Target) parseQuery(raw string) error {
 		}
 		settings = append(settings, setting{name, value})
 	}
+
 	if err := t.setAll(settings); err != nil {
 		return err
 	}
@@ -65,10 +66,12 @@ func (t *Target) set(k *key, value string) error {
 	if _, twice := t.Settings[k.name]; twice {
 		return fmt.Errorf("key %s is given twice", k.name)
 	}
+
 	var scratch Options
 	if err := k.set(&scratch, value); err != nil {
 		return invalidValue(k.name, value, err)
 	}
+
 	if t.Settings == nil {
 		t.Settings = make(map[string]string)
 	}
@@ -76,10 +79,11 @@ func (t *Target) set(k *key, value string) error {
 	return nil
 }
 
-// check rejects settings that contradict each other or have no effect.
+// check rejects settings that contradict each other or have no effect. It also moves the key tls into t.TLS.
 func (t *Target) check() error {
 	var o Options
 	t.Apply(&o)
+
 	if value, given := t.Settings["tls"]; given {
 		if t.TLS && !o.TargetTLS.On {
 			return fmt.Errorf("tls=%s contradicts tls:// or Target.TLS", value)
@@ -87,6 +91,7 @@ func (t *Target) check() error {
 		t.TLS = o.TargetTLS.On
 		delete(t.Settings, "tls") // String adds tls:// or the key
 	}
+
 	for _, name := range []string{"tlsCA", "tlsServerName", "tlsInsecureSkipVerify", "userCertFile"} {
 		if _, given := t.Settings[name]; given && !t.TLS && o.GossipScheme != "https" {
 			return fmt.Errorf("key %s has no effect without TLS: add tls=true", name)
@@ -95,6 +100,7 @@ func (t *Target) check() error {
 	if (o.TargetTLS.UserCert == "") != (o.TargetTLS.UserKey == "") {
 		return errors.New("a user certificate requires both userCertFile and userKeyFile")
 	}
+
 	if o.GossipScheme != "" && t.isGRPC() {
 		return errors.New("key gossip does not apply to gRPC, which uses the same port as gossip: use tls instead")
 	}
@@ -113,6 +119,7 @@ func (t *Target) Apply(o *Options) {
 	if t.User != "" || t.Password != "" {
 		o.User, o.Password = t.User, t.Password
 	}
+
 	for i := range keys {
 		if value, given := t.Settings[keys[i].name]; given {
 			_ = keys[i].set(o, value)

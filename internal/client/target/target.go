@@ -54,6 +54,7 @@ func parse(s string) (Target, error) {
 		}
 		return Target{}, transport.Argument("the connection string has no scheme; want tcp://%s", example)
 	}
+
 	u, err := url.Parse(withFirstSeed(s))
 	if err != nil {
 		return Target{}, transport.Argument("the connection string is not a valid URL: %w; want %s", urlProblem(err), exampleFor(s))
@@ -72,6 +73,7 @@ func parse(s string) (Target, error) {
 	case strings.Trim(u.Path, "/") != "" || u.Fragment != "":
 		return Target{}, transport.Argument("connection string: a path is not allowed; want %s", exampleFor(s))
 	}
+
 	hosts := []string{u.Host}
 	if scheme.several {
 		hosts = strings.Split(seedsOf(s), ",")
@@ -83,6 +85,7 @@ func parse(s string) (Target, error) {
 			hosts[i] = one.Host
 		}
 	}
+
 	var t Target
 	if err := t.setHosts(scheme, hosts); err != nil {
 		return Target{}, transport.Argument("connection string: %w; want %s", err, exampleFor(s))
@@ -104,6 +107,7 @@ func (t Target) Validate() (Target, error) {
 	if err != nil {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
+
 	hosts := []string{t.Addr}
 	if scheme.several {
 		hosts = strings.Split(t.Addr, ",")
@@ -112,6 +116,7 @@ func (t Target) Validate() (Target, error) {
 	if err := valid.setHosts(scheme, hosts); err != nil {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
+
 	var settings []setting
 	for _, name := range slices.Sorted(maps.Keys(t.Settings)) {
 		settings = append(settings, setting{name, t.Settings[name]})
@@ -119,14 +124,15 @@ func (t Target) Validate() (Target, error) {
 	if err := valid.setAll(settings); err != nil {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
+
 	if err := valid.check(); err != nil {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
 	return valid, nil
 }
 
-// withFirstSeed returns a URL without all seeds but the first one, because net/url does not accept a list of hosts with
-// ports. It changes gossip://a:1,b:2 to gossip://a:1.
+// withFirstSeed returns the URL s with only the first of its hosts, because net/url does not accept a list of hosts
+// with ports. It changes gossip://a:1,b:2 to gossip://a:1.
 func withFirstSeed(s string) string {
 	start, end := hostRange(s)
 	name, _, _ := strings.Cut(s, "://")
@@ -146,12 +152,13 @@ func seedsOf(s string) string {
 	return s[start:end]
 }
 
-// hostRange returns where the hosts begin and end in a URL, or -1.
+// hostRange returns the start and end offsets of the list of hosts in a URL, or -1 for both if s has no "://".
 func hostRange(s string) (start, end int) {
 	i := strings.Index(s, "://")
 	if i < 0 {
 		return -1, -1
 	}
+
 	start = i + 3
 	end = start + endOfHosts(s[start:])
 	if n := strings.LastIndexByte(s[start:end], '@'); n >= 0 {
@@ -175,7 +182,7 @@ func (t *Target) add(addr string) {
 	t.Addr += addr
 }
 
-// hostPort checks host[:port] and returns it with a port.
+// hostPort validates host[:port] and returns it as host:port. port is the default.
 func hostPort(s string, port int) (string, error) {
 	host, p := strings.TrimSpace(s), ""
 	if inside, rest, found := strings.Cut(strings.TrimPrefix(host, "["), "]"); strings.HasPrefix(host, "[") {
@@ -189,6 +196,7 @@ func hostPort(s string, port int) (string, error) {
 			return "", errHost
 		}
 	}
+
 	if p == "" {
 		p = strconv.Itoa(port)
 	}
@@ -220,11 +228,12 @@ func isAddress(host string) bool {
 func (t Target) String() string {
 	u := url.URL{Scheme: t.Scheme, Host: t.Addr}
 	for addr := range strings.SplitSeq(t.Addr, ",") {
-		if _, err := hostPort(addr, DefaultPort); err != nil && t.Addr != "" { // a program may have put a whole target there
+		if _, err := hostPort(addr, DefaultPort); err != nil && t.Addr != "" { // Addr may hold a password
 			u.Host = "xxxxx"
 		}
 	}
 	u.Scheme = secure.HidePassword(u.Scheme)
+
 	var query []string
 	switch {
 	case t.TLS && t.Scheme == "tcp":
@@ -233,6 +242,7 @@ func (t Target) String() string {
 	default:
 		query = append(query, "tls="+strconv.FormatBool(t.TLS))
 	}
+
 	if t.User != "" {
 		u.User = url.UserPassword(t.User, "xxxxx")
 	}

@@ -13,7 +13,7 @@ import (
 // TLS has the TLS settings of a target.
 type TLS struct {
 	On         bool
-	CA         string // a file with the certificates that are trusted instead of those of the system
+	CA         string // a file with the certificates to trust instead of the system's
 	ServerName string
 	SkipVerify bool
 	UserCert   string // a file with the certificate of the client
@@ -21,7 +21,7 @@ type TLS struct {
 
 	Logger *slog.Logger // gets the warnings of Loader. It may be nil
 
-	files *pemfile.Renewable[*tls.Config] // Config sets it
+	files *pemfile.Renewable[*tls.Config] // reloads the files when they change; set by Config
 }
 
 // Loader returns a function that returns the configuration for the current contents of the files, so that a running
@@ -53,6 +53,7 @@ func (t *TLS) load(read pemfile.ReadFunc) (*tls.Config, error) {
 		ServerName:         t.ServerName,
 		InsecureSkipVerify: t.SkipVerify, // #nosec G402 -- the key tlsInsecureSkipVerify asks for it
 	}
+
 	if t.CA != "" {
 		pool, err := pemfile.File{Setting: "key tlsCA", Path: t.CA}.Authorities(read)
 		if err != nil {
@@ -60,6 +61,7 @@ func (t *TLS) load(read pemfile.ReadFunc) (*tls.Config, error) {
 		}
 		c.RootCAs = pool
 	}
+
 	if t.UserCert != "" {
 		cert := pemfile.File{Setting: "key userCertFile", Path: t.UserCert}
 		pair, err := pemfile.KeyPair(read, cert, pemfile.File{Setting: "key userKeyFile", Path: t.UserKey})

@@ -25,14 +25,15 @@ func (o *Options) CheckLogin() (err error) {
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// loopbackOnly keeps a token off the network. It checks the addresses of a target, and returns a dial function that
-// checks all others, such as that of a leader.
+// loopbackOnly keeps a token from crossing the network without TLS. It fails unless all of addrs are loopback
+// addresses, and returns a dial function that applies the same check to each later address, such as a leader's.
 func loopbackOnly(addrs []string, dial dialFunc) (dialFunc, error) {
 	for _, addr := range addrs {
 		if err := checkLoopback(addr); err != nil {
 			return nil, err
 		}
 	}
+
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if err := checkLoopback(addr); err != nil {
 			return nil, err

@@ -9,7 +9,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
-// failedLookup matches the text of a *net.DNSError. The errors of gossip have only this text.
+// failedLookup matches the text of a *net.DNSError, and captures the host. Gossip errors keep only the text of such an
+// error, so errors.As would not find it.
 var failedLookup = lazy.Regexp(`\blookup ([^\s:]+)(?: on \S+)?: `)
 
 // UnknownHost returns a replacement for a "host not found" error whose address may be part of a password, and nil for
@@ -22,18 +23,22 @@ func UnknownHost(text string, err error) error {
 	if lookup == nil {
 		return nil
 	}
+
 	text, _ = FromHTTP(text)
 	t, invalid := Parse(text)
 	if invalid != nil {
 		return nil //nolint:nilerr // nothing was looked up for a target that is not valid
 	}
+
 	addrs := strings.Split(t.Addr, ",")
 	host, port, _ := net.SplitHostPort(addrs[0])
 	last, _, _ := net.SplitHostPort(addrs[len(addrs)-1])
-	own := strings.Contains(t.Addr, lookup[1]) || strings.HasPrefix(lookup[1], "xn--") // package http converts other letters than ASCII
+	// net/http converts a host with non-ASCII letters to Punycode, which begins with xn--.
+	own := strings.Contains(t.Addr, lookup[1]) || strings.HasPrefix(lookup[1], "xn--")
 	if !own || strings.ContainsAny(host, ".:") {
 		return nil
 	}
+
 	hasLogin, hasPorts := strings.Contains(text, "@"+host), strings.Contains(text, last+":")
 	usualPort := port == strconv.Itoa(DefaultPort) || port == strconv.Itoa(DefaultHTTPPort)
 	switch {
@@ -46,7 +51,7 @@ func UnknownHost(text string, err error) error {
 	return nil
 }
 
-// hiddenError has a different message than its cause.
+// hiddenError wraps an error but replaces its message, which may contain a part of a password.
 type hiddenError struct {
 	text  string
 	cause error
