@@ -11,20 +11,20 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// connectTime is the timeout of Connect if its context has no deadline.
-const connectTime = 10 * time.Second
+// connectTimeout is the timeout of Connect if its context has no deadline.
+const connectTimeout = 10 * time.Second
 
 // Connect returns the first connection. It dials until it succeeds, until another attempt is useless, or until ctx is
 // done.
 func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error) {
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, connectTime)
+		ctx, cancel = context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
 	}
 	deadline, _ := ctx.Deadline()
 
-	waits := d.Backoff()
+	retryBackoff := d.Backoff()
 	var failures failures
 	for attempt := 1; ; attempt++ {
 		c, addr, err := d.dialNext(ctx)
@@ -43,8 +43,8 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 			failures = append(failures, failure{addr, err})
 		}
 
-		isFinal := errors.Is(err, conn.ErrRefused) || errors.Is(err, ErrNotAuthenticated) || errors.Is(err, ErrArgument)
-		if isFinal || pause.Next(ctx, waits) != nil {
+		isPermanent := errors.Is(err, conn.ErrRefused) || errors.Is(err, ErrNotAuthenticated) || errors.Is(err, ErrArgument)
+		if isPermanent || pause.Next(ctx, retryBackoff) != nil {
 			return nil, attempt, d.newConnectError(ctx, failures)
 		}
 	}
@@ -52,9 +52,9 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 
 // Reconnect dials until it succeeds, and passes the error of each failed attempt to onFailure. It returns nil if ctx is
 // done first.
-func (d *Dialer) Reconnect(ctx context.Context, waits backoff.BackOff, onFailure func(error)) *Conn {
+func (d *Dialer) Reconnect(ctx context.Context, retryBackoff backoff.BackOff, onFailure func(error)) *Conn {
 	for {
-		begun := time.Now()
+		start := time.Now()
 		c, _, err := d.dialNext(ctx)
 		if err == nil {
 			err = d.probeAfterReconnect(ctx, c)
@@ -67,23 +67,23 @@ func (d *Dialer) Reconnect(ctx context.Context, waits backoff.BackOff, onFailure
 			return nil
 		}
 		onFailure(err)
-		if pauseSince(ctx, waits, begun) != nil {
+		if pauseSince(ctx, retryBackoff, start) != nil {
 			return nil
 		}
 	}
 }
 
 // pauseSince sleeps for the next backoff interval, counted from start, the time at which the last attempt started.
-func pauseSince(ctx context.Context, waits backoff.BackOff, begun time.Time) error {
-	return pause.For(ctx, time.Until(begun.Add(nextInterval(waits))))
+func pauseSince(ctx context.Context, retryBackoff backoff.BackOff, start time.Time) error {
+	return pause.For(ctx, time.Until(start.Add(nextInterval(retryBackoff))))
 }
 
 // nextInterval returns the next interval of a backoff. If the backoff says to stop, nextInterval resets it and returns
 // stableAfter, so that the retries go on.
-func nextInterval(waits backoff.BackOff) time.Duration {
-	d := waits.NextBackOff()
+func nextInterval(retryBackoff backoff.BackOff) time.Duration {
+	d := retryBackoff.NextBackOff()
 	if d == backoff.Stop {
-		waits.Reset()
+		retryBackoff.Reset()
 		return stableAfter
 	}
 	return d

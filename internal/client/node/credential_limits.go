@@ -12,7 +12,7 @@ const maxCredential = 127
 // NeedsOldServer reports whether only some servers can read the encoded credentials, so that a request with them must
 // pass CheckCredentials first.
 func (d *Dialer) NeedsOldServer(credentials []byte) bool {
-	return d.Protocol().LimitsCredentials && newerLimit(credentials) != nil
+	return d.Protocol().LimitsCredentials && checkNewServerLimits(credentials) != nil
 }
 
 // CheckCredentials returns an error for credentials that the server of c cannot read. It asks the server for its
@@ -24,14 +24,15 @@ func (d *Dialer) CheckCredentials(ctx context.Context, c *Conn, credentials []by
 
 	isNewer, err := c.ProbeFilters(ctx)
 	if isNewer {
-		return newerLimit(credentials)
+		return checkNewServerLimits(credentials)
 	}
 	return err
 }
 
-// newerLimit returns an ErrArgument for credentials that servers from 20.6 on cannot read, and nil for all others.
-// These servers would close the connection. They mistake a login that begins with a non-ASCII letter for a token.
-func newerLimit(credentials []byte) error {
+// checkNewServerLimits returns an ErrArgument for credentials that servers from 20.6 on cannot read, and nil for all
+// others. These servers would close the connection. They mistake a login that begins with a non-ASCII letter for a
+// token.
+func checkNewServerLimits(credentials []byte) error {
 	if len(credentials) == 0 {
 		return nil
 	}

@@ -14,7 +14,7 @@
 //	supervisor.go     when to look for another node
 //	hint.go           what a reply says about the leader
 //	leader_check.go   asking a node whether it leads
-//	cutoff_check.go   asking gossip whether a node has lost its cluster
+//	partition.go      asking gossip whether a node has lost its cluster
 //	leader_search.go  what follows from the hints of a node, and when the client may ask gossip
 //	failover.go       one attempt to move to another node
 package node

@@ -45,8 +45,8 @@ func TestEachLostConnectionNarrowsTheWindowOnce(t *testing.T) {
 		require.EqualValues(t, 4<<10, s.eventCost(300))
 		require.EqualValues(t, 5000, s.eventCost(5000))
 		for i, want := range []int64{16 << 10, 64 << 10, 256 << 10, 256 << 10} {
-			s.noteLoss(int64(i + 1))
-			s.noteLoss(int64(i + 1))
+			s.recordLoss(int64(i + 1))
+			s.recordLoss(int64(i + 1))
 			time.Sleep(lossTime)
 			require.Equal(t, want, s.eventCost(300))
 		}

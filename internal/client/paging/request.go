@@ -90,7 +90,7 @@ func (q *request) encode(query *Query) messages.Request {
 // caused, and reports whether it did. A page that is too large for the network times out, and a page that is too large
 // for the server loses the connection. Both failures can have other causes too.
 func (q *request) Shrink(cause error, connection int64) bool {
-	var cut *conn.CutError
+	var truncated *conn.CutError
 	isTooLarge := errors.Is(cause, messages.ErrFrameTooLarge) || errors.Is(cause, conn.ErrAnswerTooLarge)
 	isLost := isTooLarge || errors.Is(cause, conn.ErrLost)
 	if !isLost && !errors.As(cause, new(*conn.SlowError)) {
@@ -99,7 +99,7 @@ func (q *request) Shrink(cause error, connection int64) bool {
 
 	wasInWindow := isLost && q.window > 0
 	if isTooLarge || wasInWindow {
-		q.shared.noteLoss(connection)
+		q.shared.recordLoss(connection)
 	}
 	q.failures++
 
@@ -108,9 +108,9 @@ func (q *request) Shrink(cause error, connection int64) bool {
 	switch {
 	case n <= 1:
 		return false
-	case errors.As(cause, &cut):
-		smaller = min(smaller, n*pageBytes/int64(max(cut.Size, 1)))
-	case !isTooLarge && q.failures <= q.patience(isLost):
+	case errors.As(cause, &truncated):
+		smaller = min(smaller, n*pageBytes/int64(max(truncated.Size, 1)))
+	case !isTooLarge && q.failures <= q.toleratedFailures(isLost):
 		return false
 	}
 	if !q.isChosen {
@@ -119,14 +119,15 @@ func (q *request) Shrink(cause error, connection int64) bool {
 
 	*q.size, q.hasShrunk = int32(max(smaller, 1)), true
 	if isLost && !q.isChosen {
-		q.shared.noteShrunk(int64(*q.size))
+		q.shared.recordShrunk(int64(*q.size))
 	}
 	return true
 }
 
-// patience returns how many failures of unknown cause are tolerated before the page shrinks. A caller that asked for a
-// single page relies on its size, and a page that is expected to be small is unlikely to have closed the connection.
-func (q *request) patience(isLost bool) int {
+// toleratedFailures returns how many failures of unknown cause are tolerated before the page shrinks. A caller that
+// asked for a single page relies on its size, and a page that is expected to be small is unlikely to have closed the
+// connection.
+func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
 		return 7

@@ -16,7 +16,7 @@ type Shared struct {
 	memory  atomic.Int64 // the bytes that readers have taken from the memory budget
 
 	mu       sync.Mutex
-	kinds    map[kind]*experience // the measurements of the last page of each kind of read
+	kinds    map[kind]*pageStats // the measurements of the last page of each kind of read
 	lastLoss loss
 	shrunk   shrunk
 }
@@ -39,8 +39,8 @@ func (s *shrunk) limit() int64 {
 // kind groups reads that are likely to have similar pages: those with the same stream category and filter.
 type kind struct{ category, filter string }
 
-// experience holds the measurements of a page, including its total size. They predict the next page of a similar read.
-type experience struct {
+// pageStats holds the measurements of a page, including its total size. They predict the next page of a similar read.
+type pageStats struct {
 	sample
 	bytes int64
 }
@@ -98,10 +98,10 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// noteLoss makes later pages reserve four times as many bytes per event at least, up to maxEventCost, because the
+// recordLoss makes later pages reserve four times as many bytes per event at least, up to maxEventCost, because the
 // server may have closed a connection over too much pending data. Each page in flight reports the loss, but a
 // connection counts once.
-func (s *Shared) noteLoss(connection int64) {
+func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if connection != s.lastLoss.connection {
@@ -109,9 +109,9 @@ func (s *Shared) noteLoss(connection int64) {
 	}
 }
 
-// noteShrunk briefly limits all pages of the client to count events, the size to which one page has shrunk after a lost
-// connection. It does so only if the count is so small that the events must exceed maxEventCost.
-func (s *Shared) noteShrunk(count int64) {
+// recordShrunk briefly limits all pages of the client to count events, the size to which one page has shrunk after a
+// lost connection. It does so only if the count is so small that the events must exceed maxEventCost.
+func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if count < transport.PageWindow/maxEventCost {
@@ -129,18 +129,18 @@ func kindOf(q *Query) kind {
 	return kind{category, q.Filter}
 }
 
-// recall returns the measurements of the last page that was read with the same category and filter as q, or zero.
-func (s *Shared) recall(q *Query) experience {
+// lookUpStats returns the measurements of the last page that was read with the same category and filter as q, or zero.
+func (s *Shared) lookUpStats(q *Query) pageStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if known := s.kinds[kindOf(q)]; known != nil {
 		return *known
 	}
-	return experience{}
+	return pageStats{}
 }
 
-// learn stores the measurements of a page for later reads with the same category and filter as q.
-func (s *Shared) learn(q *Query, e experience) {
+// recordStats stores the measurements of a page for later reads with the same category and filter as q.
+func (s *Shared) recordStats(q *Query, e pageStats) {
 	k := kindOf(q)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -148,9 +148,9 @@ func (s *Shared) learn(q *Query, e experience) {
 	known := s.kinds[k]
 	if known == nil {
 		if s.kinds == nil || len(s.kinds) >= maxKinds {
-			s.kinds = make(map[kind]*experience)
+			s.kinds = make(map[kind]*pageStats)
 		}
-		known, k.category = new(experience), strings.Clone(k.category)
+		known, k.category = new(pageStats), strings.Clone(k.category)
 		s.kinds[k] = known
 	}
 	*known = e

@@ -12,9 +12,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
-// isConnectionString reports whether s has the key=value format of the .NET client, and is not a URL. That format
+// isDotNetFormat reports whether s has the key=value format of the .NET client, and is not a URL. That format
 // begins with a key, which has only letters and spaces.
-func isConnectionString(s string) bool {
+func isDotNetFormat(s string) bool {
 	name, _, found := strings.Cut(s, "=")
 	return found && strings.TrimSpace(name) != "" && strings.IndexFunc(name, func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsSpace(r)
@@ -127,8 +127,8 @@ func isFalse(v string) error {
 	return nil
 }
 
-// parseConnectionString parses key=value;key=value. Keys may have spaces and letters of any case.
-func parseConnectionString(s string) (Target, error) {
+// parseDotNetFormat parses key=value;key=value. Keys may have spaces and letters of any case.
+func parseDotNetFormat(s string) (Target, error) {
 	given := make(map[string]string)
 	t := Target{}
 	for part := range strings.SplitSeq(s, ";") {
@@ -144,7 +144,7 @@ func parseConnectionString(s string) (Target, error) {
 		}
 
 		k := netKeyNamed(name)
-		if k == nil && !isConnectionString(name+"=") { // it may be a part of a password
+		if k == nil && !isDotNetFormat(name+"=") { // it may be a part of a password
 			return Target{}, transport.Argument("connection string: invalid key; keys may contain only letters and spaces")
 		}
 		if k == nil {
@@ -197,9 +197,9 @@ func (k *netKey) translate(t *Target, value string) error {
 // setAddress sets the scheme, the addresses and the credentials of t from the keys of a .NET connection string.
 func (t *Target) setAddress(given map[string]string) error {
 	if user, found := given["DefaultUserCredentials"]; found {
-		var colon bool
-		t.User, t.Password, colon = strings.Cut(user, ":")
-		if !colon || t.User == "" {
+		var hasColon bool
+		t.User, t.Password, hasColon = strings.Cut(user, ":")
+		if !hasColon || t.User == "" {
 			return errors.New("DefaultUserCredentials must be user:password")
 		}
 	}
@@ -209,17 +209,17 @@ func (t *Target) setAddress(given map[string]string) error {
 		return err
 	}
 
-	connect, one := given["ConnectTo"]
-	name, dns := given["ClusterDns"]
-	seeds, gossip := given["GossipSeeds"]
+	connect, hasURL := given["ConnectTo"]
+	name, hasDNS := given["ClusterDns"]
+	seeds, hasSeeds := given["GossipSeeds"]
 	switch {
-	case one && !gossip && !dns:
+	case hasURL && !hasSeeds && !hasDNS:
 		return t.connectTo(connect, port)
-	case dns && !gossip && !one:
+	case hasDNS && !hasSeeds && !hasURL:
 		t.Scheme = "discover"
-		return t.address(name, port)
-	case gossip && !one && !dns:
-		return t.seeds(seeds)
+		return t.addHost(name, port)
+	case hasSeeds && !hasURL && !hasDNS:
+		return t.setSeeds(seeds)
 	}
 	return errors.New("exactly one of ConnectTo, ClusterDns and GossipSeeds is required")
 }
@@ -261,31 +261,31 @@ func (t *Target) connectTo(v string, gossipPort int) error {
 		t.Password, _ = u.User.Password()
 	}
 	t.Scheme = u.Scheme
-	return t.address(u.Host, port)
+	return t.addHost(u.Host, port)
 }
 
-// address validates host[:port] and appends it to the addresses of t. port is the default.
-func (t *Target) address(v string, port int) error {
+// addHost validates host[:port] and appends it to the addresses of t. port is the default.
+func (t *Target) addHost(v string, port int) error {
 	addr, err := hostPort(v, port)
-	t.add(addr)
+	t.appendAddr(addr)
 	return err
 }
 
-// seeds sets the gossip seeds of t from a list such as host:port,host:port. Either all seeds begin with http://, all
+// setSeeds sets the gossip seeds of t from a list such as host:port,host:port. Either all seeds begin with http://, all
 // with https://, or none has a scheme.
-func (t *Target) seeds(v string) error {
+func (t *Target) setSeeds(v string) error {
 	scheme := ""
 	for i, seed := range strings.Split(v, ",") {
-		how, host, found := strings.Cut(strings.TrimSpace(seed), "://")
+		seedScheme, host, found := strings.Cut(strings.TrimSpace(seed), "://")
 		if !found {
-			how, host = "", how
+			seedScheme, host = "", seedScheme
 		}
-		if i > 0 && how != scheme || how != "" && how != "http" && how != "https" {
+		if i > 0 && seedScheme != scheme || seedScheme != "" && seedScheme != "http" && seedScheme != "https" {
 			return errors.New("GossipSeeds must all begin with http://, all with https://, or all without a scheme")
 		}
 
-		scheme = how
-		if err := t.address(strings.TrimSuffix(host, "/"), DefaultGossipPort); err != nil {
+		scheme = seedScheme
+		if err := t.addHost(strings.TrimSuffix(host, "/"), DefaultGossipPort); err != nil {
 			return err
 		}
 	}

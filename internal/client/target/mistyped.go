@@ -15,25 +15,25 @@ import (
 // trim removes what files, forms and shells leave around a connection string: blanks, line ends, a byte-order mark and
 // quotes.
 func trim(s string) string {
-	s = strings.TrimFunc(s, isAround)
+	s = strings.TrimFunc(s, isPadding)
 	for _, quote := range []string{`"`, `'`} {
 		if inside, found := strings.CutPrefix(s, quote); found && strings.HasSuffix(inside, quote) {
-			s = strings.TrimFunc(strings.TrimSuffix(inside, quote), isAround)
+			s = strings.TrimFunc(strings.TrimSuffix(inside, quote), isPadding)
 		}
 	}
 	return s
 }
 
-func isAround(r rune) bool { return unicode.IsSpace(r) || r == '\uFEFF' }
+func isPadding(r rune) bool { return unicode.IsSpace(r) || r == '\uFEFF' }
 
 // credentials matches a URL from its scheme to the @ after a validly escaped user name and password. The URL is either
 // the whole connection string or the value of the .NET key ConnectTo.
 var credentials = lazy.Regexp(`(?i)(?:^|connect\s?to\s*=\s*)[\w+]+://(?:[\w.:~!$&'()*+,=-]|%[0-9a-f]{2})*@`)
 
-// hide returns the error to report for the connection string s, whose parsing failed with err. If s has an @ that does
-// not follow valid credentials, the cause is probably an unescaped character in the password, so hide replaces err with
-// advice on escaping.
-func hide(s string, err error) error {
+// withEscapingAdvice returns the error to report for the connection string s, whose parsing failed with err. If s has
+// an @ that does not follow valid credentials, the cause is probably an unescaped character in the password, so it
+// replaces err with advice on escaping.
+func withEscapingAdvice(s string, err error) error {
 	if rest := credentials().ReplaceAllString(s, ""); !strings.Contains(rest, "@") {
 		return err
 	}
@@ -70,7 +70,7 @@ func urlProblem(err error) error {
 func exampleHost(s string, port int) string {
 	addr, _ := hostPort(s, port) // an invalid address has no host
 	host, _, _ := net.SplitHostPort(addr)
-	if host == "localhost" || isAddress(host) || host != "" && usualPort().MatchString(s) {
+	if host == "localhost" || isIPAddress(host) || host != "" && usualPort().MatchString(s) {
 		return addr
 	}
 	return net.JoinHostPort("host", strconv.Itoa(port))

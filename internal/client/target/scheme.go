@@ -14,10 +14,10 @@ const (
 
 // scheme describes a URL scheme of a connection string, such as tcp or esdb+discover.
 type scheme struct {
-	name    string // the canonical name, as in Target.Scheme
-	port    int    // the default port
-	tls     bool   // the scheme itself asks for TLS
-	several bool   // the target may have several hosts
+	name            string // the canonical name, as in Target.Scheme
+	port            int    // the default port
+	tls             bool   // the scheme itself asks for TLS
+	allowsManyHosts bool   // the target may have several hosts
 }
 
 // schemeNamed returns the meaning of a scheme, which may have letters of any case.
@@ -26,11 +26,11 @@ func schemeNamed(name string) (scheme, error) {
 	case "tcp", "tls":
 		return scheme{name: "tcp", port: DefaultPort, tls: name == "tls"}, nil
 	case "discover", "gossip":
-		return scheme{name: name, port: DefaultGossipPort, several: name == "gossip"}, nil
+		return scheme{name: name, port: DefaultGossipPort, allowsManyHosts: name == "gossip"}, nil
 	case "kurrentdb", "kurrent", "kdb", "esdb":
-		return scheme{name: grpcNode, port: DefaultHTTPPort, several: true}, nil
+		return scheme{name: grpcNode, port: DefaultHTTPPort, allowsManyHosts: true}, nil
 	case "kurrentdb+discover", "kurrent+discover", "kdb+discover", "esdb+discover":
-		return scheme{name: grpcCluster, port: DefaultHTTPPort, several: true}, nil
+		return scheme{name: grpcCluster, port: DefaultHTTPPort, allowsManyHosts: true}, nil
 	}
 
 	const want = "want tcp, tls, discover, gossip, kurrentdb or kurrentdb+discover"
@@ -60,7 +60,7 @@ func (t *Target) setHosts(s scheme, hosts []string) error {
 	}
 
 	for _, host := range hosts {
-		if err := t.address(host, s.port); err != nil {
+		if err := t.addHost(host, s.port); err != nil {
 			return err
 		}
 	}

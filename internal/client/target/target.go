@@ -38,14 +38,14 @@ func Parse(s string) (Target, error) {
 	s = officialToURL(trim(s))
 	t, err := parse(s)
 	if err != nil {
-		return Target{}, hide(s, err)
+		return Target{}, withEscapingAdvice(s, err)
 	}
 	return t, nil
 }
 
 func parse(s string) (Target, error) {
-	if isConnectionString(s) {
-		return parseConnectionString(s)
+	if isDotNetFormat(s) {
+		return parseDotNetFormat(s)
 	}
 	if !strings.Contains(s, "://") {
 		example := exampleHost(s, DefaultPort)
@@ -75,7 +75,7 @@ func parse(s string) (Target, error) {
 	}
 
 	hosts := []string{u.Host}
-	if scheme.several {
+	if scheme.allowsManyHosts {
 		hosts = strings.Split(seedsOf(s), ",")
 		for i, h := range hosts {
 			one, err := url.Parse("gossip://" + strings.TrimSpace(h))
@@ -109,7 +109,7 @@ func (t Target) Validate() (Target, error) {
 	}
 
 	hosts := []string{t.Addr}
-	if scheme.several {
+	if scheme.allowsManyHosts {
 		hosts = strings.Split(t.Addr, ",")
 	}
 	valid := Target{TLS: t.TLS, User: t.User, Password: t.Password}
@@ -136,7 +136,7 @@ func (t Target) Validate() (Target, error) {
 func withFirstSeed(s string) string {
 	start, end := hostRange(s)
 	name, _, _ := strings.Cut(s, "://")
-	if scheme, _ := schemeNamed(name); !scheme.several { // an unknown scheme has one host
+	if scheme, _ := schemeNamed(name); !scheme.allowsManyHosts { // an unknown scheme has one host
 		return s
 	}
 	first, _, _ := strings.Cut(s[start:end], ",")
@@ -175,7 +175,7 @@ func endOfHosts(s string) int {
 	return len(s)
 }
 
-func (t *Target) add(addr string) {
+func (t *Target) appendAddr(addr string) {
 	if t.Addr != "" {
 		t.Addr += ","
 	}
@@ -186,7 +186,7 @@ func (t *Target) add(addr string) {
 func hostPort(s string, port int) (string, error) {
 	host, p := strings.TrimSpace(s), ""
 	if inside, rest, found := strings.Cut(strings.TrimPrefix(host, "["), "]"); strings.HasPrefix(host, "[") {
-		if !found || !isAddress(inside) || rest != "" && rest[0] != ':' {
+		if !found || !isIPAddress(inside) || rest != "" && rest[0] != ':' {
 			return "", errHost
 		}
 		host, p = inside, strings.TrimPrefix(rest, ":")
@@ -208,7 +208,7 @@ func hostPort(s string, port int) (string, error) {
 		return "", errPort
 	case host == "":
 		return "", errors.New("the host is missing: put it after the credentials, as in user:password@host:port")
-	case !isAddress(host) && (!utf8.ValidString(host) || strings.ContainsFunc(host, isInvalidInHost)):
+	case !isIPAddress(host) && (!utf8.ValidString(host) || strings.ContainsFunc(host, isInvalidInHost)):
 		return "", errHost
 	}
 	return net.JoinHostPort(host, strconv.Itoa(n)), nil
@@ -219,7 +219,7 @@ func isInvalidInHost(r rune) bool {
 	return unicode.IsSpace(r) || !unicode.IsPrint(r) || strings.ContainsRune("/?#@,%[]<>\"\\^`{|}:!$&'()*+;=", r)
 }
 
-func isAddress(host string) bool {
+func isIPAddress(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
 }

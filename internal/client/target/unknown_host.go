@@ -34,8 +34,8 @@ func UnknownHost(text string, err error) error {
 	host, port, _ := net.SplitHostPort(addrs[0])
 	last, _, _ := net.SplitHostPort(addrs[len(addrs)-1])
 	// net/http converts a host with non-ASCII letters to Punycode, which begins with xn--.
-	own := strings.Contains(t.Addr, lookup[1]) || strings.HasPrefix(lookup[1], "xn--")
-	if !own || strings.ContainsAny(host, ".:") {
+	isOwnHost := strings.Contains(t.Addr, lookup[1]) || strings.HasPrefix(lookup[1], "xn--")
+	if !isOwnHost || strings.ContainsAny(host, ".:") {
 		return nil
 	}
 

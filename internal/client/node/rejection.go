@@ -77,10 +77,10 @@ func (e *redirectError) Error() string {
 func (e *redirectError) Unwrap() error { return e.err }
 
 // newRedirectError decodes the part of NotHandled that has the addresses of the leader. It ignores invalid addresses.
-func newRedirectError(refusal error, info []byte) error {
+func newRedirectError(rejection error, info []byte) error {
 	var m pb.LeaderInfo
 	if err := (messages.Reply{Command: messages.NotHandled, Body: info}).Unmarshal(&m); err != nil {
-		return &redirectError{err: refusal}
+		return &redirectError{err: rejection}
 	}
 
 	address := func(host string, port int32) string {
@@ -90,7 +90,7 @@ func newRedirectError(refusal error, info []byte) error {
 		return net.JoinHostPort(host, strconv.Itoa(int(port)))
 	}
 	return &redirectError{
-		err:    refusal,
+		err:    rejection,
 		tcp:    address(m.GetExternalTcpAddress(), m.GetExternalTcpPort()),
 		secure: address(m.GetExternalSecureTcpAddress(), m.GetExternalSecureTcpPort()),
 	}

@@ -16,32 +16,32 @@ import (
 // its old leader. Only the gossip of the other nodes shows the loss.
 
 const (
-	// cutOffCheckInterval is how often the client asks gossip whether its node is partitioned from the cluster.
-	cutOffCheckInterval = 20 * time.Second
-	// cutOffConfirmation is how long a node must look partitioned before the client leaves it. Each follower looks that
-	// way for a moment after an election, or when it has missed one round of gossip.
-	cutOffConfirmation = 5 * time.Second
+	// partitionCheckInterval is how often the client asks gossip whether its node is partitioned from the cluster.
+	partitionCheckInterval = 20 * time.Second
+	// partitionConfirmation is how long a node must look partitioned before the client leaves it. Each follower looks
+	// that way for a moment after an election, or when it has missed one round of gossip.
+	partitionConfirmation = 5 * time.Second
 )
 
-// cutOffJudge is a resolver that can tell from gossip whether a node is partitioned, such as *cluster.Gossip.
-type cutOffJudge interface {
+// partitionDetector is a resolver that can tell from gossip whether a node is partitioned, such as *cluster.Gossip.
+type partitionDetector interface {
 	IsCutOff(ctx context.Context, addr string) bool
 	Members(ctx context.Context) ([]cluster.Member, error)
 }
 
-// leaveIfCutOff tells the supervisor to look for another node if the node of c is partitioned from its cluster. ctx
-// must be done once the client has left c.
-func (d *Dialer) leaveIfCutOff(ctx context.Context, c *Conn) {
-	gossip, canJudge := d.members.(cutOffJudge)
-	if !canJudge || !gossip.IsCutOff(ctx, c.Addr()) {
+// leaveIfPartitioned tells the supervisor to look for another node if the node of c is partitioned from its cluster.
+// ctx must be done once the client has left c.
+func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
+	gossip, canDetect := d.members.(partitionDetector)
+	if !canDetect || !gossip.IsCutOff(ctx, c.Addr()) {
 		return
 	}
 
-	if pause.For(ctx, cutOffConfirmation) != nil {
+	if pause.For(ctx, partitionConfirmation) != nil {
 		return
 	}
-	isStillCutOff := gossip.IsCutOff(ctx, c.Addr())
-	if !isStillCutOff || ctx.Err() != nil {
+	isStillPartitioned := gossip.IsCutOff(ctx, c.Addr())
+	if !isStillPartitioned || ctx.Err() != nil {
 		return
 	}
 
@@ -56,15 +56,15 @@ func (d *Dialer) leaveIfCutOff(ctx context.Context, c *Conn) {
 // Gossip must list the node, and not as the leader. If gossip does not list the node, a seed may lead to another
 // cluster by now, and a client that left would append to that database.
 func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
-	gossip, canJudge := d.members.(cutOffJudge)
-	if !canJudge {
+	gossip, canDetect := d.members.(partitionDetector)
+	if !canDetect {
 		return
 	}
 
 	members, _ := gossip.Members(ctx) // without gossip, the client stays
 	isDeposed := slices.ContainsFunc(members, func(m cluster.Member) bool { return isNodeOf(c, m) && !isLiveLeader(m) })
 	if isDeposed {
-		d.leaveIfCutOff(ctx, c)
+		d.leaveIfPartitioned(ctx, c)
 	}
 }
 
@@ -79,8 +79,8 @@ func isNodeOf(c *Conn, m cluster.Member) bool {
 // address is dead. A partitioned follower names its old leader long after that leader has gone, so the server that
 // answers there now may lead another cluster. c may be nil.
 func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
-	gossip, canJudge := d.members.(cutOffJudge)
-	if c == nil || !canJudge {
+	gossip, canDetect := d.members.(partitionDetector)
+	if c == nil || !canDetect {
 		return c
 	}
 
