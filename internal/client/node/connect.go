@@ -27,11 +27,7 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 	retryBackoff := d.Backoff()
 	var failures failures
 	for attempt := 1; ; attempt++ {
-		c, addr, err := d.dialNext(ctx)
-		if err == nil {
-			isRetry := attempt > 1
-			err = d.probeInConnect(ctx, c, isRetry)
-		}
+		c, addr, err := d.connectOnce(ctx, attempt)
 		if err == nil {
 			return c, attempt, nil
 		}
@@ -50,15 +46,27 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 	}
 }
 
+// connectOnce makes one attempt at the first connection: it dials a node and probes it. attempt counts from 1. Even
+// with an error, it returns the address that it dialed, if any.
+func (d *Dialer) connectOnce(ctx context.Context, attempt int) (*Conn, string, error) {
+	c, addr, err := d.dialNext(ctx)
+	if err != nil {
+		return nil, addr, err
+	}
+
+	isRetry := attempt > 1
+	if err := d.probeInConnect(ctx, c, isRetry); err != nil {
+		return nil, addr, err
+	}
+	return c, addr, nil
+}
+
 // Reconnect dials until it succeeds, and passes the error of each failed attempt to onFailure. It returns nil if ctx is
 // done first.
 func (d *Dialer) Reconnect(ctx context.Context, retryBackoff backoff.BackOff, onFailure func(error)) *Conn {
 	for {
 		start := time.Now()
-		c, _, err := d.dialNext(ctx)
-		if err == nil {
-			err = d.probeAfterReconnect(ctx, c)
-		}
+		c, err := d.reconnectOnce(ctx)
 		if err == nil {
 			return c
 		}
@@ -71,6 +79,18 @@ func (d *Dialer) Reconnect(ctx context.Context, retryBackoff backoff.BackOff, on
 			return nil
 		}
 	}
+}
+
+// reconnectOnce makes one attempt to replace a lost connection: it dials a node and probes it.
+func (d *Dialer) reconnectOnce(ctx context.Context) (*Conn, error) {
+	c, _, err := d.dialNext(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.probeAfterReconnect(ctx, c); err != nil {
+		return nil, err
+	}
+	return c, nil
 }
 
 // pauseSince sleeps for the next backoff interval, counted from start, the time at which the last attempt started.

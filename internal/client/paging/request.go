@@ -56,7 +56,12 @@ func (q *request) encode(query *Query) messages.Request {
 		}
 
 		q.stream = messages.StreamRead{
-			Stream: query.Stream, From: from, Count: count, ResolveLinks: query.ResolveLinks, RequireLeader: query.RequireLeader, Backward: at.Backward,
+			Stream:        query.Stream,
+			From:          from,
+			Count:         count,
+			ResolveLinks:  query.ResolveLinks,
+			RequireLeader: query.RequireLeader,
+			Backward:      at.Backward,
 		}
 		q.size = &q.stream.Count
 		return &q.stream
@@ -67,7 +72,12 @@ func (q *request) encode(query *Query) messages.Request {
 	}
 	resolves := query.ResolveLinks && !at.RawLinks
 	q.all = messages.AllRead{
-		Commit: at.Commit, Prepare: at.Prepare, Count: count, ResolveLinks: resolves, RequireLeader: query.RequireLeader, Backward: at.Backward,
+		Commit:        at.Commit,
+		Prepare:       at.Prepare,
+		Count:         count,
+		ResolveLinks:  resolves,
+		RequireLeader: query.RequireLeader,
+		Backward:      at.Backward,
 	}
 	q.size = &q.all.Count
 	if at.Filter == nil {
@@ -81,8 +91,13 @@ func (q *request) encode(query *Query) messages.Request {
 	// The server compares as many events with the filter as the page may have. Servers from 20.6 to 23.10.1 would leave
 	// out transactions if it compared more.
 	return messages.Of(command, &pb.FilteredReadAllEvents{
-		CommitPosition: &q.all.Commit, PreparePosition: &q.all.Prepare, MaxCount: q.size, MaxSearchWindow: q.size,
-		ResolveLinkTos: proto.Bool(resolves), RequireLeader: proto.Bool(query.RequireLeader), Filter: at.Filter,
+		CommitPosition:  &q.all.Commit,
+		PreparePosition: &q.all.Prepare,
+		MaxCount:        q.size,
+		MaxSearchWindow: q.size,
+		ResolveLinkTos:  proto.Bool(resolves),
+		RequireLeader:   proto.Bool(query.RequireLeader),
+		Filter:          at.Filter,
 	})
 }
 
@@ -117,7 +132,8 @@ func (q *request) Shrink(cause error, connection int64) bool {
 		smaller = min(smaller, n/4, probeCount)
 	}
 
-	*q.size, q.hasShrunk = int32(max(smaller, 1)), true
+	*q.size = int32(max(smaller, 1))
+	q.hasShrunk = true
 	if isLost && !q.isChosen {
 		q.shared.recordShrunk(int64(*q.size))
 	}

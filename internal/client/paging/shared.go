@@ -150,7 +150,8 @@ func (s *Shared) recordStats(q *Query, e pageStats) {
 		if s.kinds == nil || len(s.kinds) >= maxKinds {
 			s.kinds = make(map[kind]*pageStats)
 		}
-		known, k.category = new(pageStats), strings.Clone(k.category)
+		known = new(pageStats)
+		k.category = strings.Clone(k.category)
 		s.kinds[k] = known
 	}
 	*known = e

@@ -122,7 +122,8 @@ func isOff(v string) error {
 
 func isFalse(v string) error {
 	if b, err := parseBool(v); err != nil || b {
-		return errors.New("only false is supported: limit the attempts with MaxRetries, or give each call a context with a deadline")
+		return errors.New("only false is supported: limit the attempts with MaxRetries, " +
+			"or give each call a context with a deadline")
 	}
 	return nil
 }
@@ -140,7 +141,8 @@ func parseDotNetFormat(s string) (Target, error) {
 		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
 		if !found {
 			// This may be the rest of a password that contains a semicolon, so the error must not contain it.
-			return Target{}, transport.Argument("connection string: expected key=value after ';'; in a password, write %%3B for a semicolon")
+			return Target{}, transport.Argument(
+				"connection string: expected key=value after ';'; in a password, write %%3B for a semicolon")
 		}
 
 		k := netKeyNamed(name)
@@ -280,7 +282,9 @@ func (t *Target) setSeeds(v string) error {
 		if !found {
 			seedScheme, host = "", seedScheme
 		}
-		if i > 0 && seedScheme != scheme || seedScheme != "" && seedScheme != "http" && seedScheme != "https" {
+		isMixed := i > 0 && seedScheme != scheme
+		isUnknown := seedScheme != "" && seedScheme != "http" && seedScheme != "https"
+		if isMixed || isUnknown {
 			return errors.New("GossipSeeds must all begin with http://, all with https://, or all without a scheme")
 		}
 

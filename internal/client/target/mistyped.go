@@ -37,7 +37,8 @@ func withEscapingAdvice(s string, err error) error {
 	if rest := credentials().ReplaceAllString(s, ""); !strings.Contains(rest, "@") {
 		return err
 	}
-	return transport.Argument("invalid connection string; want %s. Percent-encode special characters in the user name and password, using "+
+	return transport.Argument("invalid connection string; want %s. "+
+		"Percent-encode special characters in the user name and password, using "+
 		"%%23 for #, %%25 for %%, %%2F for /, %%3B for ;, %%3F for ?, %%40 for @ and %%20 for a space. "+
 		"Encode any others as their UTF-8 bytes, such as %%C3%%A4 for ä", exampleFor(s))
 }
@@ -70,7 +71,8 @@ func urlProblem(err error) error {
 func exampleHost(s string, port int) string {
 	addr, _ := hostPort(s, port) // an invalid address has no host
 	host, _, _ := net.SplitHostPort(addr)
-	if host == "localhost" || isIPAddress(host) || host != "" && usualPort().MatchString(s) {
+	hasUsualPort := host != "" && usualPort().MatchString(s)
+	if host == "localhost" || isIPAddress(host) || hasUsualPort {
 		return addr
 	}
 	return net.JoinHostPort("host", strconv.Itoa(port))

@@ -54,7 +54,8 @@ func (t *Target) isNode() bool { return t.Scheme == "tcp" || t.Scheme == grpcNod
 
 // setHosts checks the hosts of a target and sets its scheme and its address.
 func (t *Target) setHosts(s scheme, hosts []string) error {
-	t.Scheme, t.TLS = s.name, t.TLS || s.tls
+	t.Scheme = s.name
+	t.TLS = t.TLS || s.tls
 	if t.Scheme == grpcNode && len(hosts) > 1 { // official clients then use gossip
 		t.Scheme = grpcCluster
 	}

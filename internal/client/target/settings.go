@@ -18,11 +18,9 @@ func (t *Target) parseQuery(raw string) error {
 			continue
 		}
 		name, value, _ := strings.Cut(pair, "=")
-		name, err := url.QueryUnescape(name)
-		if err == nil {
-			value, err = url.QueryUnescape(value)
-		}
-		if err != nil {
+		name, nameErr := url.QueryUnescape(name)
+		value, valueErr := url.QueryUnescape(value)
+		if nameErr != nil || valueErr != nil {
 			return errors.New("invalid escape sequence in the query: write %25 for %")
 		}
 		settings = append(settings, setting{name, value})
@@ -115,9 +113,12 @@ func (t *Target) check() error {
 // Apply writes the settings of the target to the options. It ignores errors, because the values of a parsed or
 // validated target are valid.
 func (t *Target) Apply(o *Options) {
-	o.GRPC, o.TargetTLS.On, o.TargetTLS.Logger = t.isGRPC(), t.TLS, o.Logger
+	o.GRPC = t.isGRPC()
+	o.TargetTLS.On = t.TLS
+	o.TargetTLS.Logger = o.Logger
 	if t.User != "" || t.Password != "" {
-		o.User, o.Password = t.User, t.Password
+		o.User = t.User
+		o.Password = t.Password
 	}
 
 	for i := range keys {

@@ -57,14 +57,16 @@ func parse(s string) (Target, error) {
 
 	u, err := url.Parse(withFirstSeed(s))
 	if err != nil {
-		return Target{}, transport.Argument("the connection string is not a valid URL: %w; want %s", urlProblem(err), exampleFor(s))
+		return Target{}, transport.Argument("the connection string is not a valid URL: %w; want %s",
+			urlProblem(err), exampleFor(s))
 	}
 	scheme, unknown := schemeNamed(u.Scheme)
 	switch {
 	case u.Scheme == "http" || u.Scheme == "https":
 		example := exampleHost(u.Host, DefaultHTTPPort)
 		host, _, _ := net.SplitHostPort(example)
-		return Target{}, transport.Argument("connection string: %s:// is not supported; want tcp://%s for the TCP protocol, or kurrentdb://%s?tls=%t for gRPC",
+		return Target{}, transport.Argument(
+			"connection string: %s:// is not supported; want tcp://%s for the TCP protocol, or kurrentdb://%s?tls=%t for gRPC",
 			u.Scheme, net.JoinHostPort(host, strconv.Itoa(DefaultPort)), example, u.Scheme == "https")
 	case u.Scheme == "":
 		return Target{}, transport.Argument("the connection string has no scheme; want tcp://host:%d", DefaultPort)
@@ -80,7 +82,8 @@ func parse(s string) (Target, error) {
 		for i, h := range hosts {
 			one, err := url.Parse("gossip://" + strings.TrimSpace(h))
 			if err != nil {
-				return Target{}, transport.Argument("connection string: address %d is not a valid host:port: %w; want %s", i+1, urlProblem(err), exampleFor(s))
+				return Target{}, transport.Argument("connection string: address %d is not a valid host:port: %w; want %s",
+					i+1, urlProblem(err), exampleFor(s))
 			}
 			hosts[i] = one.Host
 		}
@@ -186,7 +189,8 @@ func (t *Target) appendAddr(addr string) {
 func hostPort(s string, port int) (string, error) {
 	host, p := strings.TrimSpace(s), ""
 	if inside, rest, found := strings.Cut(strings.TrimPrefix(host, "["), "]"); strings.HasPrefix(host, "[") {
-		if !found || !isIPAddress(inside) || rest != "" && rest[0] != ':' {
+		hasInvalidSuffix := rest != "" && rest[0] != ':'
+		if !found || !isIPAddress(inside) || hasInvalidSuffix {
 			return "", errHost
 		}
 		host, p = inside, strings.TrimPrefix(rest, ":")
@@ -201,6 +205,7 @@ func hostPort(s string, port int) (string, error) {
 		p = strconv.Itoa(port)
 	}
 	n, err := strconv.Atoi(p)
+	isValidName := utf8.ValidString(host) && !strings.ContainsFunc(host, isInvalidInHost)
 	switch {
 	case p == "0":
 		return "", errors.New(`port must be 1 to 65535, got "0"`)
@@ -208,7 +213,7 @@ func hostPort(s string, port int) (string, error) {
 		return "", errPort
 	case host == "":
 		return "", errors.New("the host is missing: put it after the credentials, as in user:password@host:port")
-	case !isIPAddress(host) && (!utf8.ValidString(host) || strings.ContainsFunc(host, isInvalidInHost)):
+	case !isIPAddress(host) && !isValidName:
 		return "", errHost
 	}
 	return net.JoinHostPort(host, strconv.Itoa(n)), nil

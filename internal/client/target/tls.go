@@ -28,7 +28,8 @@ type TLS struct {
 // client picks up renewed certificates. While the files are unusable, the function logs a warning and returns the last
 // good configuration. first is the result of Config. Loader returns nil if first is nil or no file is configured.
 func (t *TLS) Loader(first *tls.Config) func() *tls.Config {
-	if first == nil || t.CA == "" && t.UserCert == "" {
+	hasFiles := t.CA != "" || t.UserCert != ""
+	if first == nil || !hasFiles {
 		return nil
 	}
 	return func() *tls.Config { return t.files.Current(t.Logger) }
@@ -38,9 +39,10 @@ func (t *TLS) Loader(first *tls.Config) func() *tls.Config {
 func (t *TLS) Config() (_ *tls.Config, err error) {
 	t.files, err = pemfile.NewRenewable(t.load)
 	if err != nil {
-		if slices.ContainsFunc([]string{t.CA, t.UserCert, t.UserKey}, func(name string) bool { return secure.FindPassword(name) != "" }) {
-			err = transport.Argument("cannot load a TLS file, whose name is not shown because it may contain a password; give only a path " +
-				"in tlsCA, userCertFile and userKeyFile, and separate keys with &")
+		hasPassword := func(name string) bool { return secure.FindPassword(name) != "" }
+		if slices.ContainsFunc([]string{t.CA, t.UserCert, t.UserKey}, hasPassword) {
+			err = transport.Argument("cannot load a TLS file, whose name is not shown because it may contain a password; " +
+				"give only a path in tlsCA, userCertFile and userKeyFile, and separate keys with &")
 		}
 		return nil, err
 	}

@@ -14,9 +14,11 @@ import (
 func (o *Options) CheckLogin() (err error) {
 	switch {
 	case o.Token != nil && !o.GRPC:
-		return transport.Argument("WithTokenFunc requires a gRPC connection string, such as kurrentdb://host:%d; over TCP, use a password", DefaultHTTPPort)
+		return transport.Argument("WithTokenFunc requires a gRPC connection string, such as kurrentdb://host:%d; "+
+			"over TCP, use a password", DefaultHTTPPort)
 	case o.TargetTLS.UserCert != "" && !o.GRPC:
-		return transport.Argument("key userCertFile requires a gRPC connection string, such as kurrentdb://host:%d; over TCP, use a password", DefaultHTTPPort)
+		return transport.Argument("key userCertFile requires a gRPC connection string, such as kurrentdb://host:%d; "+
+			"over TCP, use a password", DefaultHTTPPort)
 	case o.Token != nil && o.TLS == nil:
 		o.Dial, err = loopbackOnly(strings.Split(o.Addr, ","), o.Dial)
 	}

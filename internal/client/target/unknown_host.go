@@ -39,13 +39,16 @@ func UnknownHost(text string, err error) error {
 		return nil
 	}
 
-	hasLogin, hasPorts := strings.Contains(text, "@"+host), strings.Contains(text, last+":")
+	hasLogin := strings.Contains(text, "@"+host)
+	hasPorts := strings.Contains(text, last+":")
 	usualPort := port == strconv.Itoa(DefaultPort) || port == strconv.Itoa(DefaultHTTPPort)
+	isOnlyHostAndPort := !hasLogin && len(addrs) == 1
+	mayBeUserName := isOnlyHostAndPort || !hasPorts || host == "admin"
 	switch {
 	case hasLogin && !strings.Contains(text, "@"+host+":"):
-		return hiddenError{fmt.Sprintf("the host in the connection string was not found, and is not shown because it may be part of "+
-			"the password; want %s, with %%40 for an @ in the password", exampleFor(text)), err}
-	case !usualPort && (!hasLogin && len(addrs) == 1 || !hasPorts || host == "admin"):
+		return hiddenError{fmt.Sprintf("the host in the connection string was not found, and is not shown "+
+			"because it may be part of the password; want %s, with %%40 for an @ in the password", exampleFor(text)), err}
+	case !usualPort && mayBeUserName:
 		return hiddenError{fmt.Sprintf("the host %q was not found; if this is a user name, want %s", host, exampleFor(text)), err}
 	}
 	return nil
