@@ -16,7 +16,8 @@ import (
 // its old leader. Only the gossip of the other nodes shows the loss.
 
 const (
-	// partitionCheckInterval is how often the client asks gossip whether its node is partitioned from the cluster.
+	// partitionCheckInterval is how often a client asks gossip whether its node is partitioned from the cluster. It
+	// applies to clients that do not prefer the leader, or whose leader checks give no result.
 	partitionCheckInterval = 20 * time.Second
 	// partitionConfirmation is how long a node must look partitioned before the client leaves it. Each follower looks
 	// that way for a moment after an election, or when it has missed one round of gossip.

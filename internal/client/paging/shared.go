@@ -22,7 +22,8 @@ type Shared struct {
 }
 
 // shrunk is the smallest event count to which a page has recently shrunk after a lost connection. For shrunkTime, no
-// page of the client is larger, because other readers of the same large events would each lose the connection again.
+// Reader of the client chooses a larger page, because other readers of the same large events would each lose the
+// connection again.
 type shrunk struct {
 	count int64
 	at    time.Time
@@ -58,8 +59,8 @@ const (
 	// maxKinds is for how many kinds of reads measurements are kept. One more clears them all.
 	maxKinds = 1000
 
-	// Each requested event reserves at least minEventCost bytes of the limit on bytes in flight. Lost connections raise
-	// that minimum, up to maxEventCost, for lossTime.
+	// A page that counts toward the limit on bytes in flight reserves at least minEventCost bytes for each requested
+	// event. Lost connections raise that minimum, up to maxEventCost, for lossTime.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
@@ -98,9 +99,9 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// recordLoss makes later pages reserve four times as many bytes per event at least, up to maxEventCost, because the
-// server may have closed a connection over too much pending data. Each page in flight reports the loss, but a
-// connection counts once.
+// recordLoss quadruples the minimum that each requested event reserves in the window, the limit on bytes in flight, up
+// to maxEventCost. The server may have closed the connection because too much data was pending. Each page in the window
+// reports the loss, but a connection counts once.
 func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,8 +110,9 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk briefly limits all pages of the client to count events, the size to which one page has shrunk after a
-// lost connection. It does so only if the count is so small that the events must exceed maxEventCost.
+// recordShrunk briefly limits the pages that any Reader of the client sizes to count events, the size to which one page
+// has shrunk after a lost connection. It ignores a count at which events of maxEventCost bytes would fill the window,
+// the limit on bytes in flight, so it matters only for larger events.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

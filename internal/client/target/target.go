@@ -233,7 +233,8 @@ func isIPAddress(host string) bool {
 func (t Target) String() string {
 	u := url.URL{Scheme: t.Scheme, Host: t.Addr}
 	for addr := range strings.SplitSeq(t.Addr, ",") {
-		if _, err := hostPort(addr, DefaultPort); err != nil && t.Addr != "" { // Addr may hold a password
+		// A program may have put a whole connection string, with its password, into Addr.
+		if _, err := hostPort(addr, DefaultPort); err != nil && t.Addr != "" {
 			u.Host = "xxxxx"
 		}
 	}

@@ -54,7 +54,7 @@ func UnknownHost(text string, err error) error {
 	return nil
 }
 
-// hiddenError wraps an error but replaces its message, which may contain a part of a password.
+// hiddenError wraps an error but replaces its message, because the original message may contain a part of a password.
 type hiddenError struct {
 	text  string
 	cause error
