@@ -37,8 +37,8 @@ func (e *EventData) encodedSize() int64 {
 // fieldSize returns the size of a protobuf field with n bytes and a tag of one byte.
 func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 
-// checkStreamsSize returns an error if an AppendStreams request cannot fit into a frame. The request re-encodes event
-// metadata and can make it shorter, so if the first estimate is too large, only the metadata's strings are counted.
+// checkStreamsSize returns an error if an AppendStreams request cannot fit into a frame. Encoding the request can make
+// event metadata shorter. So if the first estimate is too large, we estimate again with only the metadata's strings.
 func checkStreamsSize(appends []StreamAppend) error {
 	size := streamsSize(appends, func(metadata []byte) int { return len(metadata) })
 	if size > messages.MaxFrame {
@@ -53,7 +53,8 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	for _, s := range appends {
 		for i := range s.Events {
 			e := &s.Events[i]
-			// An event that was copied from the server has the $schema keys in its metadata, but they are not sent.
+			// Do not count the $schema keys. An event copied from the server has them in its metadata, but we do not
+			// send them.
 			schemaKeys := len("$schema.name") + len(e.Type) + len("$schema.format") + len("Bytes")
 			size += int64(fixed + len(s.Stream) + len(e.Type) + len(e.Data) + max(0, metadataSize(e.Metadata)-schemaKeys))
 		}

@@ -23,10 +23,11 @@ const (
 	rejectionLifetime = time.Minute
 )
 
-// positionChecks limits how often the client reads at a position in $all that may be invalid, because each read inside
-// a record can make a server before 25.0 return a later event with a wrong stream name, to any client. All checks of
-// the same position share a count of rejections and read one at a time, until a read succeeds or the count reaches its
-// limit. An entry is removed when a read succeeds, or after rejectionLifetime.
+// positionChecks limits how often the client reads at a position in $all that may be invalid. Such reads are harmful:
+// after a read inside a record, a server before 25.0 can return a later event with a wrong stream name, to any client.
+//
+// So all checks of one position share an entry that counts the rejections. They take turns to read, until a read
+// succeeds or the count reaches its limit. An entry is removed when a read succeeds, or after rejectionLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
 	entries map[positionKey]*positionCheck
@@ -83,15 +84,16 @@ func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOpt
 		if rejection == nil {
 			return page, err
 		}
-		// The shared count of rejections restarts on each connection, so it might never reach the limit.
+		// Limit our own attempts too. The count in positionChecks restarts on each connection, so it might never reach
+		// the limit.
 		if attempt == maxRejections {
 			return page, invalidPositionError(at, rejection.Message)
 		}
 	}
 }
 
-// invalidPositionError reports that no record starts at a position. It includes only the server's message and does not
-// wrap the ServerError, because readers would retry that.
+// invalidPositionError reports that no record starts at a position. It copies the server's message instead of wrapping
+// the ServerError, because readers would retry after a ServerError.
 func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
@@ -111,7 +113,7 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 		if p.isAccepted || p == current() {
 			return p, nil
 		}
-		<-p.lock // the entry has expired during the wait, or the client has reconnected
+		<-p.lock // release and retry: the entry expired while we waited, or the client reconnected
 	}
 }
 

@@ -151,11 +151,11 @@ type hooks struct {
 
 	err error // set if WithHooks got a value that implements no hook interface
 
-	// Heartbeats, retries and late frames are noticed by goroutines that must not block. They send a notification to
-	// queued, and a separate goroutine calls the hooks.
+	// The goroutines that notice heartbeats, retries and late frames must not block. So they send a notification to
+	// this channel, and a separate goroutine calls the hooks.
 	queued  chan any           // nil if no hook needs these notifications
-	cancel  context.CancelFunc // stops that goroutine
-	workers workers.Group      // waits for that goroutine
+	cancel  context.CancelFunc // stops the goroutine that calls the hooks
+	workers workers.Group      // waits for the goroutine that calls the hooks
 }
 
 // maxQueuedInfos is how many notifications can wait for slow hooks before further notifications are dropped.
@@ -291,7 +291,7 @@ func (h *hooks) start(ctx context.Context) {
 		return
 	}
 
-	ctx, h.cancel = context.WithCancel(context.WithoutCancel(ctx)) // the client outlives the call that made it
+	ctx, h.cancel = context.WithCancel(context.WithoutCancel(ctx)) // the hooks must keep running after Connect returns
 	h.workers.Go(func() {
 		for {
 			select {
