@@ -58,7 +58,7 @@ func (r *Readiness) run(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, readinessTimeout)
 	defer cancel()
 
-	var first, last float64 // the part of the stream that the read model has
+	var first, last float64 // the fraction of the stream that was handled at the first poll, and at the latest
 	isMeasured := false
 	lacks := func(ctx context.Context, m *measurement, goal *searchResult) error {
 		last = progress.Fraction(m.model.At.Checkpoint, m.end)
@@ -72,7 +72,7 @@ func (r *Readiness) run(ctx context.Context) {
 	err := timing.WhileOpen(limited, cfg.Client, func(ctx context.Context) error { return r.view.catchUp(ctx, lacks) })
 	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
 		level := slog.LevelWarn
-		if last > first { // it is catching up, as in each rebuild
+		if last > first { // the read model is making progress, which is normal during a rebuild
 			level = slog.LevelInfo
 		}
 		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready",

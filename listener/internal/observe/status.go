@@ -24,8 +24,8 @@ const (
 	// keep its last known position, and be reported as stalled.
 	partitionsTimeout = 8 * time.Second
 
-	// The result of a refresh is reused for refreshPauseFactor times as long as the refresh took, but for at least
-	// refreshInterval and at most maxRefreshPause. It is not reused once the listener's state has changed.
+	// Status caches the result of a refresh for refreshPauseFactor times the duration of that refresh, but for at least
+	// refreshInterval and at most maxRefreshPause. A change of the listener's state invalidates the cached result.
 	refreshInterval    = time.Second
 	refreshPauseFactor = 5
 	maxRefreshPause    = 5 * time.Second
@@ -33,8 +33,8 @@ const (
 	// outageWait is how long Status waits for a refresh during an outage. A store that still works can answer in that
 	// time.
 	outageWait = time.Millisecond
-	// outageMemory is how long one failure counts as a sign of an outage. It is longer than the interval of a usual
-	// monitor.
+	// outageMemory is how long after a failure Status still assumes an outage. It is longer than the usual interval at
+	// which a monitor calls Status, so the next call still knows of the failure.
 	outageMemory = 5 * time.Minute
 )
 
@@ -112,7 +112,7 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		return
 	}
 
-	// The measurement counts as failed until the refresh has a result.
+	// We may return before the refresh finishes, so record a failed measurement now. The refresh replaces it.
 	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
 	waiting, cancel := context.WithTimeout(ctx, outageWait)

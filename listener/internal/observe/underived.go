@@ -14,9 +14,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// underived returns a scan of the part of $all that the server has not yet processed for the user-defined index or the
-// projection stream ($ce-, $et-) that the listener follows. For other streams the scan is empty. at is the listener's
-// checkpoint.
+// underived returns a scan of the events in $all that the server has yet to index or link. It applies if the listener
+// follows a user-defined index or a projection stream ($ce-, $et-), which lag behind $all. For other streams the scan
+// is empty. The parameter at is the listener's checkpoint.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	if f.cfg.Index().IsUserDefined() {
 		return f.unindexed(ctx, at)
@@ -29,9 +29,9 @@ func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan,
 	return f.unlinked(ctx)
 }
 
-// unindexed returns a scan of the part of $all that a user-defined index has not processed yet. It assumes that the
-// index is as far as the built-in index $idx-all, because the server does not report the progress of an index, and the
-// log does not show which events belong in it.
+// unindexed returns a scan of the part of $all that a user-defined index has not processed yet. The server does not
+// report an index's progress, and the log does not show which events belong in the index. So we assume that it has got
+// as far as the built-in index $idx-all.
 func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	s, err := f.scanOfLog(ctx, f.cfg.Index())
 	if err != nil {
@@ -48,15 +48,15 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound) || errors.As(err, new(*eventstore.ServerError)):
-		// The ServerError occurs after a scavenge.
+		// The index is empty, or reading it fails after a scavenge. Scan from the listener's checkpoint instead.
 		s.from = at
 		err = nil
 	}
 	return s, err
 }
 
-// lastIndexed returns the last event of $idx-all. The server sorts the whole index to read it from its end. So that is
-// done only if the index lacks the newest event of the log, which is cheap to look up.
+// lastIndexed returns the last event of $idx-all. Reading the index backward is expensive, because the server sorts all
+// of it. So we first look up the log's newest event in the index, and read backward only if it is missing.
 func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	call := f.cfg.Call()
 	inIndex := eventstore.StreamPrefix(index.All)
@@ -73,9 +73,9 @@ func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, err
 	return indexed, err
 }
 
-// unlinked returns a scan of the part of $all that the projection which writes the followed stream has not processed
-// yet. The scan starts after the event that caused the last link, or at the projection's checkpoint if that is later,
-// as it is when the stream is quiet.
+// unlinked returns a scan of the part of $all that the followed stream's projection has not processed yet. The scan
+// starts after the event that caused the last link. If the stream is quiet, the projection's own checkpoint can be
+// later than that event, and the scan then starts at that checkpoint.
 func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
 	if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -109,7 +109,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	switch {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		return s, nil
-	case errors.Is(err, eventstore.ErrEventNotFound): // all links are truncated, so nothing tells which events had one
+	case errors.Is(err, eventstore.ErrEventNotFound):
+		// All links were truncated, so we cannot tell which events were already linked. Scan nothing.
 		return scan{}, nil
 	case err != nil:
 		return s, err
@@ -123,7 +124,7 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	return s, nil
 }
 
-// scanOfLog returns a scan of all of $all, with a filter that matches at least the events that belong in the index x.
+// scanOfLog returns a scan of the whole $all stream. Its filter matches every event of the given index, and maybe more.
 func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
 	filter := x.Superset()
 	end, err := f.cfg.EndOf(ctx, eventstore.AllStreams)

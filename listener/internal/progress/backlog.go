@@ -20,9 +20,11 @@ import (
 type backlog struct {
 	taken  int       // number of events received from the subscription and not handled yet
 	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
-	oldest time.Time // when the oldest taken event was written, or the last event if all are handled
+	oldest time.Time // write time of the oldest unhandled event received, or of the last event if all are handled
 
-	first eventstore.Checkpoint // position of the oldest taken event, or up to which a measurement found all handled
+	// first is the position of the oldest event that was received but not handled. After a measurement, it is the
+	// position before which all events are handled.
+	first eventstore.Checkpoint
 	end   eventstore.Checkpoint // end of the stream when it was last read; Start if it was not read
 
 	isEmpty bool // the listener is not subscribed, and the last measurement has found no unhandled event
@@ -185,9 +187,9 @@ func (t *Tracker) RecordNoBacklog() {
 	}
 }
 
-// useSource makes sub the tracker's subscription; nil means that the runner has unsubscribed. It resets the backlog,
-// but keeps the end of the stream as the previous subscription knew it and, unless the listener had caught up, the time
-// of the oldest unhandled event. t.mu must be locked.
+// useSource sets the tracker's subscription; nil means that the runner has unsubscribed. It resets the backlog, but
+// keeps the end of the stream that the previous subscription knew. If the listener was still behind, it also keeps the
+// time of the oldest unhandled event. t.mu must be locked.
 func (t *Tracker) useSource(sub settings.Source) {
 	next := backlog{oldest: t.backlog.oldest}
 	hasCaughtUp := t.backlog.isEmpty
@@ -220,15 +222,15 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// Status.Behind alone is not enough, because it is 0 for a moment between two live events. Skipping the read
-		// then would record a sample with an outdated end, as if the listener had gained on the stream.
+		// Read the end of the stream only while the listener is behind. Status.Behind is briefly 0 between two live
+		// events, so ask IsBehind too. Otherwise we would sample an outdated end, and the lag would seem to shrink.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // the client's hooks can panic
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)
 				return err
 			})
 			if err != nil {
-				continue // the subscription reports what is wrong with the stream
+				continue // skip this sample; the subscription reports errors of the stream itself
 			}
 		}
 

@@ -41,9 +41,9 @@ func (t *Tracker) recordTrend() {
 // trendLength is the number of lag samples that span unhealthyAfter.
 const trendLength = int(unhealthyAfter/endInterval) + 1
 
-// hasLagGrown reports whether the lag has grown from the oldest sample in t.trend to the newest. A shorter period
-// would mislead: if events arrive in bursts, the lag shrinks between two bursts although the runner never catches up.
-// t.mu must be locked.
+// hasLagGrown reports whether the lag has grown from the oldest sample in t.trend to the newest. Comparing only recent
+// samples would mislead: if events arrive in bursts, the lag shrinks between two bursts although the runner never
+// catches up. t.mu must be locked.
 func (t *Tracker) hasLagGrown() bool {
 	return len(t.trend) > 0 && t.trend[len(t.trend)-1].left > t.trend[0].left
 }
@@ -51,8 +51,7 @@ func (t *Tracker) hasLagGrown() bool {
 // hasOldEvents reports whether an event has been waiting for more than a moment. Held events do not count. t.mu must be
 // locked.
 func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {
-	// Between two calls of the handler the listener is not busy either, so only the buffer shows that events are
-	// waiting.
+	// isBusy is also false between two calls of the handler, so check too that the subscription's buffer is empty.
 	isIdle := stats.Live && stats.Buffered == 0 && !t.backlog.isBusy
 	return !isIdle && time.Since(t.backlog.oldest) >= endInterval
 }

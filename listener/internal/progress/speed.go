@@ -43,7 +43,7 @@ func (r *rate) perSecond() float64 {
 	return float64(events) / (now.Seconds() - float64(first))
 }
 
-// speedWindow is the shortest period over which the catch-up speed is averaged, once there are samples for that long.
+// speedWindow is the minimum period over which we average the catch-up speed, except while the samples span less time.
 const speedWindow = 10 * time.Second
 
 // speed estimates how fast a listener catches up, from how its distance to the end of the stream shrinks. The speed of
@@ -65,7 +65,7 @@ func offsetOf(at eventstore.Checkpoint) float64 {
 	return float64(ordering.NextNumber(at))
 }
 
-// addSample adds a sample for the checkpoint at and the end of the stream, and moves the averaging window forward.
+// addSample records the distance from the given checkpoint to the stream's end, and moves the averaging window forward.
 func (v *speed) addSample(at, end eventstore.Checkpoint) {
 	now := sample{offset: offsetOf(at), left: offsetOf(end) - offsetOf(at), time: time.Now()}
 	switch {
@@ -79,9 +79,9 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 	v.last = now
 }
 
-// remaining estimates the time until the listener has caught up, or returns 0 if it cannot. It takes the speed from the
-// samples only: between two samples the checkpoint moves and the known end does not, so every listener would seem to
-// gain.
+// remaining estimates the time until the listener has caught up, or returns 0 if there is no estimate. The speed comes
+// only from the samples, not from the current checkpoint. The end of the stream is read only once per sample, so
+// between two samples every listener would seem to be catching up.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
 	gained := v.older.left - v.last.left
 	left := offsetOf(end) - offsetOf(at)

@@ -113,9 +113,9 @@ func (t *Tracker) status() Status {
 	return s
 }
 
-// disconnectedFor returns for how long the listener has been unable to reach the event store, or 0. This counts as
-// being behind: a listener that gets its events from a fan-out, as partitions do, learns of a lost connection only
-// after the reconnect, and would seem caught up until then.
+// disconnectedFor returns for how long the listener has been unable to reach the event store, or 0. We count that time
+// as lag. A listener that reads from a fan-out, as partitions do, learns of a lost connection only after the reconnect,
+// and would otherwise seem caught up during the outage.
 func (s *Status) disconnectedFor() time.Duration {
 	if s.Problem != problems.ServerFails.String() {
 		return 0
@@ -149,10 +149,10 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 	}
 
 	var sets []*held.Set
-	isEndless := false // a partition is not catching up, so the estimates of the others say nothing
+	isEndless := false // some partition is behind and not catching up, so we cannot estimate the remaining time
 	for _, part := range parts {
 		a := part.Activity()
-		if !a.IsSubscribed { // Behind would count from when the partition left this instance
+		if !a.IsSubscribed { // ignore its lag, which would be the time since the partition left this instance
 			a.Status.Behind = 0
 		}
 
@@ -187,8 +187,8 @@ func (a Activity) WithModelOf(head *Tracker) Activity {
 	return a
 }
 
-// add merges the status p of a partition into the total s. It takes over the partition's problem if s has none, or only
-// the problem that events are held.
+// add merges a partition's status into the total s. The partition's problem becomes the total's problem, unless the
+// total already has one that is more serious than EventsHeld.
 func (s *Status) add(p *Status) {
 	s.Handled += p.Handled
 	s.GivenUp += p.GivenUp

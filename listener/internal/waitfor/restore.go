@@ -17,16 +17,17 @@ import (
 // After the restore of a backup, an old checkpoint can be past new events that the listener has never handled. So a
 // checkpoint completes a wait only if it belongs to the history of the server.
 
-// recordPassed records, for the waiters of one runner, which checkpoint has passed the position that they wait for. It
-// returns the waiters for which that checkpoint must still be checked against the server's history. mark is the ID of
-// the last event before the runner's checkpoint, or zero if that ID needs no check.
+// recordPassed notes the runner's checkpoint in each waiter whose target position that checkpoint has passed. A restore
+// may have invalidated the checkpoint, so it returns the waiters whose checkpoint must still be verified. mark is the
+// ID of the last event before the checkpoint, or zero if that ID needs no check.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// Keep the first checkpoint that passed, because a follower in a cluster may never reach the newest checkpoint.
+		// Keep the earliest checkpoint that passed the target. We must verify it on the server, and a lagging follower
+		// may never reach the newest checkpoint.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
 			w.mark = mark
@@ -35,16 +36,16 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 			w.end = w.at
 		}
 		if !w.isOver() || !w.mark.IsZero() {
-			w.end = eventstore.Start // the wait is not over before the check
+			w.end = eventstore.Start // keep waiting until the checkpoint is verified
 			unchecked = append(unchecked, w)
 		}
 	}
 	return unchecked
 }
 
-// checkWithinStream verifies that the checkpoints which have passed the waiters' events belong to the server's history.
-// Each partition has its own checkpoint, but most need no request: isMarkRead tells which of the events that they name
-// the search has just read.
+// checkWithinStream verifies that no restore has invalidated the checkpoints that passed the waiters' events. Each
+// checkpoint names the last event before it, which the server must still have. Each partition has its own checkpoint,
+// but most need no request, because the search has just read that event (see isMarkRead).
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
@@ -66,9 +67,9 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies the checkpoints of waiters that have the same mark (the ID of the last event before a
-// checkpoint). The server must have that event. If it was removed or the mark is zero, the stream must reach the
-// checkpoints instead. It stores in each waiter how far the stream is known to reach.
+// checkWaiters verifies the checkpoints of waiters that share one mark: the ID of the last event before the checkpoint.
+// The server must have that event. If the event was removed or the mark is zero, we check instead that the stream
+// extends to the checkpoints. Each waiter's field end is set to how far the stream is known to extend.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
@@ -82,7 +83,7 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark histo
 	switch verdict {
 	case history.Changed:
 		for _, w := range list {
-			w.passedBy = eventstore.Start // a corrected checkpoint gets its own check
+			w.passedBy = eventstore.Start // forget the invalid checkpoint, so that a corrected one is verified anew
 		}
 		return fmt.Errorf("%w; %s", err, advice)
 	case history.Same:

@@ -123,7 +123,7 @@ func (w *Waits) checkFollows(stream string) error {
 	category, isCategory := strings.CutPrefix(followed, "$ce-")
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
-		return nil // Where applies to the targets of its links
+		return nil // the stream has links, and Config.Where applies to their targets, not to this stream's name
 	case stream == followed || followed == eventstore.AllStreams || strings.HasPrefix(followed, "$et-"):
 	case isCategory && strings.HasPrefix(stream, category+"-"):
 	default:
@@ -148,7 +148,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
-		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed { // it may have been received before its removal
+		// The runner may have received the event before it was removed, so allow time to handle it.
+		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed {
 			w.giveUpAt = w.giveUpAt.Add(missingTimeout)
 		}
 		list[i] = &w
@@ -207,7 +208,8 @@ func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter
 	return w, nil
 }
 
-// confirm returns nil if the listener has handled an event that its checkpoint has passed.
+// confirm checks that an event was really handled, after the checkpoint has passed it. It returns an error if the event
+// was skipped or parked, or may have been removed before the listener read it.
 func (g *waitScope) confirm(ctx context.Context, w *waiter) error {
 	e, isKnown := g.lookUpRecent(w.event, w.created)
 	if isKnown && w.created.IsZero() {
