@@ -187,8 +187,8 @@ func (a Activity) WithModelOf(head *Tracker) Activity {
 	return a
 }
 
-// add merges a partition's status into the total s. The partition's problem becomes the total's problem, unless the
-// total already has one that is more serious than EventsHeld.
+// add merges a partition's status into the total s. If the partition has a problem, it becomes the total's problem,
+// unless the total already has a problem other than EventsHeld.
 func (s *Status) add(p *Status) {
 	s.Handled += p.Handled
 	s.GivenUp += p.GivenUp

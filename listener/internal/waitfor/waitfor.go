@@ -123,7 +123,7 @@ func (w *Waits) checkFollows(stream string) error {
 	category, isCategory := strings.CutPrefix(followed, "$ce-")
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
-		return nil // the stream has links, and Config.Where applies to their targets, not to this stream's name
+		return nil // Config.Where applies to the targets of the stream's links, not to this stream's name
 	case stream == followed || followed == eventstore.AllStreams || strings.HasPrefix(followed, "$et-"):
 	case isCategory && strings.HasPrefix(stream, category+"-"):
 	default:
