@@ -9,12 +9,12 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// gaps warns when the server has removed events before a run could read them. Only the event numbers show that, so the
-// run must receive all events of one stream. The subscription cannot warn, because many of its readers start before the
-// first kept event on purpose.
+// gaps warns when the server has removed events before the listener could read them. It looks for jumps in the event
+// numbers, so it works only if we receive all events of one stream. The subscription cannot give this warning, because
+// many of its users start before the oldest remaining event on purpose.
 type gaps struct {
 	cfg      *settings.Settings
-	next     int64             // the next event's expected number; 0 at the stream's start, where any will do
+	next     int64             // expected number of the next event; 0 at the stream's start disables the check
 	reminder throttle.Reminder // limits the warnings: with $maxCount, a slow listener meets a gap in every page
 }
 
@@ -25,7 +25,7 @@ func (g *gaps) check(ctx context.Context, e *eventstore.ResolvedEvent) {
 		return
 	}
 	record := e.Original()
-	if record.Type == "$streamDeleted" { // a tombstone has the highest possible number
+	if record.Type == "$streamDeleted" { // skip the tombstone, whose maximal number would look like a gap
 		return
 	}
 

@@ -2,10 +2,9 @@ package runner
 
 import "container/heap"
 
-// readyQueues decides which key gets the next free worker: the one with the oldest event. The checkpoint cannot pass
-// that event, so whatever is handled ahead of it is handled again after a stop. If the keys simply took turns, the
-// second event of the first key would wait for all other keys in memory, and a deployment would repeat hundreds of
-// events.
+// readyQueues gives the next free worker to the key with the oldest event. The checkpoint cannot move past that event,
+// so any later event that is handled first is handled again after a restart. If the keys simply took turns, the second
+// event of the first key would wait for all other keys in memory, and a deployment would repeat hundreds of events.
 type readyQueues struct {
 	queues       bySequence
 	lastSequence int64

@@ -18,7 +18,7 @@ import (
 // then the listener waits until the stream has got there.
 type pastEndError struct {
 	checkpoint  eventstore.Checkpoint
-	wasCaughtUp bool // the listener had caught up, so the checkpoint was not past the end before
+	wasCaughtUp bool // we had caught up earlier, so the checkpoint was within the stream then
 }
 
 func (pastEndError) Error() string { return subscription.ErrBeyondEnd.Error() }
@@ -45,7 +45,7 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 
 	order, err := pastEnd.checkpoint.Compare(end)
 	if err == nil && order <= 0 {
-		// The node that confirmed the subscription has fewer events than the node that was just read.
+		// The checkpoint is within the stream after all. We had subscribed on a node that lags behind this one.
 		watch.since = time.Time{}
 	} else {
 		if watch.since.IsZero() || pastEnd.wasCaughtUp {
@@ -65,8 +65,9 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 	return true, nil
 }
 
-// checkStored verifies that the server's history still contains p, the position that a patch or a replay has stored
-// under name. It returns eventstore.ErrHistoryChanged or a *BeyondEndError if the work must not continue there.
+// checkStored verifies that the server's history still contains the position p, which RunPatch or ReplayFailed has
+// saved under the given name. It returns eventstore.ErrHistoryChanged or a *BeyondEndError if they must not resume
+// there.
 func (r *Runner) checkStored(ctx context.Context, stream, name string, p history.Point) error {
 	checkResult, err := r.cfg.History(stream).Check(ctx, p.Mark)
 	switch checkResult {

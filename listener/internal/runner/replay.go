@@ -41,8 +41,9 @@ type replay struct {
 	hasForeign     bool  // another listener's record was found, so truncation must stop before it
 }
 
-// run passes the skipped events in the failure stream to the handler again. It stops at records that were added after
-// it started. With transactions, it also stops at the first event that the listener itself is still going to apply.
+// run passes the skipped events in the failure stream to the handler again. It ignores records that are added
+// meanwhile. With transactions, it stops at the first event after the listener's checkpoint, because the listener will
+// apply it.
 func (r *replay) run(ctx context.Context) (err error) {
 	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
 	if err != nil {
@@ -87,8 +88,8 @@ func (r *replay) run(ctx context.Context) (err error) {
 	return r.saveAndTruncate(ctx)
 }
 
-// load reads the checkpoint of the previous replay, so that this replay continues there. It fails if that checkpoint
-// does not fit the failure stream, which ends at end.
+// load reads the checkpoint of the previous replay, so that this replay continues there. It fails if that checkpoint is
+// past the given end of the failure stream, or does not match that stream's history.
 func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	stored, err := r.stateStore.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
 	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
@@ -110,18 +111,18 @@ func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), eventstore.Start, r.cfg.ReadOptions())
 }
 
-// failedEvent identifies a failed event by two names: the event as it was received, which may be a link, and the link's
-// target. Both are needed, because a stream can have two links to one target, and a move to another server can give the
-// number of a link to another event.
+// failedEvent identifies a failed event by two names: the received event, which may be a link, and the link's target.
+// The target alone is not enough, because a stream can link to it twice. The link alone is not enough, because after a
+// move to another server its number can belong to a different event.
 type failedEvent struct{ received, target eventinfo.Name }
 
 func identify(f *skipped.Failure) failedEvent {
 	return failedEvent{received: eventinfo.Name{Stream: f.Stream, Number: f.Number}, target: eventinfo.Target(&f.Event)}
 }
 
-// newestRecords returns the number of the newest valid failure record of each event, up to the record last. Only the
-// newest record is replayed. An event has two if a replay has recorded it again, and has stopped before its checkpoint
-// passed the old record.
+// newestRecords maps each failed event to the number of its newest valid failure record, reading up to the given record
+// number. Only that record is replayed. An event can have two records: a replay may record a new failure, and then stop
+// before its checkpoint has moved past the old record.
 func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent]int64, error) {
 	newest := make(map[failedEvent]int64)
 	for record, err := range r.records(ctx) {
@@ -135,9 +136,9 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 	return newest, nil
 }
 
-// passedByListener returns a function that gives the listener's stored checkpoint for a partition. Events after that
-// checkpoint must not be replayed, because a listener with transactions is still going to apply them. For other
-// listeners the function returns End, because they may repeat events.
+// passedByListener returns a function that gives the listener's stored checkpoint for a partition. With transactions,
+// we must not replay events after that checkpoint, because the listener will still apply them. Without transactions,
+// events may be repeated, so the function returns End.
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
 	stored := []eventstore.Checkpoint{eventstore.End}
 	var err error
@@ -151,7 +152,7 @@ func (r *replay) passedByListener(ctx context.Context) (func(partition string) e
 				return at
 			}
 		}
-		return stored[0] // the record is from before the split, and so before every partition
+		return stored[0] // the record predates the partitions, so any partition's checkpoint is past it
 	}, err
 }
 
@@ -209,7 +210,7 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 		}
 
 		if s.result.handled > 0 {
-			if f.Event.Event != nil { // otherwise the handler has only got the record
+			if f.Event.Event != nil { // nil if the event is gone and the handler got only the failure record
 				failed := identify(f)
 				r.tracker.Recent().RecordReplayed(failed.received, failed.target)
 			}
@@ -241,7 +242,8 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if r.hasForeign { // truncation cannot remove the replayed records, so invalidate them
+		// Another listener's record blocks truncation, so mark the replayed records as invalid instead.
+		if r.hasForeign {
 			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {
 				return err

@@ -16,26 +16,26 @@ import (
 // split creates the partitions of a listener that has none yet. It runs under the lease of Config.Name, instead of the
 // event loop.
 //
-// It copies the listener's state to each partition with a new epoch, and then stores the layout under Config.Name. That
-// last write is the commit point: before it no partition runs, and after it no listener without partitions does.
+// It copies the listener's state to each partition with a new epoch (a generation number), and then stores the
+// partition layout under Config.Name. That last write is the commit point. Before it only the unpartitioned listener
+// can run, and after it only the partitions can.
 func (r *run) split(ctx context.Context) error {
 	err := r.heldQueue.probe(ctx)
 	if err != nil {
 		return err
 	}
 
-	// Partitions of an earlier split may still be running, for example if a failover has lost its layout. They accept
-	// the epoch that was stored with them, and also the next epoch. So the new epoch is two above the highest stored
-	// epoch.
+	// Choose an epoch (generation number) two above the highest stored one. Partitions of an earlier split may still be
+	// running, for example after a failover lost their layout, and they accept their stored epoch and the next one.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
 	}
 	epoch := slices.Max(epochs) + 2
 
-	// Without a lease, another instance may have finished a split before the epochs were read, and its partitions may
-	// have handled events. This split would set them back. So it makes sure that the listener still has no partitions.
-	// Any other split then has this epoch or a later one, which no write below replaces.
+	// Check that the listener still has no partitions. Without a lease, another instance may have created them before
+	// we read the epochs, and we would overwrite their progress. Any split that finishes after this check has our epoch
+	// or a later one, and the writes below never replace such a state.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -53,7 +53,8 @@ func (r *run) split(ctx context.Context) error {
 		}
 	}
 
-	// A failover of the store may have lost the first of those writes and kept the later ones, which came after it.
+	// Check that every partition has the new epoch. A failover of the store in the middle of the loop above may have
+	// lost the partitions that were created before it.
 	epochs, err = r.storedEpochs(ctx)
 	if err != nil {
 		return err
@@ -74,8 +75,8 @@ func (r *run) split(ctx context.Context) error {
 	return nil
 }
 
-// storedEpochs returns the stored epoch of each partition, or 0 for a partition without a state. Until the split is
-// complete, those states are only leftovers, so it does not matter if they are partial.
+// storedEpochs returns the stored epoch (generation number) of each partition, or 0 for a partition without a state.
+// Some states may be missing or incomplete. That is harmless, because they are only leftovers until a split finishes.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
@@ -104,13 +105,13 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch gives a new partition the epoch in which it commits events, and loads its state again.
+// raiseEpoch increments the epoch (generation number) of a new partition, which it must do before it can commit events.
+// It then loads the state and the partition layout again.
 //
-// A failover can lose the last write of the split after the partition has read it. The listener then has no partitions
-// again, and the next split delivers all events after its position. If the partition had committed some in between,
-// they would be applied twice. So it first raises its epoch, and then reads the layout again. A failover before that
-// read is noticed. A later failover that loses the layout also loses the raised epoch, and the partition's commits are
-// rejected.
+// This guards against a failover that loses the layout after the partition has read it. The partitions would be created
+// again at the old position, and events that they had committed would be applied twice. If the failover comes before
+// the second load, that load notices it. If it comes later, the raised epoch is lost with the layout, and the
+// partition's commits are rejected.
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
