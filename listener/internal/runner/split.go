@@ -76,7 +76,7 @@ func (r *run) split(ctx context.Context) error {
 }
 
 // storedEpochs returns the stored epoch (generation number) of each partition, or 0 for a partition without a state.
-// Some states may be missing or incomplete. That is harmless, because they are only leftovers until a split finishes.
+// It accepts states that this release cannot fully decode, because they are only leftovers until a split finishes.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
