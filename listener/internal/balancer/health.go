@@ -10,28 +10,29 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// An instance that cannot keep up, or cannot reach the event store, steps aside: it leaves all its partitions to the
-// others. Without that, a faster release could not be deployed, because its first pod becomes ready only when all
-// partitions have caught up. But stepping aside takes away capacity when it is needed most, so another instance must
-// have shown that it does better.
+// An instance that cannot keep up, or cannot reach the event store, leaves all its partitions to the other instances.
+// Otherwise a slow release could block the deployment of a faster one, whose first pod becomes ready only when all
+// partitions have caught up. But leaving removes capacity when it is needed most. So an instance leaves only if
+// canOthersTakeOver agrees, typically because another instance has shown that it is healthier.
 
 // condition is how well this instance is doing.
 type condition struct {
-	isDisconnected bool      // it cannot reach the event store
-	isOverloaded   bool      // its lag grows, and not only for one busy key
+	isDisconnected bool      // this instance cannot reach the event store
+	isOverloaded   bool      // this instance is falling behind, and not just because of one busy key
 	unhealthyAt    time.Time // when the event store was last unreachable, or the lag of a partition last grew
-	hasCaughtUp    bool      // all its partitions were caught up at some time since its start and since unhealthyAt
+	hasCaughtUp    bool      // all our partitions were caught up at some point after startup and after unhealthyAt
 }
 
-// update recomputes how well this instance is doing. all has the trackers of all runners, and share the trackers of the
-// partitions that this instance should have.
+// update recomputes how well this instance is doing. It takes the trackers of all runners, and then the trackers of
+// only the partitions that are assigned to this instance.
 func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
 
-	// If only one of several partitions lags, the cause is a busy key and not the machine. That key would be as slow
-	// elsewhere, and the other keys would have one machine less. Not all have to lag, because even a slow instance
-	// keeps up with a quiet partition. The price is that two busy keys on one instance look like an overload.
+	// We count as overloaded only if two partitions lag, or our only one does. If just one of several lags, the cause
+	// is a busy key and not the machine. That key would be as slow elsewhere, and the other keys would lose a machine.
+	// We do not require all partitions to lag, because even a slow instance keeps up with a quiet one. The drawback is
+	// that two busy keys on one instance look like an overload.
 	lagging := 0
 	for _, partition := range share {
 		if !partition.KeepsUp() {
@@ -50,12 +51,12 @@ func (c *condition) update(all, share []*progress.Tracker) {
 }
 
 // wasUnhealthy reports whether this instance was falling behind, or could not reach the event store, within the last
-// timing.HandoverPeriod. That must be remembered, because an instance that has given up its partitions has no lag.
+// timing.HandoverPeriod. We look at the past because an instance shows no lag once it has handed over its partitions.
 func (c *condition) wasUnhealthy() bool { return time.Since(c.unhealthyAt) < timing.HandoverPeriod }
 
 // severity returns how badly this instance is doing, for its membership record. An instance counts as healthy only once
-// it has caught up. A replica that is added during an overload has had no time to fall behind, and if it claimed to do
-// well for that reason, all others would leave their partitions to it.
+// it has caught up. Otherwise a replica that is added during an overload would look healthy just because it has had no
+// time to fall behind, and all other instances would leave their partitions to it.
 func (c *condition) severity() checkpoints.Strain {
 	switch {
 	case c.isDisconnected:
@@ -95,9 +96,9 @@ func (b *balancer) shedsPartitions() bool {
 	return true
 }
 
-// canOthersTakeOver reports whether other instances can take over this instance's partitions: one of them is healthier,
-// or there are at least as many of them as partitions. Instances that cannot reach the event store do not count. In the
-// second case an instance would otherwise stay idle, and could never show that it does better.
+// canOthersTakeOver reports whether other instances can take over this instance's partitions. That is so if one of them
+// is healthier, or if there are at least as many of them as partitions. Without the second rule, a spare instance would
+// stay idle and could never show that it is healthier. Instances that cannot reach the event store do not count.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {

@@ -20,10 +20,10 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// Each running instance has a membership record: the first vacant one of the checkpoints NAME/instance-0,
-// NAME/instance-1 and so on. It rewrites its record as a heartbeat, instead of renewing a lease, and reads the others.
-// A record that stops changing is vacant. The records only decide who asks for the lease of a partition, so two
-// instances that take the same record do no harm, and one of them moves on after its next read.
+// Each running instance stores a membership record in the first vacant one of the checkpoints NAME/instance-0,
+// NAME/instance-1 and so on. It rewrites its record as a heartbeat, instead of renewing a lease, and reads the other
+// records. A record that stops changing becomes vacant. The records only decide who asks for a partition's lease. So it
+// is harmless if two instances take the same record: one of them picks another after its next read.
 
 // member is the membership record of one instance, in which it tells the others which partitions it claims.
 type member checkpoints.Seat
@@ -47,12 +47,12 @@ type membership struct {
 type seenMember struct {
 	member
 	stored eventstore.Checkpoint
-	since  time.Time // when this instance first read the current value of stored
+	since  time.Time // when this instance first saw the record's current contents
 }
 
 func newMembership(cfg *settings.Settings) *membership {
 	id := uuid.NewString()
-	if cfg.ReclaimLease { // a restarted process takes over the record of its predecessor
+	if cfg.ReclaimLease { // use a stable ID, so that a restarted process takes over its old record
 		id = cfg.Owner
 	}
 	sum := sha256.Sum256([]byte(id))
@@ -116,8 +116,8 @@ func (m *membership) vacateIfDead(ctx context.Context, index int, seen *seenMemb
 	return m.save(ctx, index, seen.stored, &seen.member)
 }
 
-// restartClocks gives every membership record its full time to expire again. It is called after a failure of the store,
-// which may have kept the other instances from writing too.
+// restartClocks restarts the expiry timer of every membership record. We call it after the store has failed, because
+// the failure may also have kept the other instances from writing their heartbeats.
 func (m *membership) restartClocks() {
 	for i := range m.all {
 		m.all[i].since = time.Now()
@@ -152,7 +152,7 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 
 	m.own = *next
 	m.written = start
-	m.all[m.index].stored = m.encode(m.all[m.index].stored, next) // the next step may not read it
+	m.all[m.index].stored = m.encode(m.all[m.index].stored, next) // update our copy, as the next step may skip the read
 	return hasChanged, nil
 }
 
@@ -160,7 +160,7 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 func (m *membership) leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
-	if !m.own.hasExpired(m.written) { // otherwise another instance may have taken the record by now
+	if !m.own.hasExpired(m.written) { // an expired record may belong to another instance by now, so leave it alone
 		_ = m.save(ctx, m.index, m.all[m.index].stored, new(member))
 	}
 }
@@ -183,7 +183,7 @@ func (m *membership) anyOther(match func(*member) bool) bool {
 	})
 }
 
-// isElsewhere reports whether another instance claims a partition, or has not given it up yet.
+// isElsewhere reports whether another instance claims a partition, or is still running it.
 func (m *membership) isElsewhere(partition int) bool {
 	return m.anyOther(func(other *member) bool { return slices.Contains(other.Partitions, partition) })
 }
@@ -195,7 +195,7 @@ func (m *membership) share() []int {
 		return nil
 	}
 
-	// Each instance first claims the stuck partitions that the previous instance in the list offers.
+	// An instance passes the partitions on which it is stuck to the next instance in the list, which claims them first.
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers

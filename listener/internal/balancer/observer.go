@@ -11,19 +11,19 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// If each instance read all membership records in each step, the load on the store would grow with the square of their
-// number. So only the first instance, the observer, does, and puts a checksum of what it has read into its own record.
-// The others read everything only when that differs from their own checksum, or when the observer's record has stopped
-// changing.
+// If every instance read all membership records in every rebalancing step, the load on the store would grow with the
+// square of the number of instances. So only the first instance, the observer, always reads them all. It stores a
+// checksum of what it has read in its own record. Another instance reads all records only if its own checksum differs,
+// or if the observer's record has stopped changing.
 
-// observer returns the index of the instance that reads all membership records for the others. That is the first record
-// with a checksum before this instance's record. If there is none, it returns -1, and this instance has the job.
+// observer returns the index of the instance that reads all membership records for the others. We look at the records
+// before our own, and pick the first that has a checksum. If none has, it returns -1: we are the observer.
 func (m *membership) observer() int {
 	return slices.IndexFunc(m.all[:m.index], func(other seenMember) bool { return other.ID != "" && other.View != "" })
 }
 
-// view returns a checksum of the layout and the membership records, which are all that an instance's decisions depend
-// on. Instances compare checksums to learn whether they have seen the same.
+// view returns a checksum of the partition layout and the membership records. An instance bases its decisions only on
+// these, so instances compare checksums to learn whether they have the same information.
 func (m *membership) view(in checkpoints.Layout) string {
 	if !m.cfg.HasLeases() {
 		return ""

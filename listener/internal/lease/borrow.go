@@ -21,8 +21,8 @@ type loan struct {
 	borrowers sync.WaitGroup
 }
 
-// lend makes the lease that Run has acquired available to Borrow. Call stop after leased is canceled. It waits for the
-// borrowers, so that the lease is not released while they work.
+// lend makes the lease that Run has acquired available to Borrow. Call the returned function after the lease's context
+// is canceled. That function waits for the borrowers, so that the lease is not released while they work.
 func (m *Manager) lend(leased context.Context) (stop func()) {
 	l := &loan{leased: leased}
 	m.mu.Lock()
@@ -65,8 +65,9 @@ func (m *Manager) Borrow(ctx context.Context, lost func()) (done func(), err err
 	}, nil
 }
 
-// awaitLease acquires a lease for Borrow, or shares the lease of Run if Run gets it first. Acquire also blocks while
-// the store is down, so a timeout results in ErrTaken only if the store has answered before and after the wait.
+// awaitLease acquires a lease for Borrow, or shares the lease of Run if Run gets it first. Acquire blocks both when the
+// lease is taken and when the store is down. So we check the store before and after the wait, and report a timeout as
+// ErrTaken only if it answered both times.
 func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop func(), _ error) {
 	err := m.checkStore(ctx)
 	if err != nil {
@@ -80,7 +81,7 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 		leased, stop, err = m.acquireOwn(ctx, waiting)
 	}
 	if leased == nil {
-		leased, stop = m.joinRun(nil) // Run may have got it first
+		leased, stop = m.joinRun(nil) // Run may have acquired the lease while we were waiting
 	}
 	if leased != nil {
 		return leased, stop, nil
@@ -111,7 +112,7 @@ func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister
 }
 
 // acquireOwn acquires a lease for Borrow, and keeps renewing it until stop is called, even after ctx is done. The
-// context waiting limits the wait for the lease.
+// second context limits only how long we wait for the lease.
 func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
 	lease, err := m.cfg.Acquire(bookkeeping.Mark(waiting), m.cfg.CheckpointName(), m.cfg.Owner, m.cfg.LeaseTTL)
 	if err != nil {
@@ -128,7 +129,7 @@ func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Conte
 	leased, stopRenewing := m.startRenewing(context.WithoutCancel(ctx), lease, requested)
 	return leased, func() {
 		stopRenewing()
-		m.problems.Forget(problems.RenewFails) // there may be no later renewal that would clear it
+		m.problems.Forget(problems.RenewFails) // clear it here, because no successful renewal may follow
 		release(ctx, lease)
 	}, nil
 }

@@ -17,7 +17,7 @@ type waitReporter struct {
 	tracker   *progress.Tracker
 	startedAt time.Time
 	checked   chan error    // standBy sends the result of each checkStore; never closed
-	changed   chan struct{} // holds a value if run has not seen the last call of recordOwner; never closed
+	changed   chan struct{} // wakes the run method after a call of recordOwner; never closed
 
 	mu         sync.Mutex // guards the fields below
 	state      leaseState
@@ -37,7 +37,7 @@ func newWaitReporter(cfg *settings.Settings, tracker *progress.Tracker) *waitRep
 	}
 }
 
-// recordOwner records that, according to the store, owner has the lease until the given time. It wakes run.
+// recordOwner records which owner has the lease, and until when, according to the store. It wakes the run method.
 func (w *waitReporter) recordOwner(owner string, until time.Time) {
 	w.tracker.Problems().SetLeaseOwner(owner, until)
 
@@ -84,8 +84,8 @@ func (w *waitReporter) facts(checkErr error) waitFacts {
 	}
 }
 
-// run publishes why the instance is waiting: whenever the reason changes, and after each check of the store, so that
-// reminders are logged. It publishes nothing before the first check, and returns when ctx is done.
+// run publishes why the instance is waiting, until ctx is done. It does so whenever the reason changes, and also after
+// each check of the store, so that the log gets reminders. It publishes nothing before the first check.
 func (w *waitReporter) run(ctx context.Context) {
 	var checkErr error
 	select {

@@ -24,7 +24,7 @@ type Events struct {
 	stream string // the stream that the listener follows
 
 	mu     sync.Mutex
-	ring   []entry // it wraps around once it has reached the limit
+	ring   []entry // a ring buffer of at most limit entries
 	oldest int     // the index of the oldest entry
 }
 
@@ -38,14 +38,14 @@ type Event struct {
 	IsGivenUp bool
 }
 
-// entry is one remembered event. It has only a hash of the stream's name, because the name shares its memory with a
-// whole page of events.
+// entry is one remembered event. It stores only a hash of the stream's name, because the name itself would keep a whole
+// page of events in memory.
 type entry struct {
 	position  eventstore.Checkpoint // the event's position in the followed stream
 	stream    uint64                // the hash of the stream's name; 0 for a link that was not resolved
 	number    int64
 	created   int64 // in Unix nanoseconds
-	givenUpAt int64 // in Unix nanoseconds; 0 if the event was handled
+	givenUpAt int64 // when the listener gave up on the event, in Unix nanoseconds; 0 if it was handled
 }
 
 var streamSeed = maphash.MakeSeed()
@@ -109,7 +109,7 @@ func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 		return
 	}
 
-	// After a move to another server, the number of the link can belong to another event.
+	// Compare the link's target too. After a move to another server, the same link number can point to another event.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
 	wasUnresolved := e.stream == 0
 	if received.Stream != r.stream || hasThisTarget || wasUnresolved {
@@ -167,10 +167,10 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 	return nil
 }
 
-// matcher returns a function that reports whether an entry is the named event. created is when that event was created,
-// or zero if that is not known.
+// matcher returns a function that reports whether an entry is the named event. The time argument is when that event was
+// created, or zero if that is not known.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
-	if name.Stream == r.stream { // the event can be a link
+	if name.Stream == r.stream { // match by position, because the named event may be a link and entries name its target
 		position := eventstore.At(name.Number)
 		return func(e *entry) bool { return e.position == position }
 	}

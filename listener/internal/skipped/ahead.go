@@ -50,7 +50,7 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	}
 
 	for _, record := range behind {
-		// A replay has handled this record, and stopped before it could remove it.
+		// Skip a record that ReplayFailed has already handled, but did not get to remove before it stopped.
 		if record.Event.Link.Number < ordering.NextNumber(replayed) {
 			continue
 		}
@@ -74,14 +74,14 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter returns the records whose events are not in the followed stream after the checkpoint. It stops reading once
-// it has found the events of all records, which after a crash are among the first.
+// notAfter reads the followed stream after the checkpoint, and returns the records whose events it did not find there.
+// It stops early once it has found every event. After a crash that is quick, as they are near the checkpoint.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil
 	}
 
-	// The numbers of links differ between servers too, so outside $all an event is identified by its target.
+	// Outside $all, identify an event by its link target, because a copy to another server can renumber the links.
 	isAll := l.cfg.Stream == eventstore.AllStreams
 	nameOf := func(r *Record) eventinfo.Name {
 		if isAll {

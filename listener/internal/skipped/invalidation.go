@@ -13,9 +13,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// A listener that starts before a skipped event gets it again, so ReplayFailed must not apply it too. Before the
-// listener handles anything, it stores in the metadata of the failure stream that such records are obsolete. If the
-// event fails again, it gets a new record.
+// A listener that starts from a position before a skipped event receives that event again, so ReplayFailed must not
+// apply it too. The listener therefore marks the event's failure record as obsolete before it handles anything. It does
+// so in the metadata of the failure stream. If the event fails again, it gets a new record.
 
 // invalidationsKey is the key in a failure stream's metadata under which the list of invalidations is stored.
 const invalidationsKey = "voidFailures"
@@ -38,17 +38,17 @@ type invalidationList []invalidation
 
 // invalidationsOf returns the invalidations in the metadata of a failure stream.
 func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
-	_ = json.Unmarshal(m.Custom[invalidationsKey], &list) // the key is usually missing
+	_ = json.Unmarshal(m.Custom[invalidationsKey], &list) // ignore the error, because the key is usually missing
 	return list
 }
 
-// readInvalidations reads the invalidations of a failure stream from its metadata. It reads the metadata stream
-// directly, because the caller has only read options.
+// readInvalidations reads the invalidations of a failure stream from its metadata. It uses ReadEvent instead of
+// Client.Metadata, which does not accept the read options that the caller has.
 func readInvalidations(
 	ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption,
 ) (invalidationList, error) {
 	e, err := c.ReadEvent(ctx, "$$"+stream, eventstore.End, append(slices.Clip(opts), eventstore.RawLinks())...)
-	// A user may be allowed to read the records, but not the metadata.
+	// Treat denied access like missing metadata, because a user may have permission to read only the records.
 	if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) {
 		return nil, nil
 	}
@@ -57,7 +57,7 @@ func readInvalidations(
 	}
 
 	var m eventstore.StreamMetadata
-	_ = m.UnmarshalJSON(e.Original().Data) // invalid metadata has no list
+	_ = m.UnmarshalJSON(e.Original().Data) // treat invalid metadata as having no invalidations
 	return invalidationsOf(&m), nil
 }
 
@@ -68,8 +68,9 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 	})
 }
 
-// end returns the record number below which the invalidations of a listener or partition apply. It grows whenever a
-// record is invalidated that was added since the previous invalidation, so comparing two results detects that.
+// end returns the highest Before value among the invalidations of a listener or partition. It grows whenever an
+// invalidation covers a record that is newer than the previous invalidation. Callers compare two results to detect
+// that.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -82,8 +83,8 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if a new record may have been invalidated: that is, if the stream's metadata no
-// longer gives expected, an earlier result of invalidationList.end.
+// checkNotInvalidated returns ErrObsolete if a record that we have just added may have been invalidated. It computes
+// invalidationList.end from the current metadata, and compares that with the expected value from before the append.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {

@@ -54,7 +54,9 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		if eventinfo.IsPassed(&e, at) { // whoever has passed it has handled it, or has a valid record
+		// If the stored position is already past the event, our record is not needed. The process that moved the
+		// position has either handled the event or stored a valid record of it.
+		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
 		return l.checkNotInvalidated(ctx, invalidatedEnd)
@@ -66,7 +68,7 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEvent, m metadata) (err error) { //nolint:gocritic // it is only encoded
 	record := eventstore.EventData{ID: id, Type: eventinfo.LinkType, Data: []byte(eventinfo.Target(e).String())}
 	if e.Event == nil {
-		record.Data = e.Link.Data // it may be malformed
+		record.Data = e.Link.Data // copy the data of an unresolved link as it is, because it may be malformed
 	}
 	if l.isRemoved(ctx, eventinfo.Target(e)) {
 		record.Type = checkpoints.RemovedType
@@ -80,9 +82,9 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	return err
 }
 
-// isRemoved reports whether the server has certainly removed the named event. It must be certain, because the record of
-// a removed event is not stored as a link, so the server never resolves it. A follower that merely lags is recognized
-// by a stream that ends before the event.
+// isRemoved reports whether the server has certainly removed the named event. We must be certain, because we then store
+// a record that is not a link, which the server will never resolve. If the stream ends before the event, the node may
+// just be a follower that lags, so the result is false.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1,
 		l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
@@ -116,12 +118,12 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 	return m
 }
 
-// idOf returns the ID of the record of an event.
+// idOf derives a deterministic ID for the failure record of an event.
 //
-// When the run stops before the checkpoint is saved, the next run stores the same link again. Both have the same ID, so
-// that the server keeps only one. After ReplayFailed the event can fail again, for example because the listener has
-// begun again from the start. Then the link must be stored again although the server knows the ID. So the ID also
-// depends on the checkpoint of ReplayFailed, on where it has truncated the stream, and on which records are obsolete.
+// If a run stops before it saves its checkpoint, the next run stores the same record again. Both have the same ID, so
+// the server keeps only one. But an event can also fail again after ReplayFailed, for example because the listener has
+// restarted from the beginning. That failure needs a new record, and thus a new ID. So the ID also depends on the
+// checkpoint of ReplayFailed, on where ReplayFailed has truncated the stream, and on which records are obsolete.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())

@@ -72,7 +72,7 @@ func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Cont
 		cancel()
 	})
 	defer watcher.Wait()
-	defer cancel() // also if work panics
+	defer cancel() // deferred, so that the watcher also stops if work panics
 
 	err := work(open)
 	wasCanceled := open.Err() != nil
