@@ -29,10 +29,10 @@ func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
 
-	// We count as overloaded only if two partitions lag, or our only one does. If just one of several lags, the cause
-	// is a busy key and not the machine. That key would be as slow elsewhere, and the other keys would lose a machine.
-	// We do not require all partitions to lag, because even a slow instance keeps up with a quiet one. The drawback is
-	// that two busy keys on one instance look like an overload.
+	// We count as overloaded only if at least two partitions lag, or our only one does. If just one of several lags,
+	// the cause is a busy key and not the machine. That key would be as slow elsewhere, and the other keys would lose a
+	// machine. We do not require all partitions to lag, because even a slow instance keeps up with a quiet one. The
+	// drawback is that two busy keys on one instance look like an overload.
 	lagging := 0
 	for _, partition := range share {
 		if !partition.KeepsUp() {

@@ -129,7 +129,7 @@ func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Conte
 	leased, stopRenewing := m.startRenewing(context.WithoutCancel(ctx), lease, requested)
 	return leased, func() {
 		stopRenewing()
-		m.problems.Forget(problems.RenewFails) // clear it here, because no successful renewal may follow
+		m.problems.Forget(problems.RenewFails) // forget it here, as there may be no later renewal to clear it
 		release(ctx, lease)
 	}, nil
 }

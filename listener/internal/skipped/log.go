@@ -54,7 +54,7 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// If the stored position is already past the event, our record is not needed. The process that moved the
+		// If the stored position is already past the event, we need not check our record. The process that moved the
 		// position has either handled the event or stored a valid record of it.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
