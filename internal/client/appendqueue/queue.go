@@ -39,12 +39,11 @@ const (
 const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
-	// gatherLimit is the total size from which waiting appends are no longer delayed to form a larger batch. A larger
-	// batch would hardly save the server any work, and with several batches, the callers of one can go on while the
-	// server stores the next.
+	// gatherLimit is the total size at which we stop delaying appends to form a larger batch. A larger batch would
+	// hardly save the server any work. Also, the callers of one batch can go on while the server stores the next.
 	gatherLimit = 16 << 10
 
-	noStream = -1 // the lowest exact version. Any and StreamExists are lower
+	noStream = -1 // the lowest expected version that is exact; Any and StreamExists are below it
 )
 
 // Append is the queue's view of an append. The exported fields must not change while it is in a queue.
@@ -61,12 +60,12 @@ type Append[T any] struct {
 	IDs           IDs
 
 	sent    bool // the append is in flight
-	follows bool // the append was pipelined behind the previous append (rule 3)
-	// unchecked means that the append was pipelined before or behind another append without an exact version, so that
-	// the server does not check their order.
+	follows bool // the append was sent before the previous one had its reply (rule 3 of the package doc)
+	// unchecked means that the append was pipelined with a neighboring append, and neither expects an exact version.
+	// The server therefore does not check their order.
 	unchecked bool
 	retries   bool   // an attempt of the append's request has failed, and the request is being retried
-	group     uint64 // 0 until the append returns to waiting; only appends of one group share a request
+	group     uint64 // 0 until the append is requeued for a resend; only appends with equal values are batched
 	link      linked.Link[Append[T]]
 }
 
@@ -81,8 +80,8 @@ func (a *Append[T]) isExact() bool { return a.Expected >= noStream }
 // order relative to each other.
 func (a *Append[T]) isUnordered() bool { return a.IDs == OwnIDs && !a.isExact() }
 
-// continues reports whether a can be stored directly after prev: both have events, neither writes metadata, and a
-// expects the last event of prev, or the same Any or StreamExists as prev.
+// continues reports whether a can be stored directly after prev. Both must have events, and neither may write metadata.
+// If prev expects an exact version, a must expect prev's last event. Otherwise both must expect the same version.
 func (a *Append[T]) continues(prev *Append[T]) bool {
 	expected := prev.Expected
 	if prev.isExact() {
@@ -107,21 +106,21 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends     linked.List[Append[T]]
-	next        *Append[T] // the next append to send; while draining, earlier appends may be waiting too
+	next        *Append[T] // the next append to send; if draining is set, earlier ones may await a resend
 	waitingSize int        // the total Size of the waiting appends
 	groups      uint64     // the last number that was used for Append.group
 
 	sent      int // the number of appends in flight
 	async     int // how many appends in flight have Async set
-	unordered int // how many appends in flight have Async set and are unordered
+	unordered int // how many of the Async appends in flight may be stored in any order (isUnordered)
 
 	due        bool // the waiting appends have waited long enough for a larger batch
-	pipelined  bool // a request was pipelined (rule 3) since the queue last had nothing in flight
-	draining   bool // appends have returned to waiting, so nothing is sent until nothing is in flight
-	lastFailed bool // the last request has failed or left the queue draining, so nothing is pipelined
+	pipelined  bool // a request was sent without awaiting the previous reply; reset when none is in flight
+	draining   bool // some appends must be resent, so we send nothing until all requests in flight have ended
+	lastFailed bool // the last request failed, or ended with draining set; this turns pipelining off
 
-	// stored lists where pipelined appends without an exact version were stored, in call order, so that a resent append
-	// can be checked for being out of order. Entries that no pending append needs are dropped.
+	// stored records the event numbers that pipelined appends without an exact version received, in call order. We use
+	// it to detect a resent append that was stored out of order. Entries are dropped once no pending append needs them.
 	stored []storedAppend
 }
 
@@ -224,14 +223,14 @@ func (q *Queue[T]) maySend(a *Append[T]) bool {
 	return q.mayOvertake(a) || q.mayFollow(a)
 }
 
-// mayOvertake reports whether it does not matter if a is stored before the appends in flight (rule 2).
+// mayOvertake reports whether a is allowed to be stored before the appends in flight (rule 2 of the package doc).
 func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
 	areAllUnordered := q.async == q.unordered && a.isUnordered()
 	return q.async == 0 || areAllUnordered
 }
 
-// mayFollow reports whether a may be pipelined, that is, sent before the previous append has its reply, without the
-// risk of being stored first (rule 3).
+// mayFollow reports whether a can be sent before the previous append has its reply, with no risk that a is stored first
+// (rule 3 of the package doc).
 func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	switch s := q.Server; {
 	case q.lastFailed || a.prev().retries || !a.continues(a.prev()):

@@ -21,7 +21,7 @@ const (
 type play struct {
 	Queue[string]
 	appends  map[string]*Append[string]
-	requests map[string]int // the number of appends, by the name of the first one
+	requests map[string]int // how many appends each request has, keyed by the name of its first append
 	log      []string
 }
 
@@ -48,7 +48,7 @@ func run(server Server, steps ...step) *play {
 	return p
 }
 
-// add adds an append of AppendAsync with one event and new ids, unless change says otherwise.
+// add queues an async append with one event and fresh IDs. change can override these defaults.
 func add(expected int64, change ...func(*Append[string])) step {
 	return func(p *play) {
 		n := len(p.appends)
@@ -73,7 +73,7 @@ func large(a *Append[string])      { a.Size = MaxBatch / 2 }
 
 func due(p *play) { p.Due() }
 
-// end ends the request that begins with an append.
+// end completes the request whose first append has the given name.
 func end(first string, r Result) step {
 	return func(p *play) {
 		p.Resolve(p.appends[first], p.requests[first], r, func(a *Append[string], _ int, v Verdict) {
@@ -90,7 +90,7 @@ func rejected(first string, current int64) step {
 	return end(first, Result{Outcome: WrongVersion, Current: current, HasCurrent: true})
 }
 
-// fail lets an attempt fail that the transport would repeat.
+// fail simulates a failed attempt that the transport would retry.
 func fail(first string, unknown bool) step {
 	return func(p *play) {
 		if p.Interrupt(p.appends[first], p.requests[first]) {

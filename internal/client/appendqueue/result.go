@@ -61,8 +61,8 @@ func (q *Queue[T]) IsOvertaken(a *Append[T]) bool {
 // Resolve applies a result to the n appends starting at first, and calls each for them in order. offset is the number
 // of events in the request that precede the events of the append. each may remove the append.
 func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Append[T], offset int, v Verdict)) {
-	// If the stream has not reached the version that a pipelined request expects, either an earlier request has failed,
-	// or this request has overtaken it.
+	// A pipelined request may be rejected because the stream has not reached its expected version yet. Then an earlier
+	// request has failed, or this one has overtaken it. In both cases we requeue its appends.
 	mayBeEarly := !r.HasCurrent || r.Current <= first.Expected
 	if r.Outcome == WrongVersion && first.follows && first.isExact() && mayBeEarly {
 		r.Outcome = Withdrawn
@@ -82,7 +82,7 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 		case r.Outcome == Stored:
 			v = q.classifyStored(a, offset, &r)
 		case r.Outcome == Withdrawn && r.Unknown && !a.isExact():
-			v = alone // the server recognizes stored events only at the start of a request
+			v = alone // resend it unbatched: the server detects duplicates only at the start of a request
 		case r.Outcome == Withdrawn:
 			v = Again
 		case a != first || n > 1:
@@ -130,9 +130,9 @@ type storedAppend struct {
 	number   int64
 }
 
-// confirmOrder reports whether an append whose order the server has not checked is stored in call order with the other
-// successful appends, and if so, records it. number is the number of its first event. Only a resent append can be out
-// of order.
+// confirmOrder reports whether a pipelined append was stored in call order relative to the other successful appends,
+// and if so, records it. We check this when the server has not. number is the event number of the append's first event.
+// Only a resent append can be out of order.
 func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int {
 		return cmp.Compare(m.sequence, sequence)
@@ -155,19 +155,19 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 // that it would have got in a request of its own. again means that an earlier append of the batch will be resent.
 func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
-	case r.Outcome == Invalid: // the reply does not say which event is the cause, and a proxy may reject only the size
+	case r.Outcome == Invalid: // any event may be at fault, or a proxy may have rejected just the batch's size
 		return alone
 	case r.Outcome != WrongVersion:
 		return Done
-	case r.Unknown: // the stream may have the first part of the batch
+	case r.Unknown: // an earlier attempt may have stored the first part of the batch
 		return alone
 	case !a.isExact():
 		return Done
-	case !r.HasCurrent: // the reply does not say which versions are wrong
+	case !r.HasCurrent: // without the stream's current version, we cannot tell which appends conflict
 		return alone
-	case a.IDs != NewIDs && a.Expected < r.Current: // the append succeeds if it repeats stored events
+	case a.IDs != NewIDs && a.Expected < r.Current: // it may duplicate stored events, and then succeeds alone
 		return alone
-	case a.Expected == r.Current && offset == 0: // the same batch would get the same reply
+	case a.Expected == r.Current && offset == 0: // resending the same batch would only be rejected again
 		return alone
 	case a.Expected == r.Current || again:
 		return Again

@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// async holds the state of a call that was made with Start, and so runs without a goroutine that waits for it. Such a
-// call releases its slots in the in-flight limits itself when it completes. Canceling its context completes it.
+// async holds the state of a call that was made with Start, so that no goroutine has to wait for it. When such a call
+// completes, it releases its own slots in the in-flight limits. Canceling its context completes it.
 type async struct {
 	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned
 	state atomic.Uint32   // a combination of the bits below
@@ -21,7 +21,7 @@ type async struct {
 const (
 	claimed   uint32 = 1 << iota // a goroutine has won the right to complete the call
 	completed                    // the result has been written
-	awaited                      // a goroutine waits on Call.done; otherwise the send is skipped, which is faster
+	awaited                      // a goroutine waits on Call.done; without this bit we skip signaling it, for speed
 )
 
 func (a *async) reset() {
@@ -72,7 +72,7 @@ func (c *Call) Context() context.Context { return c.async.ctx }
 func (c *Call) Discard() {
 	_ = c.cancel()
 	c.finish(context.Canceled)
-	c.Wait(c.async.ctx) // another goroutine may be completing the call
+	c.Wait(c.async.ctx) // wait, because another goroutine may still be completing the call
 }
 
 // outcome returns a channel that becomes ready when the async call has completed.
@@ -119,8 +119,8 @@ func (c *Call) finishAsync(err error) {
 	}
 }
 
-// watchContext arranges for an async call to complete as soon as its context is done. The transport does this only
-// before the call may have to wait for long.
+// watchContext registers a callback that completes an async call as soon as its context is done. We register it only
+// when the call may face a long wait.
 func (c *Call) watchContext() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -82,9 +82,9 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns a channel that is closed when the named queue changes, and the error that delays its appends, if
-// that is known. It returns nil instead if the appends up to the sequence number last have completed. With sentOnly, it
-// is enough that they are in flight, unless the queue is pipelining or has appends to resend.
+// nextChange returns nil if the named queue has completed all appends up to the given sequence number. With sentOnly,
+// it is enough that they are in flight, unless the queue is pipelining or has appends to resend. Otherwise it returns a
+// channel that is closed when the queue changes, and the error that delays the appends, if known.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The methods in this file turn appends into a request, and give them their results. They are called with streams.mu
-// held.
+// The methods in this file combine queued appends into a request, and pass the request's result back to each append.
+// They are called with streams.mu held.
 
 // newRequest marks n waiting appends, starting at first, as sent, and returns the request that carries them. That is
 // the append itself if n is 1, and otherwise a new batch.
@@ -60,12 +60,12 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	return b
 }
 
-// drop gives up the append m, which is a member of a batch and whose context is done. If the batch is certainly not
-// stored, m fails without MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have
-// the same events, so that the server recognizes it. The batch then needs a copy of m's data, which the caller may
-// change from now on.
+// drop abandons m, an append in a batch, because its context is done. If the batch is certainly not stored, m fails
+// without MaybeApplied, and the other appends get a new batch. Otherwise retries must carry the same events, so that
+// the server detects the duplicate. We then copy m's data, because its caller may change the data from now on.
 //
-// A batch without callers still waits for its reply, because a repeat of one of its events must not overtake it.
+// Even if all callers have left, a batch in flight waits for its reply. A caller may append the same events again, and
+// that append must not overtake the batch.
 func (q *streamQueue) drop(m *Write) {
 	b := m.batch
 	b.mu.Lock()
@@ -89,9 +89,9 @@ func (q *streamQueue) drop(m *Write) {
 	}
 }
 
-// resolve applies the result of the request w to its appends: each completes, or waits for another request. It returns
-// the completed appends as a list that is linked by nextCompleted. The newest is first, so that a caller that waits for
-// all of them is woken only once.
+// resolve applies the result of the request w to its appends. Each append either completes or waits to be resent.
+// resolve returns the completed appends, linked by nextCompleted. The newest comes first, so that a caller that waits
+// for all of them in order is woken only once.
 func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	w.mu.Lock()
 	result := w.resultOf(err)
@@ -107,12 +107,12 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	}
 	q.s.requests--
 
-	again := history   // for the appends that are sent again
-	if again.replied { // the rejection does not count as an attempt, because another append may have caused it
+	again := history   // the attempt history that resent appends inherit
+	if again.replied { // do not count a rejected attempt, because another append may have caused the rejection
 		again.attempts--
 		again.replied = false
 	}
-	if result.Outcome == appendqueue.Stored { // only appends that the stream does not have are sent again
+	if result.Outcome == appendqueue.Stored { // we resend only appends that are known not to be stored
 		again.outcomeUnknown = false
 	}
 
@@ -126,7 +126,7 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		m := a.Owner
 		m.batch = nil
 		switch {
-		case v == appendqueue.Again && m.queue == nil: // abandoned
+		case v == appendqueue.Again && m.queue == nil: // the caller has stopped waiting, so do not resend
 			q.Remove(a)
 			return
 		case v == appendqueue.Again:

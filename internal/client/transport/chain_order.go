@@ -11,7 +11,7 @@ import (
 // KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
 func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	if !s.needsLeader || s.t.Protocol().Chains { // a chain goes only to the leader
+	if !s.needsLeader || s.t.Protocol().Chains { // a Chain sends its appends only to the leader
 		return s.needsLeader, nil
 	}
 
@@ -29,16 +29,16 @@ func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
 }
 
 const (
-	// orderProbes is how many appends probeOrder sends to test whether a server keeps their order. It is so large that
-	// four server threads do not finish that many requests in order by chance.
+	// orderProbes is how many appends probeOrder sends to test whether a server keeps their order. With this many, a
+	// server that handles them on four threads will not finish them in order by chance.
 	orderProbes = 256
 	// orderAttempts is how often the probes are sent if some get no usable reply.
 	orderAttempts = 3
 )
 
-// probeOrder tests whether a server before 20.6 handles appends to different streams in order, which it does only with
-// the option BetterOrdering. It sends appends without events, with a version that no stream has, and the server's
-// writer rejects them in the order in which it gets them. known is false if a reply is missing or unusable.
+// probeOrder tests whether a server before 20.6 handles appends to different streams in order. Such a server does so
+// only with the option BetterOrdering. We send empty appends with an impossible expected version, and check that the
+// rejections come back in the order of sending. known is false if a reply is missing or unusable.
 func (s Session) probeOrder(ctx context.Context) (keeps, known bool, err error) {
 	c := s.Chain()
 	if c.Broken() {

@@ -17,8 +17,8 @@ func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
 	return t.dialer.CheckCredentials(ctx, c.Conn, credentials)
 }
 
-// renewCredentials reports whether the client has credentials to replace those that the server has rejected. If
-// necessary, it asks Config.Supply for them. Closing the transport cancels it.
+// renewCredentials tries to replace credentials that the server has rejected, and reports whether the client now has
+// different ones. It calls Config.Supply if necessary. Closing the transport cancels the renewal.
 func (t *Transport) renewCredentials(ctx context.Context, rejected []byte) (hasOthers bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -35,7 +35,7 @@ type waitLimit struct {
 	n   atomic.Int64
 }
 
-// enter counts one more waiting caller, or returns false if too many are waiting. With must, it ignores the limit.
+// enter counts one more waiting caller, or returns false if too many are waiting. Setting must bypasses the limit.
 func (w *waitLimit) enter(must bool) bool {
 	n := w.n.Add(1)
 	if must || w.max < 0 || n <= w.max {
@@ -59,7 +59,7 @@ func (l *limiter) acquire(ctx context.Context, n int64) error {
 // wait queues the caller until it gets n slots or ctx is done. It returns ErrQueueFull if too many callers wait.
 func (l *limiter) wait(ctx context.Context, n int64) error {
 	l.mu.Lock()
-	// Count the caller before the second attempt. A release after that attempt then sees that a caller waits.
+	// Count this caller as waiting before we try again to take slots, so that a release after that try will wake it.
 	l.waiterCount.Add(1)
 	if l.waiters.First() == nil && l.take(n) {
 		l.waiterCount.Add(-1)
@@ -86,12 +86,12 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {
-	case <-w.ready: // the caller got its slots at the same time
+	case <-w.ready: // the slots were granted just as ctx ended, so give them back
 		l.used.Add(-n)
 	default:
 		l.remove(w)
 	}
-	l.wakeWaiters() // also if no slot has become free, because the next callers may need fewer
+	l.wakeWaiters() // even if we freed no slot: the next callers in line may need fewer slots than we did
 	l.wakeDrainers()
 	return ctx.Err()
 }
@@ -99,8 +99,8 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 // tryAcquire takes n slots if they are free and no other caller waits.
 func (l *limiter) tryAcquire(n int64) bool { return l.waiterCount.Load() == 0 && l.take(n) }
 
-// take takes n slots if they are free. It never lets used exceed max, not even for a moment, because a release in that
-// moment would wake nobody.
+// take takes n slots if they are free. It uses compare-and-swap so that l.used never exceeds l.max, even briefly. A
+// concurrent release would otherwise see no free slots and wake nobody.
 func (l *limiter) take(n int64) bool {
 	for used := l.used.Load(); used+n <= l.max; used = l.used.Load() {
 		if l.used.CompareAndSwap(used, used+n) {

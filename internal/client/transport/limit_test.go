@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Callers give up at the front, in the middle and at the end of the queue. The others get their slots in their order.
+// Callers cancel at the front, in the middle and at the end of the queue. The others still get their slots in order.
 func TestCallersThatGiveUpLeaveTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &limiter{max: 2, waitLimit: &waitLimit{max: -1}}
@@ -42,7 +42,7 @@ func TestCallersThatGiveUpLeaveTheQueue(t *testing.T) {
 	})
 }
 
-// A caller that gives up while it gets its slot must not keep the slot.
+// A caller that cancels just as it gets its slot must not keep the slot.
 func TestGivingUpWhileASlotBecomesFree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &limiter{max: 1, waitLimit: &waitLimit{max: -1}}

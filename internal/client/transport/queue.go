@@ -11,7 +11,7 @@ type callQueue struct {
 
 func (q *callQueue) first() *Call { return q.calls.First() }
 
-// insert adds a call. It returns false if too many callers wait. With must, it always adds the call.
+// insert adds a call, or returns false if too many callers are waiting. If must is true, it ignores that limit.
 func (q *callQueue) insert(c *Call, must bool) bool {
 	if !q.waiting.enter(must) {
 		return false

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/appendqueue"
 )
 
-// streams has a queue for each stream with pending appends. Package appendqueue makes the decisions. This file has the
-// lock and the timer, and submits the requests.
+// streams keeps a queue for each stream that has pending appends. Package appendqueue decides when to send them and how
+// to batch them. This type provides the lock and the batching timer, and submits the requests.
 type streams struct {
 	t *Transport
 
@@ -37,10 +37,10 @@ type streamQueue struct {
 
 	submitting uint64        // the sequence number of the request that is being submitted, or 0
 	gathering  bool          // the queue is in streams.gathering
-	watched    bool          // the appends may wait for long, so each completes once its context is done
+	watched    bool          // each async append has a callback that completes it when its context is done
 	scope      orderScope    // the connection and credentials of the last request that was not pipelined
 	failure    error         // why the last attempt has failed, or nil
-	changed    chan struct{} // made by waitFor, and closed by the next change
+	changed    chan struct{} // created for waitFor to block on; closed when the queue next changes
 }
 
 // gatherTime is the longest time that an append which could be sent is delayed, so that later appends can join its
@@ -119,8 +119,8 @@ func (t *Transport) cannotWait() error {
 	return ErrQueueFull
 }
 
-// finish passes the result of the request w to its appends. It sends the next request before it wakes their callers, so
-// that the server does not have to wait for them.
+// finish passes the result of the request w to its appends. It sends the next request before it wakes the callers, so
+// that the server is not idle in the meantime.
 func (s *streams) finish(w *Write, err error) {
 	s.mu.Lock()
 	q := w.queue
@@ -144,8 +144,8 @@ func (s *streams) finish(w *Write, err error) {
 	}
 }
 
-// interrupt prepares the request w for a retry after a failed attempt, and fails its async appends whose contexts are
-// done. It returns how many appends the request has left. withdraw means that a retry could reorder them, so they must
+// interrupt prepares the request w for a retry after a failed attempt. It fails any async append in w whose context is
+// done, and returns how many appends remain. If withdraw is true, a retry could reorder the appends, so they must
 // return to the queue instead.
 func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
 	var expired []*Write
@@ -189,8 +189,8 @@ func (s *streams) remove(w *Write) {
 	}
 }
 
-// abandon gives up an append whose caller has stopped waiting. It leaves the queue at once, unless it is in a batch. It
-// is called with streams.mu held.
+// abandon removes an append from the queue because its caller has stopped waiting. An append that is part of a batch
+// stays queued, and is handled by drop. abandon is called with streams.mu held.
 func (q *streamQueue) abandon(w *Write) {
 	w.queue = nil
 	q.s.appends--
@@ -266,7 +266,7 @@ func (q *streamQueue) next() *Write {
 	}
 }
 
-// dropExpired abandons each of the n appends starting at a whose context is done, and reports whether there were any.
+// dropExpired checks n appends, starting at a. It abandons those whose context is done, and returns true if any was.
 func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 	for ; n > 0; n-- {
 		w := a.Owner
@@ -275,7 +275,7 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 		case <-w.ctxDone:
 			dropped = true
 			q.abandon(w)
-			if w.async.ctx != nil { // Do watches the context itself
+			if w.async.ctx != nil { // wake only async appends; a caller in Do watches the context itself
 				w.wake(pause.ContextError(w.async.ctx, w.lastFailure()))
 			}
 		default:
@@ -364,7 +364,7 @@ func (s *streams) setDisconnected(disconnected bool) {
 }
 
 // countWaiting updates Transport.waiting, so that each pending append counts against Config.MaxWaiting while there is
-// no connection. Transport.queue counts only one for each request, so this adds the rest.
+// no connection. Transport.queue already counts each request once, so we add the appends minus the requests.
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
