@@ -40,7 +40,8 @@ const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
 	// gatherLimit is the total size at which we stop delaying appends to form a larger batch. A larger batch would
-	// hardly save the server any work. Also, the callers of one batch can go on while the server stores the next.
+	// hardly save the server any work. Also, with several batches, the callers of one can go on while the server stores
+	// the next.
 	gatherLimit = 16 << 10
 
 	noStream = -1 // the lowest expected version that is exact; Any and StreamExists are below it
@@ -115,7 +116,7 @@ type Queue[T any] struct {
 	unordered int // how many of the Async appends in flight may be stored in any order (isUnordered)
 
 	due        bool // the waiting appends have waited long enough for a larger batch
-	pipelined  bool // a request was sent without awaiting the previous reply; reset when none is in flight
+	pipelined  bool // a request was sent under rule 3 of the package doc; reset when none is in flight
 	draining   bool // some appends must be resent, so we send nothing until all requests in flight have ended
 	lastFailed bool // the last request failed, or ended with draining set; this turns pipelining off
 

@@ -112,7 +112,7 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		again.attempts--
 		again.replied = false
 	}
-	if result.Outcome == appendqueue.Stored { // we resend only appends that are known not to be stored
+	if result.Outcome == appendqueue.Stored { // after a success, we resend only appends that the stream lacks
 		again.outcomeUnknown = false
 	}
 

@@ -37,7 +37,7 @@ type streamQueue struct {
 
 	submitting uint64        // the sequence number of the request that is being submitted, or 0
 	gathering  bool          // the queue is in streams.gathering
-	watched    bool          // each async append has a callback that completes it when its context is done
+	watched    bool          // the wait may be long, so each async append completes once its context is done
 	scope      orderScope    // the connection and credentials of the last request that was not pipelined
 	failure    error         // why the last attempt has failed, or nil
 	changed    chan struct{} // created for waitFor to block on; closed when the queue next changes
