@@ -68,7 +68,7 @@ func check(ctx context.Context, m Model, schedules func(*checker) []schedule) er
 		err = cmp.Or(c.run(ctx, schedules), c.cleanUp(ctx))
 	}
 
-	// If ctx is done, err is only a consequence of that. But its first line says where a handler was hanging.
+	// If ctx is done, report that as the cause. Keep the first line of err, which says where a handler was hanging.
 	if err != nil && ctx.Err() != nil {
 		where, _, _ := strings.Cut(err.Error(), "\n")
 		err = fmt.Errorf("%w, which has ended the check: %s", ctx.Err(), where)
@@ -86,15 +86,15 @@ type checker struct {
 	current *process           // the simulated process that gets the next event
 	sample  []event            // the events to test with, in the order of the log
 
-	// runPlainly sets these fields. Its results are the reference for all schedules.
+	// runPlainly sets these fields by handling each event once, in order. All other runs are compared with them.
 	events     []event       // in the order of handling, which differs from the log only after a failure
 	want       [][]string    // want[n] has the rows after n events
 	eventTime  time.Duration // the average time per event
 	finishedAt time.Time
 }
 
-// run builds the model plainly, and then under each schedule. It returns the error of the plain run, or of the schedule
-// that explains a difference best.
+// run builds the model once with ordinary delivery, and then once for each schedule (a way to deliver the events). It
+// returns the error of the first build, or else of the schedule that best explains a difference.
 func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) error {
 	err := c.runPlainly(ctx)
 	if err != nil {
@@ -103,9 +103,9 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, only the schedule that rebuilds the model a second later still runs, and its finding
-		// replaces the first. A handler that uses the clock or random numbers fails under any schedule, but only that
-		// one names the cause. It comes last because it has to wait.
+		// After a failure, skip all schedules but the last, which rebuilds the model a second later. If that fails too,
+		// its error replaces the first. A handler that uses the clock or random numbers fails under any schedule, but
+		// only the last names that cause. It runs last because it has to wait.
 		if first != nil && s.kind != later {
 			continue
 		}
@@ -119,7 +119,7 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 }
 
 // runPlainly handles each event once, in order, and records the rows after each event as the reference for all
-// schedules. It returns ErrArgument if the check would pass or fail whatever the handler does.
+// schedules. It returns ErrArgument if the test is meaningless: no event changes the rows, or Model.Empty leaves some.
 func (c *checker) runPlainly(ctx context.Context) error {
 	recordRows := func() error {
 		rows, err := c.dump(ctx)
@@ -178,7 +178,8 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 	return nil
 }
 
-// try runs one schedule on an empty model. It adds the schedule's description to an error, and its advice to a finding.
+// try runs one schedule on an empty model, and adds the schedule's description to any error. If the error is a mistake
+// in the handler (a finding), try also adds the schedule's advice.
 func (c *checker) try(ctx context.Context, s schedule) error {
 	err := c.startOver(ctx)
 	if err != nil {
@@ -219,7 +220,7 @@ func (c *checker) cleanUp(ctx context.Context) error {
 	return nil
 }
 
-// reset empties the model, starts a new process without calling OnInit, and saves to as the checkpoint.
+// reset empties the model, starts a new process without calling OnInit, and saves the given checkpoint.
 func (c *checker) reset(ctx context.Context, to eventstore.Checkpoint) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -260,8 +261,8 @@ func (c *checker) dump(ctx context.Context) ([]string, error) {
 	return slices.Clone(rows), nil
 }
 
-// expect returns a finding if the current rows differ from the rows that the plain run had after n events. moment
-// describes for the error message what has just happened.
+// expect compares the current rows with those of the reference run after n events, and reports a difference as a
+// mistake in the handler. The moment argument tells the error message what has just happened.
 func (c *checker) expect(ctx context.Context, n int, moment string) error {
 	rows, err := c.dump(ctx)
 	if err != nil {

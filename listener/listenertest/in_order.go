@@ -14,8 +14,8 @@ import (
 // step is one stage of a schedule. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error
 
-// inSteps returns a function that passes all events to take, size events at a time. It compares the rows after each
-// step, because a later event can hide a wrong row.
+// inSteps returns a function that runs the given step over all events, in groups of the given size. It compares the
+// rows after each group, because a later event can hide a wrong row.
 func (c *checker) inSteps(size int, take step) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for from := 0; from < len(c.events); from += size {
@@ -64,7 +64,7 @@ func (c *checker) handleInBatches(ctx context.Context, events []event) error {
 	return nil
 }
 
-// resume loads the stored checkpoint, and handles the events from there up to, but not including, the index to.
+// resume loads the stored checkpoint, and handles the events of events[:to] that come after it.
 func (c *checker) resume(ctx context.Context, to int) error {
 	at, err := c.current.load(ctx)
 	if err != nil {

@@ -33,26 +33,28 @@ func release(pool *pgxpool.Pool, conn *pgxpool.Conn) {
 	// Without Hijack, the connection would occupy a slot of the pool while pgx waits for the server to close it.
 	closed := conn.Hijack()
 	hook := pool.Config().BeforeClose
-	// The pool does not call its hook for a hijacked connection, but the application may have state to clean up.
+	// Call BeforeClose ourselves. The pool skips it for a hijacked connection, but the application may need to clean
+	// up.
 	if hook != nil {
 		hook(closed)
 	}
 }
 
-// canCopy reports whether pgxpool.NewWithConfig accepts the configuration of a pool. It panics for a pool of
-// pgxpool.New2. This package can name neither that function nor its options, because it also compiles with pgx 5.13.
+// canCopy reports whether we can pass the pool's configuration to pgxpool.NewWithConfig, which panics if the pool was
+// created by pgxpool.New2. We detect such a pool by reflection, because this package must also compile with pgx 5.13,
+// which has neither New2 nor its options.
 func canCopy(pool *pgxpool.Pool) bool {
 	options := reflect.ValueOf(pool.Config()).Elem().FieldByName("New2Options")
 	return !options.IsValid() || options.IsZero()
 }
 
-// fresh hands out connections that have no older prepared statements, which could be outdated, and closes them after
-// use. It takes them from the application's pool, for the case that the store cannot create a private pool.
+// fresh hands out connections without old, possibly outdated prepared statements, and closes them after use. It takes
+// them from the application's pool, and is the fallback when the store cannot create a private pool.
 type fresh struct{ pool *pgxpool.Pool }
 
-// acquire makes the pool open a new connection, and returns it. If other callers are waiting, one of them may get the
-// new connection and leave the store an old one, on which a good event would fail again. So acquire closes each old
-// connection that it gets and tries again, at most as often as the pool can have connections.
+// acquire makes the pool open a new connection, and returns it. Another waiting caller may get the new connection
+// first. We then get an old one, whose outdated statements would make a good event fail again. So acquire closes each
+// old connection that it gets and tries again, up to MaxConns times.
 func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	start := time.Now()
 	stopHolding := f.holdIdle(ctx)
@@ -68,8 +70,8 @@ func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return f.pool.Acquire(ctx)
 }
 
-// release closes the connection, because behind a pooler it has lost the statements that the application prepares by
-// name.
+// release closes the connection instead of reusing it. Behind a pooler such as PgBouncer, we may have deallocated its
+// prepared statements, including the named ones that the application relies on.
 func (f fresh) release(ctx context.Context, conn *pgxpool.Conn) {
 	_ = conn.Conn().Close(ctx)
 	release(f.pool, conn)
@@ -102,10 +104,10 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 	}
 }
 
-// isFresh reports whether a connection answers, and has prepared no statement before since. It asks the server, because
-// pgx tells neither the age of a connection nor what the application has prepared on it. Any connection to a pooler
-// such as PgBouncer counts as fresh: where old statements matter, withoutPoolersStatements removes them from its
-// session.
+// isFresh reports whether a connection responds, and has no statement that was prepared before the given time. It asks
+// the server, because pgx exposes neither the age of a connection nor what the application has prepared on it. Any
+// connection to a pooler such as PgBouncer counts as fresh, because withoutPoolersStatements removes the old statements
+// there when they matter.
 func isFresh(ctx context.Context, conn *pgx.Conn, since time.Time) bool {
 	const query = `SELECT pg_backend_pid(),
 		EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < now() - $1::float8 * interval '1 s')`

@@ -39,7 +39,7 @@ func isPlain(t reflect.Type) bool {
 	case reflect.Array:
 		return isPlain(t.Elem())
 	case reflect.Struct:
-		if t == reflect.TypeFor[time.Time]() { // its location never changes
+		if t == reflect.TypeFor[time.Time]() { // safe to copy, because the Location that it points to never changes
 			return true
 		}
 		for i := range t.NumField() {

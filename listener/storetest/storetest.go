@@ -48,13 +48,13 @@ var errHangs = errors.New("the store has not finished within a minute")
 type check struct {
 	name    string
 	run     func(*trial)
-	isTimed bool // a correct store can fail the check if trial.ttl is too short for the machine
+	isTimed bool // depends on timing, so a correct store can fail it on a slow machine
 }
 
 // suite holds the stores and clients that all checks use.
 type suite struct {
 	store, other     listener.Store     // two stores with the same data, as in two processes
-	client, restored *eventstore.Client // lead to two servers with different events, as before and after a restore
+	client, restored *eventstore.Client // clients of two servers with different events, to simulate a restore
 }
 
 func newSuite(t *testing.T, store, other listener.Store) *suite {
@@ -89,7 +89,7 @@ type trial struct {
 	*require.Assertions
 	ctx        context.Context //nolint:containedctx // a trial lasts no longer than this context
 	cancel     context.CancelCauseFunc
-	name       string         // names an unused checkpoint, and a stream with one event on each server
+	name       string         // a new checkpoint name; also a stream that has one event on each server
 	ttl        time.Duration  // the TTL of the leases that may expire during the check
 	ruleText   atomic.Value   // a string with the rule that is being tested
 	goroutines sync.WaitGroup // tracks background goroutines, which return when ctx is done
@@ -109,7 +109,7 @@ func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
 	f.Assertions = require.New(f)
 	result := make(chan error, 1)
 	go func() {
-		f.together(1, func(int, listener.Store) { c.run(f) }) // a failed assertion exits its goroutine
+		f.together(1, func(int, listener.Store) { c.run(f) }) // in its own goroutine, which a failed assertion exits
 		err := context.Cause(ctx)
 		f.cancel(nil)
 		f.goroutines.Wait()

@@ -43,8 +43,8 @@ func (e Effects[T]) checks(s listener.Store) []check {
 	)
 }
 
-// put runs a transaction that stores next both as the checkpoint and, through Put, in the read model. Before the commit
-// it calls then, which can fail the transaction.
+// put runs a transaction that writes the given checkpoint both to the store and, through Put, to the read model. It
+// calls the last argument before the commit, and an error from that callback fails the transaction.
 func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next eventstore.Checkpoint, then func(T) error) error {
 	f.True(is[listener.TxStore[T]](s), "the lease of a TxStore[T] must be a TxStore[T] too, but %T is not", s)
 	return s.(listener.TxStore[T]).InTx(ctx, f.name, func(tx T, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -64,8 +64,8 @@ func (e Effects[T]) suffixes(f *trial, s listener.Store) {
 func commit[T any](T) error           { return nil }
 func errOf(_ string, err error) error { return err }
 
-// has asserts that a transaction of another process sees want both as the checkpoint and in the read model. It changes
-// neither.
+// has asserts that a transaction of another process finds the wanted checkpoint both in the store and in the read
+// model. The transaction changes nothing.
 func (e Effects[T]) has(f *trial, want eventstore.Checkpoint) {
 	f.loads(f.store, want, nil)
 	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -124,7 +124,7 @@ func (e Effects[T]) isolation(f *trial) {
 		"which it passes as the zero Checkpoint.")
 	f.together(20, func(_ int, s listener.Store) {
 		f.NoError(s.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-			time.Sleep(time.Millisecond) // lets the others begin
+			time.Sleep(time.Millisecond) // gives the other transactions time to begin
 			n, _ := at.Number()
 			return eventstore.At(n + 1), e.Put(f.ctx, tx, f.name, eventstore.At(n+1).String())
 		}))
@@ -132,8 +132,8 @@ func (e Effects[T]) isolation(f *trial) {
 	e.has(f, eventstore.At(20))
 }
 
-// listen returns a builder of listeners whose handler calls before, and then writes the checkpoint of its event to the
-// read model.
+// listen returns a builder of listeners. Their handler first calls the given callback, and then writes the checkpoint
+// of its event to the read model.
 func (e Effects[T]) listen(f *trial, s listener.Store, before func(T) error) builder {
 	return func(c *eventstore.Client, cfg listener.Config) (*listener.Listener, error) {
 		return listener.NewTx(c, cfg, s.(listener.TxStore[T]), func(ctx context.Context, tx T, event eventstore.ResolvedEvent) error {
@@ -175,7 +175,7 @@ func (e Effects[T]) outlast(f *trial) {
 		"Renew must return nil during that time, without waiting for the transaction or its lock.")
 	var expires time.Time
 	f.NoError(e.put(f.ctx, f, l, eventstore.After(1), func(tx T) error {
-		busy := func() error { return errOf(e.Get(f.ctx, tx, f.name)) } // a database may end an idle transaction
+		busy := func() error { return errOf(e.Get(f.ctx, tx, f.name)) } // keeps the transaction from timing out as idle
 		f.keeps(standby, func() error {
 			ctx, cancel := context.WithTimeout(f.ctx, f.ttl/2)
 			defer cancel()
@@ -227,7 +227,7 @@ func (e Effects[T]) slowHandlers(f *trial) {
 
 			for range tenths {
 				time.Sleep(f.ttl / 10)
-				_, err = e.Get(f.ctx, tx, f.name) // a database may end an idle transaction
+				_, err = e.Get(f.ctx, tx, f.name) // keeps the transaction from timing out as idle
 			}
 			return err
 		}), f.client, listener.Config{LeaseTTL: f.ttl}))

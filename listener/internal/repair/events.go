@@ -71,7 +71,7 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 			return lostEventError(s.count())
 		}
 
-		e.All = true // a running listener gets its events from $all
+		e.All = true // mark the event as read from $all, as it would be in a running listener
 		s.events = append(s.events, e)
 		s.bytes += eventinfo.Size(&e)
 		if len(s.events) > maxEvents || s.bytes > maxBytes {

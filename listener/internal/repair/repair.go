@@ -64,7 +64,7 @@ type job[T any] struct {
 	Model[T]
 	commits bool // true for Repair; Verify rolls each transaction back
 	streams *streamList
-	scan    *scan // nil before the first attempt, and after a failed attempt
+	scan    *scan // cached reads of the log; nil before the first attempt and after a failed one
 }
 
 // rejection is an error that concerns only one stream, so the job reports it and continues with the next stream.
@@ -72,8 +72,8 @@ type rejection struct{ error }
 
 func (r rejection) Unwrap() error { return r.error }
 
-// isRejection reports whether err concerns only one stream. An error from the program's callbacks does not count if the
-// database has caused it.
+// isRejection reports whether err concerns only one stream. It returns false if the database has caused the error, even
+// if one of the program's callbacks has returned it.
 func isRejection(err error) bool { return errors.As(err, new(rejection)) && !errkind.IsStoreError(err) }
 
 // Repair implements listener.Repair.
@@ -98,9 +98,9 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	return errors.Join(errs...)
 }
 
-// withScan calls attempt with a scan that is valid for the current connection. After a temporary failure, such as a
-// reset, a failover or a follower that lags, it retries with a new scan, for up to timing.FollowerLag. That is safe,
-// because rebuilding a stream twice gives the same rows.
+// withScan calls attempt with a scan (the cached checkpoints and log reads) of the current connection. After a
+// temporary failure, such as a reset, a failover or a follower that lags, it retries with a new scan, for up to
+// timing.FollowerLag. Retrying is safe, because rebuilding a stream twice gives the same rows.
 func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error {
 	backoff := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
 	var giveUpAt time.Time

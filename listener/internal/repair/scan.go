@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// maxUnread is how old the last read of the log may be when a job takes the lock. After a longer time the job first
-// reads again, so that little is left to read while the lock is held.
+// maxUnread is the maximum age of our last read of the log when we lock the checkpoint. If that read is older, we read
+// the new events first, so that little is left to read while we hold the lock.
 const maxUnread = 20 * time.Millisecond
 
 var (
@@ -43,7 +43,7 @@ type scan struct {
 	endOptions []eventstore.ReadOption
 	end        eventstore.Checkpoint // the last known end of the log; tail and skipped are complete up to it
 	endReadAt  time.Time
-	searchedTo eventstore.Checkpoint // where findInLog continues; Start once it has read the whole log
+	searchedTo eventstore.Checkpoint // where findInLog resumes its backward search; Start if nothing is left
 }
 
 // part is the checkpoint of one partition, or of a listener without partitions. A rebuild locks the part that handles
@@ -54,7 +54,8 @@ type part struct {
 	held     *held.Log
 }
 
-// heldEvents returns the held events that ref names, or errNodeLags if the node does not have their record.
+// heldEvents returns the held (set-aside) events from the record that ref points to. It returns errNodeLags if the
+// server node does not have that record yet.
 func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.Set, error) {
 	set, err := p.held.NamedNow(ctx, ref)
 	if errors.Is(err, held.ErrRecordMissing) {
@@ -74,8 +75,8 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
 	}
 
-	// The record of a skipped event comes later in the log than the event, so a follower can have reached the
-	// checkpoint and still lack the record.
+	// If the listener skips failed events, read the end of the log from the leader. A skip is recorded later in the log
+	// than its event, so a follower may have reached the checkpoint and still lack the record.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
 	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
@@ -85,7 +86,7 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 	switch {
 	case err != nil:
 		return nil, err
-	case whole.Missing != nil: // with a mistyped name, a repair would delete all rows
+	case whole.Missing != nil: // no checkpoint: the name may be mistyped, and a repair would delete all rows
 		return nil, fmt.Errorf("%w; check Config.Name, or run the listener first", whole.Missing)
 	}
 
@@ -115,8 +116,8 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Until a partition has started, a failover can still undo the listener's split into partitions for it, and
-		// nothing that is read under the partition's lock would show that.
+		// Refuse a partition that has not started. Until it starts, a failover can still undo the creation of the
+		// partitions, and we could not detect that from what we read under this partition's lock.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -158,8 +159,8 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 		return errNodeLags
 	}
 
-	// There is no event ID to compare, so compare positions. For a checkpoint after an event, the node must have that
-	// event. For any other checkpoint, it must have the log up to that position.
+	// There is no event ID to compare, so compare positions. If the checkpoint means "after event X", the node must
+	// have X. Otherwise, the node's log must reach the checkpoint's position.
 	end, err := s.cfg.EndOf(ctx, eventstore.AllStreams)
 	if err != nil {
 		return err
@@ -229,8 +230,8 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	if !s.layout.IsSplit() {
 		return nil
 	}
-	// Store.Save or a failover can remove the partitions and leave their states behind, which then no longer describe
-	// the rows.
+	// Check that the partitions still exist. Store.Save or a failover can remove them but leave their checkpoints in
+	// the store, and those checkpoints then no longer match the rows.
 	whole, err := s.stateStore.LoadWhole(ctx)
 	if err == nil && whole.Layout != s.layout {
 		return errkind.ErrCheckpointMoved
@@ -238,8 +239,8 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	return err
 }
 
-// appliedEvents returns the events of a stream that are before the locked checkpoint, and so should be reflected in its
-// rows. It rejects a stream with a held or skipped event, because its rows rightly lack that event.
+// appliedEvents returns the events of a stream that are before the locked checkpoint. The stream's rows should reflect
+// exactly these events. It rejects a stream with a held (set-aside) or skipped event, which the rows are meant to lack.
 func (s *scan) appliedEvents(
 	ctx context.Context, events *streamEvents, stored checkpoints.State,
 ) ([]eventstore.ResolvedEvent, error) {
@@ -249,8 +250,8 @@ func (s *scan) appliedEvents(
 		return nil, err
 	}
 
-	// Look for skipped events before the rows are first read. ReplayFailed does not take this lock, but it removes the
-	// record of an event only after it has committed the rows.
+	// Look for skipped events before we read any rows, because ReplayFailed can run despite our lock. It commits an
+	// event's rows first and removes the skip record second. So if the record is gone, the rows are already there.
 	err = s.readNew(ctx)
 	if err != nil {
 		return nil, err

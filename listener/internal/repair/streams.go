@@ -6,12 +6,12 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// streamList holds the streams that a job works on, and for each the newest event that a read of $all has returned.
+// streamList holds the streams to verify or repair. For each stream, it remembers the newest event seen in $all.
 type streamList struct {
 	names []string
 
-	// The values are pointers so that an update needs no map assignment. An assignment would replace the key with a
-	// string that keeps a whole page of events in memory.
+	// The values are pointers so that we can update them without assigning to the map. An assignment would also replace
+	// the key with the event's stream name, and that string keeps a whole page of events in memory.
 	newest map[string]*seenEvent
 }
 
@@ -47,7 +47,8 @@ func (l *streamList) record(e *eventstore.ResolvedEvent) {
 	}
 }
 
-// commitOf returns the commit position of the newest event seen in e's stream, if that is e or a later event.
+// commitOf returns the commit position of the newest event that we have seen in $all for e's stream. isKnown is false
+// unless that event is e or a later one.
 func (l *streamList) commitOf(e *eventstore.Event) (commit int64, isKnown bool) {
 	seen := l.newest[e.Stream]
 	if seen == nil || e.Number >= seen.count {

@@ -65,9 +65,9 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
 
-// listStreams adds to the job each stream of the category that has an event in the log, except streams that are newer
-// than the call. It finishes before the first stream is checked. So the last event of each stream has been seen in $all
-// by then, and findInLog need not read the log a second time.
+// listStreams reads $all and collects the streams of the category, except those created after Verify was called. It
+// finishes before the first stream is checked. By then we have seen the last event of each stream in $all, so findInLog
+// need not read the log a second time.
 func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
@@ -102,7 +102,8 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			}
 		}
 
-		// After a reconnect, the read may have stopped early on a node that lags, so it has to be continued.
+		// We are done unless the client has reconnected. If it has, a lagging node may have ended the read early, so we
+		// loop and read on.
 		if first.checkConnection() == nil {
 			return nil
 		}

@@ -9,11 +9,11 @@ import (
 	"sync"
 )
 
-// errPoolFull means that the context of a call was done while the call waited for a free connection. That says nothing
-// about the health of the database.
+// errPoolFull means that a call timed out or was canceled while it waited for a free connection. It does not mean that
+// the database is unhealthy.
 var errPoolFull = errors.New("the connection pool is full")
 
-// do runs f in a transaction. It returns errPoolFull if ctx was done before a full pool had a connection for it.
+// do runs f in a transaction. It returns errPoolFull if ctx ends while do still waits for a connection of a full pool.
 func (s *Store[T]) do(ctx context.Context, f func(tx T) error) error {
 	hasStarted := false
 	err := s.db.Do(ctx, func(tx T) error {
@@ -47,7 +47,8 @@ type slots struct {
 	users int           // counts the transactions that run or wait; guarded by slotsMu
 }
 
-// All stores on a pool share its slots. The map has a pool only while a transaction runs or waits there.
+// slotsOfPool has one semaphore for each pool, shared by all stores on that pool. An entry exists only while a
+// transaction holds or waits for one of its slots.
 var (
 	slotsMu     sync.Mutex
 	slotsOfPool = make(map[any]*slots)

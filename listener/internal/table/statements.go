@@ -20,22 +20,22 @@ type statements struct {
 
 	// Only for PostgreSQL:
 	server           string // reads a string that changes whenever the database may have lost commits
-	startTime        string // reads only the server's start time, which a crash of one process leaves unchanged
-	mayIdentify      string // reads whether the role may run the statement in the field server
+	startTime        string // reads only the server's start time, so it misses the crash of a single process
+	mayIdentify      string // reads whether the role has permission to run the server statement above
 	mayDelete        string // reads whether the role may delete rows
 	isLocked         string // reads whether another transaction has locked a row, and sets the idle timeout
-	terminateStalled string // terminates the session that has locked a row if it is stalled, and reads whether it was
+	terminateStalled string // ends a stalled session that has locked a row, and reports whether it did
 
 	// These statements run only after the transaction has locked the row:
-	save, saveWithID string // they also renew the lease with a given token
-	forget, clean    string // set the checkpoint to NULL, and delete a row that never had a lease
+	save, saveWithID string // save a checkpoint, and renew the lease if its token matches
+	forget, clean    string // forget sets the checkpoint to NULL; clean deletes a row that never had a lease
 	acquire, renew   string
 	release          string
 }
 
-// endedByHandler is the text by which a save reports that the handler has committed or rolled back the transaction that
-// locked the row. The save statement must fail by itself in that case, because COMMIT may already be on its way. Plain
-// SQL can only fail with an invalid value, so the statement casts this text to a number.
+// endedByHandler appears in the error of a save if the handler has already committed or rolled back the transaction
+// that locked the row. The save must fail on the server, because our COMMIT may already be on its way. Plain SQL cannot
+// raise an error, so the statement provokes one by casting this text to a number.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
 // These lists pair each placeholder in the statements with its SQL in one dialect.
@@ -66,7 +66,7 @@ func newStatements(quoted string, isSQLite bool) statements {
 		for n := 1; !isSQLite && strings.Contains(text, "?"); n++ {
 			text = strings.Replace(text, "?", "$"+strconv.Itoa(n), 1)
 		}
-		return strings.ReplaceAll(text, "{table}", quoted) // last, because a schema name can have a question mark
+		return strings.ReplaceAll(text, "{table}", quoted) // last, so that a "?" in a schema name is left alone
 	}
 
 	const (
@@ -92,8 +92,9 @@ func newStatements(quoted string, isSQLite bool) statements {
 		readRow: in(columns + named),
 		insert:  in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
 		lock:    in(columns + `, {transaction}, {idle limit}` + named + `{lock}`),
-		// A failover or a restart changes the start time. When only one of its processes is killed, the server recovers
-		// from its log and keeps its start time, but it resets its statistics and records when it did so.
+		// This query combines two times. The server's start time changes after a failover or a restart. It stays the
+		// same if the server only recovers from a killed process, but then the time of the last statistics reset
+		// changes.
 		server: in(`SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ',
 			extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()))`),
 		startTime:   in(`SELECT extract(epoch FROM pg_postmaster_start_time())::text`),

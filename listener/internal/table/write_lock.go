@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// pauseTime is how long the store pauses its writes to let other writers in. It is longer than the 100 ms after
-	// which a writer that waits for SQLite's lock tries again.
+	// pauseTime is how long the store pauses its writes to let other writers in. A writer that waits for SQLite's lock
+	// retries every 100 ms, so the pause must be longer than that.
 	pauseTime = 120 * time.Millisecond
 	// workPerPause is the ratio of the time that a store may spend writing to the time that it must pause.
 	workPerPause = 4
@@ -20,13 +20,13 @@ const (
 type writeLock struct {
 	isLocked chan struct{} // holds a value while the mutex is locked, and guards the other fields
 	since    time.Time     // when the mutex was last locked or unlocked
-	owed     time.Duration // how long the writers still have to pause for their past writes
+	owed     time.Duration // pause time that past writes have built up, and that is not yet taken
 }
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock locks the mutex. If the writers owe a full pause, it then pauses while it holds the mutex. If ctx is done while
-// it waits or pauses, it fails and does not hold the mutex.
+// lock locks the mutex. If past writes have built up at least pauseTime of pause, lock then sleeps for pauseTime while
+// it holds the mutex. If ctx is done while it waits or sleeps, it fails and does not hold the mutex.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
 	case w.isLocked <- struct{}{}:
@@ -48,7 +48,7 @@ func (w *writeLock) lock(ctx context.Context) error {
 	return nil
 }
 
-// unlock unlocks the mutex, and adds a share of the time for which it was locked to the pause that is owed.
+// unlock unlocks the mutex. It first adds a fraction of the time spent writing to the time that writers must pause.
 func (w *writeLock) unlock() {
 	w.owed += time.Since(w.since) / workPerPause
 	w.since = time.Now()
