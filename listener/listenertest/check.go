@@ -119,7 +119,8 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 }
 
 // runPlainly handles each event once, in order, and records the rows after each event as the reference for all
-// schedules. It returns ErrArgument if the test is meaningless: no event changes the rows, or Model.Empty leaves some.
+// schedules. It returns ErrArgument if the check would be meaningless: no event changes the rows, or Model.Empty does
+// not restore the rows from before the first event.
 func (c *checker) runPlainly(ctx context.Context) error {
 	recordRows := func() error {
 		rows, err := c.dump(ctx)

@@ -9,7 +9,7 @@ import (
 
 const (
 	// pauseTime is how long the store pauses its writes to let other writers in. A writer that waits for SQLite's lock
-	// retries every 100 ms, so the pause must be longer than that.
+	// sleeps up to 100 ms between tries, so the pause must be longer than that.
 	pauseTime = 120 * time.Millisecond
 	// workPerPause is the ratio of the time that a store may spend writing to the time that it must pause.
 	workPerPause = 4
