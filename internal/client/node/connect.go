@@ -35,7 +35,7 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 		hasTimeLeft := ctx.Err() == nil && time.Now().Before(deadline)
 		if hasTimeLeft {
 			failures.set(addr, err)
-		} else { // an attempt that ran out of time must not hide the earlier failures
+		} else { // append, so that a final timeout does not overwrite the address's earlier error
 			failures = append(failures, failure{addr, err})
 		}
 

@@ -14,9 +14,9 @@ import (
 // connectError is the error of Connect when its time is over, or when further attempts are useless. It wraps the last
 // failure of each address.
 type connectError struct {
-	addr         string // Config.Addr, which the text does not repeat
+	addr         string // Config.Addr; Error removes it from the messages of the failures
 	failures     failures
-	ctxErr       error // the error of the context, if no failure matches it
+	ctxErr       error // the context's error, unless one of the failures already wraps it
 	needsTCPHint bool  // the servers may be of a version that accepts TCP only with an option
 }
 
@@ -47,11 +47,11 @@ func (e *connectError) Error() string {
 		if f.addr == e.addr {
 			text = strings.ReplaceAll(text, ": "+e.addr+": ", ": ")
 		}
-		if slices.Contains(texts, text) { // the last attempt has failed like an earlier one
+		if slices.Contains(texts, text) { // list identical messages only once
 			continue
 		}
 
-		isRefusedByNode := f.addr != "" && sockerr.IsRefused(f.err) // without an address, gossip has failed
+		isRefusedByNode := f.addr != "" && sockerr.IsRefused(f.err) // a failure without an address came from gossip
 		if e.needsTCPHint && hinted < 0 && isRefusedByNode {
 			hinted = len(texts)
 		}

@@ -29,9 +29,9 @@ func (d *Dialer) CheckCredentials(ctx context.Context, c *Conn, credentials []by
 	return err
 }
 
-// checkNewServerLimits returns an ErrArgument for credentials that servers from 20.6 on cannot read, and nil for all
-// others. These servers would close the connection. They mistake a login that begins with a non-ASCII letter for a
-// token.
+// checkNewServerLimits returns an ErrArgument if servers from 20.6 on cannot read the credentials, and otherwise nil.
+// Those servers would close the connection. They limit the length of the user name and password, and they mistake a
+// user name that begins with a non-ASCII letter for a token.
 func checkNewServerLimits(credentials []byte) error {
 	if len(credentials) == 0 {
 		return nil

@@ -11,9 +11,9 @@ import (
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// dialThroughBridge returns a dial function that connects c to a node over gRPC. The function returns an in-memory pipe
-// to a bridge, which translates the TCP protocol to gRPC and stops when the pipe closes. The bridge reaches the node
-// with dial, which connects to the address to.
+// dialThroughBridge returns a dial function that connects c to a node over gRPC. The function starts a bridge, which
+// translates the TCP protocol to gRPC, and returns an in-memory pipe to it. The bridge stops when the pipe closes. It
+// reaches the node through the given dial function, and "to" is the network address that is dialed.
 func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tls.Config) dialFunc {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		cfg := bridge.Config{
@@ -56,8 +56,8 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 // node can store only a part of an append when its leader fails.
 func (d *Dialer) MayStorePartialAppends() bool { return d.hasSeenOldNode.Load() }
 
-// token gets a bearer token from Config.Token for a gRPC request. Config.Token may close the client, and Close must not
-// wait for the request in that case.
+// token gets a bearer token from Config.Token for a gRPC request. The callback may close the client, so we run it
+// through Workers.Call, which keeps Close from waiting for this request.
 func (d *Dialer) token(ctx context.Context) (token string, err error) {
 	d.Workers.Call(func() { token, err = d.Token(ctx) })
 	return token, err

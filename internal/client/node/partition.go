@@ -11,9 +11,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
-// A node that has lost its cluster still answers heartbeats, reads and subscriptions, so its clients would wait for new
-// events forever. The leader check does not help a client that accepts a follower, because a real follower keeps naming
-// its old leader. Only the gossip of the other nodes shows the loss.
+// A node that is partitioned from its cluster still answers heartbeats, reads and subscriptions, so its clients would
+// wait for new events forever. Asking a follower about the leader does not reveal the partition, because a real
+// follower keeps naming its old leader. So we detect a partition from the gossip of the other nodes.
 
 const (
 	// partitionCheckInterval is how often a client asks gossip whether its node is partitioned from the cluster. It
@@ -48,21 +48,21 @@ func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
 
 	d.Logger.LogAttrs(ctx, slog.LevelWarn, "the node has lost its cluster, so the client looks for another one",
 		slog.String("addr", c.Addr()))
-	d.reportFailure(c.Addr(), rankLast) // its own gossip may still recommend it
+	d.reportFailure(c.Addr(), rankLast) // the partitioned node's own gossip may still recommend it
 	c.postHint(hint{})
 }
 
-// leaveIfDeposed makes the client leave a partitioned former leader when the user lacks the permission to ask the node
-// whether it leads. Without it, that user's subscriptions would stay on the node, and get neither events nor an error.
-// Gossip must list the node, and not as the leader. If gossip does not list the node, a seed may lead to another
-// cluster by now, and a client that left would append to that database.
+// leaveIfDeposed makes the client leave a partitioned former leader. It is for users who lack the permission to ask the
+// node whether it leads. Their subscriptions would otherwise stay there, and get neither events nor an error. We leave
+// only if gossip lists the node, but not as the leader. If the node is missing from the list, the gossip may come from
+// another cluster that now has a seed's address, and we would append to the wrong database.
 func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
 	gossip, canDetect := d.members.(partitionDetector)
 	if !canDetect {
 		return
 	}
 
-	members, _ := gossip.Members(ctx) // without gossip, the client stays
+	members, _ := gossip.Members(ctx) // if gossip fails, the list is empty and the client stays
 	isDeposed := slices.ContainsFunc(members, func(m cluster.Member) bool { return isNodeOf(c, m) && !isLiveLeader(m) })
 	if isDeposed {
 		d.leaveIfPartitioned(ctx, c)
@@ -76,9 +76,9 @@ func isNodeOf(c *Conn, m cluster.Member) bool {
 	return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, c.Addr())
 }
 
-// dropFormerLeader closes a connection to the address in a redirect, and returns nil, if the cluster's member at that
-// address is dead. A partitioned follower names its old leader long after that leader has gone, so the server that
-// answers there now may lead another cluster. c may be nil.
+// dropFormerLeader checks a connection that was made by following a redirect. If gossip says that the member at that
+// address is dead, it closes c and returns nil. A partitioned follower keeps redirecting to its old leader long after
+// that leader has gone, and the address may belong to another cluster's leader by now. c may be nil.
 func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 	gossip, canDetect := d.members.(partitionDetector)
 	if c == nil || !canDetect {
@@ -87,9 +87,9 @@ func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 
 	limited, cancel := context.WithTimeout(ctx, d.GossipTimeout)
 	defer cancel()
-	members, _ := gossip.Members(limited) // without gossip, the redirect is the only way to the leader
+	members, _ := gossip.Members(limited) // if gossip fails, trust the redirect: it is our only way to the leader
 	isDead := slices.ContainsFunc(members, func(m cluster.Member) bool { return !m.Alive && isNodeOf(c, m) })
-	if isDead { // the reply may have come from the partitioned follower, which considers all others dead
+	if isDead { // double-check, because a partitioned follower reports all other members as dead
 		leader, _ := d.members.Leader(ctx)
 		isDead = leader != c.Addr()
 	}

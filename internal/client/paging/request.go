@@ -23,8 +23,8 @@ type Place struct {
 	Count           int32      // the size of a page that stands alone; 0 lets the Reader decide
 }
 
-// plan is the number of events to request for a page, with the bytes that the page reserves in the memory budget and in
-// the window, the limit on bytes in flight.
+// plan holds how many events to request for a page, and how many bytes the page reserves. It reserves bytes both in the
+// memory budget and in the window (the limit on bytes in flight).
 type plan struct{ count, memory, window int64 }
 
 // request is the request for one page. Until its call has completed, only Shrink may change it.
@@ -88,8 +88,8 @@ func (q *request) encode(query *Query) messages.Request {
 	if at.Backward {
 		command = messages.FilteredReadAllEventsBackward
 	}
-	// The server compares as many events with the filter as the page may have. Servers from 20.6 to 23.10.1 would leave
-	// out transactions if it compared more.
+	// Set the search window (how many events the server tests against the filter) to the page size. With a larger
+	// window, servers from 20.6 to 23.10.1 would leave out transactions.
 	return messages.Of(command, &pb.FilteredReadAllEvents{
 		CommitPosition:  &q.all.Commit,
 		PreparePosition: &q.all.Prepare,
@@ -140,9 +140,9 @@ func (q *request) Shrink(cause error, connection int64) bool {
 	return true
 }
 
-// toleratedFailures returns how many failures of unknown cause are tolerated before the page shrinks. A caller that
-// asked for a single page relies on its size, and a page that is expected to be small is unlikely to have closed the
-// connection.
+// toleratedFailures returns how often a request may fail for an unknown reason before we shrink the page. We allow more
+// failures if the caller chose the size, because a caller that asked for a single page relies on it. We allow the most
+// if such a page is expected to be small, because it is then unlikely to have caused a lost connection.
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:

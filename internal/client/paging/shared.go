@@ -21,9 +21,9 @@ type Shared struct {
 	shrunk   shrunk
 }
 
-// shrunk is the smallest event count to which a page has recently shrunk after a lost connection. For shrunkTime, no
-// Reader of the client chooses a larger page, because other readers of the same large events would each lose the
-// connection again.
+// shrunk records the smallest event count that a page was recently reduced to after a lost connection. For shrunkTime,
+// all Readers of the client stay within that count when they choose a page size. Otherwise each reader of the same
+// large events would lose the connection again.
 type shrunk struct {
 	count int64
 	at    time.Time
@@ -50,17 +50,17 @@ type pageStats struct {
 type loss struct {
 	connection int64
 	at         time.Time
-	eventCost  int64 // the least number of bytes that each requested event reserves since then
+	eventCost  int64 // since this loss, each requested event counts as at least this many bytes in flight
 }
 
 const (
 	// memoryBudget is how many bytes a client may hold in pages that have grown or are read ahead.
 	memoryBudget = 32 << 20
-	// maxKinds is for how many kinds of reads measurements are kept. One more clears them all.
+	// maxKinds is how many kinds of reads we keep page measurements for. Adding one more clears the whole map.
 	maxKinds = 1000
 
-	// A page that counts toward the limit on bytes in flight reserves at least minEventCost bytes for each requested
-	// event. Lost connections raise that minimum, up to maxEventCost, for lossTime.
+	// For the limit on bytes in flight, each requested event counts as at least minEventCost bytes. Each lost
+	// connection raises that minimum, up to maxEventCost. The raised minimum expires after lossTime.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
@@ -80,8 +80,8 @@ func (s *Shared) takeMemory(n int64) bool {
 	return false
 }
 
-// eventCost returns how many bytes to reserve in the window, the limit on bytes in flight, for an event that is
-// expected to have eventBytes. It returns 0 over gRPC, which has no window.
+// eventCost returns how many bytes one event counts toward the limit on bytes in flight, given its expected size. It
+// returns 0 over gRPC, which has no such limit.
 func (s *Shared) eventCost(eventBytes int64) int64 {
 	if s.t.Protocol().Cursors {
 		return 0
@@ -99,9 +99,9 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// recordLoss quadruples the minimum that each requested event reserves in the window, the limit on bytes in flight, up
-// to maxEventCost. The server may have closed the connection because too much data was pending. Each page in the window
-// reports the loss, but a connection counts once.
+// recordLoss reduces the data in flight after a lost connection, because the server may have closed it when too much
+// data was pending. It quadruples the minimum number of bytes that each requested event counts as, up to maxEventCost.
+// Every page in flight reports the same loss, so we count each connection only once.
 func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,9 +110,9 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk briefly limits the pages that any Reader of the client sizes to count events, the size to which one page
-// has shrunk after a lost connection. It ignores a count at which events of maxEventCost bytes would fill the window,
-// the limit on bytes in flight, so it matters only for larger events.
+// recordShrunk records that a page was reduced to count events after a lost connection. For a short time, no Reader of
+// the client chooses a larger page. This is only needed for events larger than maxEventCost. So we record the count
+// only if that many events of maxEventCost bytes stay below the limit on bytes in flight.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

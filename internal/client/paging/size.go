@@ -6,15 +6,15 @@ import "time"
 const (
 	UsualCount = 500
 	MaxCount   = 4096 // servers reject more
-	probeCount = 40   // for events of unknown size: 10 MiB if they have 256 KiB each
+	probeCount = 40   // page size if the event size is unknown; 40 events of 256 KiB make 10 MiB
 )
 
 const (
 	// pageBytes is how large a page should be at most.
 	pageBytes = 4 << 20
-	// pageTime is how long the network or the caller should need for a page that has grown.
+	// pageTime is the target time for transferring or handling one page. It limits how far pages grow.
 	pageTime = time.Second
-	// growth is the largest factor by which a read may ask for more events than it has received.
+	// growth limits how fast a read speeds up: it requests at most this many times the events that it has received.
 	growth = 16
 )
 
@@ -22,7 +22,7 @@ const (
 type sample struct {
 	count      int64         // how many events were requested
 	eventBytes int64         // the average size of an event; 0 if no page has had one
-	eventTime  time.Duration // the time per event of the network or the caller, whichever was slower
+	eventTime  time.Duration // the time per event to fetch the page or to handle it, whichever was longer
 	mayGrow    bool          // the page arrived without shrinking, and long before the timeout
 }
 

@@ -146,7 +146,7 @@ func parseDotNetFormat(s string) (Target, error) {
 		}
 
 		k := netKeyNamed(name)
-		if k == nil && !isDotNetFormat(name+"=") { // it may be a part of a password
+		if k == nil && !isDotNetFormat(name+"=") { // do not quote the name: it may be part of a password
 			return Target{}, transport.Argument("connection string: invalid key; keys may contain only letters and spaces")
 		}
 		if k == nil {
@@ -166,11 +166,11 @@ func parseDotNetFormat(s string) (Target, error) {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
 
-	if t.Settings["tls"] != "true" && t.Settings["gossip"] != "https" { // these keys may be there without TLS
+	if t.Settings["tls"] != "true" && t.Settings["gossip"] != "https" { // .NET allows the keys below without TLS
 		delete(t.Settings, "tlsServerName")
 		delete(t.Settings, "tlsInsecureSkipVerify")
 	}
-	if t.isNode() { // the .NET client accepts the key for one node too
+	if t.isNode() { // .NET allows gossipTimeout for a single node, where it has no effect
 		delete(t.Settings, "gossipTimeout")
 	}
 
@@ -185,7 +185,7 @@ func (k *netKey) translate(t *Target, value string) error {
 	switch {
 	case k.check != nil:
 		return k.check(value)
-	case k.value == nil: // setAddress reads the key
+	case k.value == nil: // an address or credentials key, which setAddress handles
 		return nil
 	}
 
@@ -242,7 +242,7 @@ func gossipPort(given map[string]string) (int, error) {
 // connectTo sets the scheme, the address and any credentials of t from the URL in the .NET key ConnectTo.
 func (t *Target) connectTo(v string, gossipPort int) error {
 	u, err := url.Parse(v)
-	if err != nil { // its text may contain the password
+	if err != nil { // do not wrap err, whose text may contain the password
 		return errors.New("ConnectTo is not a valid URL; want tcp://user:password@host:port or discover://user:password@name:port")
 	}
 
@@ -258,7 +258,7 @@ func (t *Target) connectTo(v string, gossipPort int) error {
 		return errors.New("ConnectTo must end after the port")
 	}
 
-	if u.User != nil { // it replaces DefaultUserCredentials
+	if u.User != nil { // credentials in the URL override DefaultUserCredentials
 		t.User = u.User.Username()
 		t.Password, _ = u.User.Password()
 	}
@@ -266,7 +266,7 @@ func (t *Target) connectTo(v string, gossipPort int) error {
 	return t.addHost(u.Host, port)
 }
 
-// addHost validates host[:port] and appends it to the addresses of t. port is the default.
+// addHost validates host[:port] and appends it to the addresses of t. It uses the given port if v has none.
 func (t *Target) addHost(v string, port int) error {
 	addr, err := hostPort(v, port)
 	t.appendAddr(addr)

@@ -51,8 +51,8 @@ func exampleFor(s string) string {
 	return fmt.Sprintf("tcp://user:password@host:%d", DefaultPort)
 }
 
-// These errors quote neither the host nor the port. If a connection string lacks the @ or the host, the password is
-// parsed as one of them.
+// These errors do not quote the host or the port, because either could be the password. That happens when a connection
+// string lacks the @ or the host.
 var (
 	errHost = errors.New("invalid host: want host:port, or [address]:port for an IPv6 address")
 	errPort = errors.New("port must be 1 to 65535, and a password must be followed by @ and the host")
@@ -69,7 +69,7 @@ func urlProblem(err error) error {
 // exampleHost returns a host:port to suggest in an error message, with port as the default. It uses s only if s is
 // clearly an address. Otherwise it uses a placeholder, because s may be user:password or a password.
 func exampleHost(s string, port int) string {
-	addr, _ := hostPort(s, port) // an invalid address has no host
+	addr, _ := hostPort(s, port) // on error, addr is empty and we use the placeholder below
 	host, _, _ := net.SplitHostPort(addr)
 	hasUsualPort := host != "" && usualPort().MatchString(s)
 	if host == "localhost" || isIPAddress(host) || hasUsualPort {
@@ -85,8 +85,8 @@ var (
 	loginKey   = lazy.Regexp(`(?i)^(password|passwd|pass|pwd|user ?(name|id)?|login)$`)
 )
 
-// invalidValue returns the error for the value of a key. It quotes only a short value, because a longer one may have
-// a password behind a wrong separator.
+// invalidValue returns the error for an invalid value of a key. It quotes the value only if it is short. A long value
+// may include a password, if the user mistyped the separator before it.
 func invalidValue(key, value string, err error) error {
 	if shortValue().MatchString(value) {
 		return fmt.Errorf("key %s=%s: %w", key, value, err)
@@ -94,8 +94,8 @@ func invalidValue(key, value string, err error) error {
 	return fmt.Errorf("key %s: %w", key, err)
 }
 
-// unknownKey returns the error for a key that is none of names. It quotes only a key that resembles a known one,
-// because another one may be the rest of a password after a ? or a semicolon.
+// unknownKey returns the error for an unknown key, and suggests the closest of the given names. It quotes the key only
+// if it resembles a known one. Any other text may be the rest of a password that contains a ? or a semicolon.
 func unknownKey(name string, names []string) error {
 	near := nearest(removeSpaces(name), names)
 	switch {

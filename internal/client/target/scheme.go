@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The schemes of parsed targets for gRPC.
+// The values of Target.Scheme for gRPC targets.
 const (
 	grpcNode    = "kurrentdb"
 	grpcCluster = "kurrentdb+discover"
@@ -34,7 +34,7 @@ func schemeNamed(name string) (scheme, error) {
 	}
 
 	const want = "want tcp, tls, discover, gossip, kurrentdb or kurrentdb+discover"
-	if !likeName().MatchString(name) { // it may be a whole connection string, with a password
+	if !likeName().MatchString(name) { // do not quote the name: it may be a whole connection string with a password
 		return scheme{}, errors.New("unknown scheme, " + want)
 	}
 	return scheme{}, fmt.Errorf("unknown scheme %q, %s", name, want)
@@ -42,7 +42,7 @@ func schemeNamed(name string) (scheme, error) {
 
 // isOfficial reports whether name is a URL scheme of the official gRPC clients.
 func isOfficial(name string) bool {
-	s, _ := schemeNamed(name) // an unknown scheme has no name
+	s, _ := schemeNamed(name) // for an unknown scheme, s.name is empty and the result is false
 	return s.name == grpcNode || s.name == grpcCluster
 }
 
@@ -56,7 +56,7 @@ func (t *Target) isNode() bool { return t.Scheme == "tcp" || t.Scheme == grpcNod
 func (t *Target) setHosts(s scheme, hosts []string) error {
 	t.Scheme = s.name
 	t.TLS = t.TLS || s.tls
-	if t.Scheme == grpcNode && len(hosts) > 1 { // official clients then use gossip
+	if t.Scheme == grpcNode && len(hosts) > 1 { // several hosts mean a cluster, as in the official clients
 		t.Scheme = grpcCluster
 	}
 

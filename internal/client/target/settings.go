@@ -87,7 +87,7 @@ func (t *Target) check() error {
 			return fmt.Errorf("tls=%s contradicts tls:// or Target.TLS", value)
 		}
 		t.TLS = o.TargetTLS.On
-		delete(t.Settings, "tls") // String adds tls:// or the key
+		delete(t.Settings, "tls") // Target.String derives tls:// or the tls key from t.TLS
 	}
 
 	for _, name := range []string{"tlsCA", "tlsServerName", "tlsInsecureSkipVerify", "userCertFile"} {

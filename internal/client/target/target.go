@@ -49,7 +49,8 @@ func parse(s string) (Target, error) {
 	}
 	if !strings.Contains(s, "://") {
 		example := exampleHost(s, DefaultPort)
-		if strings.HasSuffix(example, ":"+strconv.Itoa(DefaultHTTPPort)) { // this port has gRPC, and no TCP protocol
+		// This is the port for gRPC, not for the TCP protocol, so suggest the gRPC scheme.
+		if strings.HasSuffix(example, ":"+strconv.Itoa(DefaultHTTPPort)) {
 			return Target{}, transport.Argument("the connection string has no scheme; want kurrentdb://%s", example)
 		}
 		return Target{}, transport.Argument("the connection string has no scheme; want tcp://%s", example)
@@ -139,7 +140,7 @@ func (t Target) Validate() (Target, error) {
 func withFirstSeed(s string) string {
 	start, end := hostRange(s)
 	name, _, _ := strings.Cut(s, "://")
-	if scheme, _ := schemeNamed(name); !scheme.allowsManyHosts { // an unknown scheme has one host
+	if scheme, _ := schemeNamed(name); !scheme.allowsManyHosts { // this includes unknown schemes
 		return s
 	}
 	first, _, _ := strings.Cut(s[start:end], ",")
@@ -185,7 +186,7 @@ func (t *Target) appendAddr(addr string) {
 	t.Addr += addr
 }
 
-// hostPort validates host[:port] and returns it as host:port. port is the default.
+// hostPort validates host[:port] and returns it as host:port. It uses the given port if s has none.
 func hostPort(s string, port int) (string, error) {
 	host, p := strings.TrimSpace(s), ""
 	if inside, rest, found := strings.Cut(strings.TrimPrefix(host, "["), "]"); strings.HasPrefix(host, "[") {
@@ -233,7 +234,7 @@ func isIPAddress(host string) bool {
 func (t Target) String() string {
 	u := url.URL{Scheme: t.Scheme, Host: t.Addr}
 	for addr := range strings.SplitSeq(t.Addr, ",") {
-		// A program may have put a whole connection string, with its password, into Addr.
+		// Mask an invalid address: a program may have put a whole connection string, with its password, into Addr.
 		if _, err := hostPort(addr, DefaultPort); err != nil && t.Addr != "" {
 			u.Host = "xxxxx"
 		}
@@ -244,7 +245,7 @@ func (t Target) String() string {
 	switch {
 	case t.TLS && t.Scheme == "tcp":
 		u.Scheme = "tls"
-	case t.TLS == t.isGRPC(): // the default
+	case t.TLS == t.isGRPC(): // the scheme's default (TLS for gRPC, none for TCP) needs no key
 	default:
 		query = append(query, "tls="+strconv.FormatBool(t.TLS))
 	}
@@ -253,7 +254,7 @@ func (t Target) String() string {
 		u.User = url.UserPassword(t.User, "xxxxx")
 	}
 	for name, value := range t.Settings {
-		if keyNamed(name) == nil && officialKeyNamed(name) == nil { // such as password
+		if keyNamed(name) == nil && officialKeyNamed(name) == nil { // mask unknown keys, such as "password"
 			value = "xxxxx"
 		}
 		query = append(query, url.QueryEscape(name)+"="+url.QueryEscape(value))
