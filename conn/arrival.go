@@ -16,8 +16,8 @@ const earlyReplyInterval = 500 * time.Millisecond
 // connection dead during a long transfer. Only the read loop uses it.
 type timedReader struct {
 	c          *Conn
-	writes     int64         // value of Conn.writes at quietSince, plus one if a heartbeat reply was queued then
-	quietSince time.Duration // since when the client has received data without sending any
+	writes     int64         // Conn.writes as of quietSince, plus one if we queued a heartbeat reply at that time
+	quietSince time.Duration // when the client began to receive data without sending any
 }
 
 func newTimedReader(c *Conn) *timedReader {

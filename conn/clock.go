@@ -22,9 +22,9 @@ import (
 func (c *Conn) clockLoop() {
 	var queued time.Duration   // when the pending heartbeat was queued; 0 if none is pending
 	var lastBusy time.Duration // when the read loop was last seen working, not waiting for the socket
-	var lastSequence uint64    // the value of c.readSequence at lastBusy
+	var lastSequence uint64    // c.readSequence as of lastBusy, to detect progress of the read loop
 
-	timer := time.NewTimer(c.cfg.Timeout) // each iteration resets it
+	timer := time.NewTimer(c.cfg.Timeout) // this duration is a placeholder: each iteration resets the timer
 	defer timer.Stop()
 
 	wake := c.now()
@@ -96,10 +96,10 @@ func (c *Conn) waitFor(timer *time.Timer) bool {
 // writeTimeout returns how long one socket write may block before the server counts as stuck.
 func (c *Conn) writeTimeout() time.Duration { return max(c.cfg.Timeout, c.cfg.HeartbeatTimeout) }
 
-// heartbeatDeadline returns when the reply to the pending heartbeat must have arrived. The timeout counts from when the
-// heartbeat is written, not from when it is queued. It restarts while the read loop is busy, since the reply may
-// already be in the socket. After a large write, the server and the network get writeTimeout to process that data
-// first.
+// heartbeatDeadline returns when the reply to the pending heartbeat must have arrived. The timeout starts when the
+// heartbeat is written, not when it is queued. It restarts while the read loop is busy, since the reply may already be
+// in the socket. After a large write, we allow at least writeTimeout, because the network and the server must process
+// that data before the heartbeat.
 func (c *Conn) heartbeatDeadline(now, queued, lastRead, lastBusy time.Duration) time.Duration {
 	written := time.Duration(c.heartbeatWritten.Load())
 	if written < queued {
@@ -131,8 +131,8 @@ func (c *Conn) sendHeartbeat() {
 	c.out.appendPriority(messages.HeartbeatRequest, id)
 }
 
-// expireCalls fails the calls whose timeout has expired, unless their waiters extend it. It returns when to check
-// again.
+// expireCalls fails the requests that have timed out, unless a request's Waiter (its reply handler) asks for more time.
+// It returns when to check again.
 func (c *Conn) expireCalls(now time.Duration) time.Duration {
 	for {
 		c.mu.Lock()
@@ -143,8 +143,8 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 		}
 
 		for _, ticket := range due {
-			// Over gRPC, the socket is a pipe to a protocol bridge, which may have read a request without sending it to
-			// the server yet.
+			// Check whether the request has really been sent. Over gRPC, the socket is a pipe to an in-process protocol
+			// translator (the bridge), which may have read the request without sending it to the server yet.
 			bridge, isBridge := c.nc.(interface{ Holds(id messages.ID) bool })
 			isHeld := isBridge && bridge.Holds(c.table.id(ticket))
 

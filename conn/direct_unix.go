@@ -40,7 +40,7 @@ func newDirect(nc net.Conn) *direct {
 func (d *direct) write(b []byte) int {
 	d.b = b
 	d.n = 0
-	_ = d.socket.Write(d.attempt) // if the socket is closed, the write loop gets the error too
+	_ = d.socket.Write(d.attempt) // ignore errors: the write loop also gets them if the socket is closed
 	d.b = nil
 	return max(d.n, 0)
 }

@@ -100,17 +100,17 @@ const (
 	exchange             // stays for any number of replies, until Forget is called
 )
 
-// identifyTicket is the ticket of the IdentifyClient request. Its bytes are CR LF pairs, so that an HTTP server, which
-// would otherwise wait for the end of a line, replies with an error at once. Dial can then report that the address is
-// an HTTP port.
+// identifyTicket is the request number of IdentifyClient, and becomes part of its correlation ID. Its bytes are CR LF
+// pairs, because an HTTP server waits for the end of a line before it replies with an error. That immediate error lets
+// Dial report that the address is an HTTP port.
 const identifyTicket Ticket = 0x0a0d0a0d0a0d0a0d
 
-// table tracks the requests in flight, so that a reply can be matched to its waiter by correlation ID. The ID consists
-// of the connection's random prefix and the request's ticket, which is a counter. A request is stored in slot number
-// ticket modulo len(slots), so finding it needs no hashing.
+// table tracks the requests in flight, so that a reply can be matched to its request by correlation ID. The ID consists
+// of the connection's random prefix and the request's ticket (its sequence number). A request is stored at index ticket
+// % len(slots), so finding it needs no hashing.
 type table struct {
 	prefix   [8]byte           // the first half of each correlation ID of this connection
-	last     atomic.Uint64     // the last ticket that was issued
+	last     atomic.Uint64     // the most recently issued request number
 	slots    []entry           // the length is a power of two
 	overflow map[Ticket]*entry // requests whose slot is occupied by an older request
 	calls    int               // number of requests that expect a single reply
@@ -118,9 +118,9 @@ type table struct {
 
 // entry is a request in flight, or a free slot.
 type entry struct {
-	waiter    Waiter // nil in a free slot
+	waiter    Waiter // receives the reply; nil in a free slot
 	ticket    Ticket
-	deadline  time.Duration // when the request times out, since Conn.epoch; only set if it has a timeout
+	deadline  time.Duration // when the request times out, on the connection's clock; unset without a timeout
 	endOffset int64         // the request counts as written once Conn.written reaches this offset
 	received  int64         // value of Conn.received when the request was queued
 	size      int32         // size of the request's frame in bytes
@@ -137,14 +137,14 @@ func newTable() table {
 	return table{slots: make([]entry, minSlots), overflow: make(map[Ticket]*entry)}
 }
 
-// id returns the correlation ID for a ticket.
+// id returns the correlation ID for a ticket (request number).
 func (t *table) id(k Ticket) (id messages.ID) {
 	copy(id[:8], t.prefix[:])
 	binary.LittleEndian.PutUint64(id[8:], uint64(k))
 	return id
 }
 
-// ticket extracts the ticket from a correlation ID. It returns false if the ID was not issued by this connection.
+// ticket extracts the request number from a correlation ID. It returns false if this connection did not issue the ID.
 func (t *table) ticket(id messages.ID) (Ticket, bool) {
 	return Ticket(binary.LittleEndian.Uint64(id[8:])), [8]byte(id[:8]) == t.prefix
 }
@@ -160,7 +160,7 @@ func (t *table) find(k Ticket) *entry {
 }
 
 // add registers a request. If its slot is occupied, the table grows. The request goes to the overflow map instead if
-// the table has its maximum size, or if the slot belongs to an exchange, which can stay open indefinitely.
+// the table has its maximum size, or if the slot holds a request with many replies, which can stay open indefinitely.
 func (t *table) add(e entry) {
 	slot := t.slot(e.ticket)
 	for slot.waiter != nil {
@@ -216,11 +216,11 @@ func (t *table) all() iter.Seq[*entry] {
 	}
 }
 
-// due returns the tickets of the calls that have timed out, ordered by deadline. next is when to check again: the
-// earliest remaining deadline, but not later than before.
+// due returns the tickets of the requests that have timed out, ordered by deadline. It also returns when to check
+// again: at the earliest remaining deadline, but no later than the given upper limit.
 //
-// due scans the whole table. While replies arrive, that happens about once per Config.Timeout. To avoid one scan per
-// call when many calls time out in a row, next is at least 1 ms after now for each 1,000 entries.
+// due scans the whole table. While replies arrive, that happens about once per Config.Timeout. When many requests time
+// out in a row, we avoid one scan per request by making the next check wait at least 1 ms per 1,000 entries.
 func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration) {
 	next = before
 	var overdue []entry
@@ -246,14 +246,15 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
-// expire handles a call whose deadline has passed. Normally it removes the call, and returns its waiter and an
-// ErrTimeout. It returns nil if the call has completed in the meantime.
+// expire handles a request whose deadline has passed. Normally it removes the request, and returns its Waiter and an
+// ErrTimeout. It returns nil if the request has completed in the meantime.
 //
-// If the waiter is a Patient and its request is not fully written, the call stays and its deadline becomes now+more.
-// expire then returns an UnsentError, which the caller must pass to Unsent. Once such a request is written, expire
-// extends the deadline one last time and returns nil, so that the server has the whole timeout to reply.
+// A Waiter that implements Patient gets more time while its request is not fully written. expire then keeps the
+// request, sets its deadline to now+more, and returns an UnsentError, which the caller must pass to Patient.Unsent.
+// Once the request is written, expire extends the deadline one last time and returns nil, so that the server has the
+// whole timeout to reply.
 //
-// isHeld means that the gRPC bridge has read the request but not sent it, which counts as not written.
+// isHeld means that our gRPC translation layer has read the request but not sent it, which counts as not written.
 func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
 	e := t.find(k)
 	if e == nil {
@@ -285,7 +286,7 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 	return w, cause
 }
 
-// takeAll empties the table and returns the waiters in the order of their requests.
+// takeAll empties the table and returns each request's Waiter, oldest request first.
 func (t *table) takeAll() []Waiter {
 	var all []entry
 	for e := range t.all() {
@@ -379,8 +380,8 @@ func (c *Conn) sendTime() time.Duration {
 	return c.out.sendTime
 }
 
-// start queues a request and registers its waiter. It does both under one lock, so that the reply always finds the
-// waiter.
+// start queues a request and registers the Waiter for its reply. It does both under one lock, so that the read loop
+// cannot look up the reply's Waiter before it is registered.
 func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter, m mode) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

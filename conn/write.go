@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	splitInterval   = 256 << 10 // heartbeats and reads may overtake after about this many bytes of other requests
-	writeChunk      = 64 << 10  // the largest single write, so that progress stays visible while a slow server reads
+	splitInterval   = 256 << 10 // heartbeats and reads can jump the write queue about once per this many bytes
+	writeChunk      = 64 << 10  // maximum bytes per write, so that we see progress even if the server reads slowly
 	maxReusedBuffer = 1 << 20   // write buffers up to this size are reused, and larger buffers are released
 )
 
@@ -28,14 +28,14 @@ type outbox struct {
 	unflushed       []byte        // bytes that the socket did not accept from Flush; the write loop writes them first
 	spare           []byte        // an empty buffer that takes new requests while Flush writes
 	busy            bool          // the write loop or Flush is writing
-	sendTime        time.Duration // cached clock reading from which the queued requests time out; 0 if not taken yet
+	sendTime        time.Duration // when the queued requests' timeouts start; 0 until the clock is read
 	total           int64         // bytes of all requests ever queued, except for priority frames
 	wake            chan struct{} // wakes the write loop; its capacity is 1, so that senders never block
 }
 
-// hasPriority reports whether a request may overtake queued requests. Reads may, because they change nothing, and so
-// they do not wait for large writes. A Ping may not: its reply must prove that the server has received all earlier
-// requests.
+// hasPriority reports whether a request may overtake queued requests. Reads may, because they change nothing. That
+// saves them from waiting behind large writes. A Ping must keep its place, because its reply has to prove that the
+// server has received all earlier requests.
 func hasPriority(c messages.Command) bool {
 	switch c {
 	case messages.ReadEvent, messages.ReadStreamEventsForward, messages.ReadStreamEventsBackward,
@@ -108,7 +108,7 @@ func (c *Conn) writeLoop() {
 		runtime.Gosched()
 
 		c.mu.Lock()
-		if c.out.busy { // Flush is writing, and wakes this loop again if anything remains
+		if c.out.busy { // Flush is writing; it will wake this loop again if data is left to write
 			c.mu.Unlock()
 			continue
 		}
@@ -219,7 +219,7 @@ func (c *Conn) terminateAfterReading(writeErr error) {
 }
 
 // write writes b to the socket in chunks, and records its progress so that the clock loop can detect a server that
-// stops reading. It adds the bytes to written, unless that is nil. It returns false if a write fails.
+// stops reading. It adds the byte count to the given counter, if there is one. It returns false if a write fails.
 func (c *Conn) write(b []byte, written *atomic.Int64) bool {
 	for len(b) > 0 {
 		n := min(len(b), writeChunk)
