@@ -61,8 +61,8 @@ func (c *viewCache) arrival() <-chan struct{} {
 	return c.arrived
 }
 
-// expect records that a gossip round is waiting for overloaded nodes, so that other callers wait for its result. The
-// code that runs the round must call stopExpecting afterward.
+// expect records that a gossip round is waiting for overloaded nodes, so that other callers wait for its result instead
+// of sending more requests. The code that runs the round must call stopExpecting afterward.
 func (c *viewCache) expect(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,7 +74,8 @@ func (c *viewCache) expect(r *gossipRound) {
 	c.expected[r] = struct{}{}
 }
 
-// stopExpecting records that a gossip round is no longer waiting. If it was the last, the callers of await continue.
+// stopExpecting records that a gossip round is no longer waiting for overloaded nodes. Once no round is waiting, it
+// unblocks the callers of await.
 func (c *viewCache) stopExpecting(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -96,7 +96,7 @@ func (d *gossipDocument) writeGuarantees() guarantees {
 		if err == nil && isAtLeast2310 {
 			newer++
 		} else if m.EndPointIP == "" && !slices.Contains([]string{"Leader", "PreLeader", "Follower"}, m.State) {
-			older++ // its JSON keys and state names show a version before 20.6
+			older++ // the member's JSON keys and state name show that it is older than 20.6
 		}
 	}
 	return guarantees{whole: nodes > 0 && newer == nodes, ordered: nodes > 0 && older == nodes}

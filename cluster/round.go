@@ -26,11 +26,12 @@ type reply struct {
 	view // the node's description of the cluster; empty after a lookup or an error
 
 	from  seed   // the node that replied
-	seeds []seed // the nodes that a lookup found, possibly with err: Go's resolver reports invalid records that way
+	seeds []seed // the nodes that a DNS lookup found; err is set too if some records were invalid
 	err   error
 }
 
-// maxSeeds limits how many nodes are taken from one DNS lookup, and from the configured and remembered nodes together.
+// maxSeeds limits how many nodes we take from one DNS lookup. It also limits the combined list of configured and
+// remembered nodes.
 const maxSeeds = 256
 
 // collectViews asks nodes for their views of the cluster, until isEnough accepts a view or no node or time is left. It
@@ -48,10 +49,10 @@ func (g *Gossip) newLongRound() *gossipRound {
 	return g.newRound(max(g.cfg.Timeout, g.cfg.MaxTimeout), new(busyNodes))
 }
 
-// runWithRepeats runs a gossip round that has the long timeout, and repeats rounds with the short timeout alongside it.
-// Otherwise, while a request hangs, a node that has just started would be found only after Config.MaxTimeout. All
-// rounds stop when a short round returns views, or when the long round returns, even with an error. The server
-// capabilities in the last view are recorded in g.
+// runWithRepeats runs the given discovery round, whose requests have a long timeout, and meanwhile repeats discovery
+// with a short timeout. Without the repeats, a hanging request would keep us from finding a newly started node until
+// Config.MaxTimeout. All rounds stop when a repeat returns views, or when the given round returns, even with an error.
+// The server capabilities in the last view are recorded in g.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -82,7 +83,8 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 // repeatShortRounds starts a gossip round with the short timeout once per Config.Timeout, until a round returns views
 // or ctx is done.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
-	// Start a little late, so that the round with the long timeout has finished if it got a reply in time.
+	// Delay the first retry a little beyond Config.Timeout. If a node replies just in time, the original round can then
+	// finish before we send more requests.
 	next := time.Now().Add(g.cfg.Timeout + g.cfg.Timeout/10)
 	for len(views) == 0 && pause.For(ctx, time.Until(next)) == nil {
 		next = time.Now().Add(g.cfg.Timeout)
@@ -91,7 +93,7 @@ func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool
 		}
 
 		short := g.newRound(g.cfg.Timeout, busy)
-		views, _ = short.run(ctx, isEnough) // the round with the long timeout reports the failures
+		views, _ = short.run(ctx, isEnough) // ignore errors: the original, concurrent round reports the failures
 		g.cache.stopExpecting(short)
 	}
 	return views
@@ -107,9 +109,9 @@ type gossipRound struct {
 
 	waiting []seed        // the nodes that are still to be asked
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
-	named   []string      // addresses from the configuration and DNS, which are trusted more than remembered members
+	named   []string      // addresses from the configuration and DNS; their replies skip isSameCluster
 
-	busy         *busyNodes // nodes that owe a reply to a TLS request of the long round; shared with short rounds
+	busy         *busyNodes // nodes with an unanswered TLS request; shared with concurrent retry rounds
 	hasAskedBusy bool       // this round has asked a busy node, and must not ask a second busy node
 
 	views               []view
@@ -172,9 +174,9 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	return r.views, nil
 }
 
-// timeLeft returns how long a gossip round waits for a better view after its first view has arrived. Normally that is
-// the rest of the timeout. If the timeout has already expired, the network is slow, and the other nodes get a whole new
-// timeout. Without that extra time, a partitioned node would determine the result whenever it was asked first.
+// timeLeft returns how long a gossip round waits for a better reply after the first reply has arrived. Normally that is
+// the rest of the timeout. If the timeout has already expired, the network is slow, so the other nodes get a whole new
+// timeout. Otherwise, if we happened to ask a partitioned node first, we would always use its outdated reply.
 func timeLeft(start time.Time, timeout time.Duration) time.Duration {
 	left := timeout - time.Since(start)
 	if left <= 0 {
@@ -210,7 +212,7 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// Check again soon, because the decision to pause changes when a node starts its TLS handshake.
+	// Ask to be called again soon, because mustPause can change its answer when a node starts its TLS handshake.
 	return time.After(busyDelay)
 }
 
@@ -224,8 +226,8 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 
 	switch {
 	case a.err != nil:
-		// A lookup error does not count as temporary if the lookup also found nodes. Otherwise it would hide that all
-		// of these nodes fail with ErrRefused.
+		// If a DNS lookup failed but still found nodes, we do not count its error as temporary. A temporary error would
+		// make the client retry even if all of these nodes fail permanently with ErrRefused.
 		isPermanent := len(a.seeds) > 0 || errors.Is(a.err, ErrRefused)
 		r.hasTemporaryFailure = r.hasTemporaryFailure || !isPermanent
 		r.failures = append(r.failures, a.err)
@@ -237,7 +239,7 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 		r.hasTemporaryFailure = true
 		r.failures = append(r.failures, fmt.Errorf("gossip from %s: this former member may belong to another cluster now, "+
 			"so it is used only if the seeds or DNS name it", a.from.addr))
-		delete(r.asked, r.g.requestKey(a.from)) // ask the node again if a DNS lookup still returns its address
+		delete(r.asked, r.g.requestKey(a.from)) // allow asking this node again, in case a DNS lookup returns it
 	}
 	return false
 }
