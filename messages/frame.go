@@ -296,7 +296,7 @@ func (r *Reader) fill() {
 	switch {
 	case n > 0:
 		r.emptyReads = 0
-		return // an error that came with the bytes is left for the next read to return
+		return // ignore an error that came with the bytes: the next read returns it again
 	case err == nil:
 		r.emptyReads++
 		if r.emptyReads < 100 {

@@ -8,8 +8,8 @@ import "hash/maphash"
 type Names struct {
 	seed  maphash.Seed
 	slots []string // the hash table of interned names; allocated on first use
-	// recent holds the last names that were looked up in the hash table. They usually include the stream and the type
-	// of the next event, and comparing them first is faster than hashing.
+	// recent holds the last few names that were looked up in the hash table. The next event usually repeats a recent
+	// stream name and event type, so we compare these names first, which is faster than hashing.
 	recent     [4]string
 	nextRecent uint8 // selects the element of recent to overwrite next
 }

@@ -47,7 +47,7 @@ func (m *PersistentEvent) Decode(b []byte, names *Names) error {
 		}
 	}
 
-	// The protocol sends a ResolvedIndexedEvent here, which has no position fields.
+	// Clear the position, because the protocol sends a ResolvedIndexedEvent here, which has no position fields.
 	m.Event.HasPosition = false
 	m.Event.Commit = 0
 	m.Event.Prepare = 0
