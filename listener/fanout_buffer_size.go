@@ -4,23 +4,23 @@ import "github.com/goeventstore/eventstore"
 
 // This file sizes the buffers of the consumers that feed listeners.
 //
-// A partition's buffer also holds the events of all other partitions, and after an overflow the partition must download
-// them a second time. So the buffer may grow far beyond the default size. Consumers share the data of the events, but
-// each needs its own slots. To bound that memory, a buffer grows only within its share of fanoutSlots, and shrinks
-// again after a burst.
+// A partition's buffer also receives the events of all other partitions. If it overflows, the partition must download
+// all of these events again. So we let the buffer grow far beyond the default size. Buffers share the events' data, but
+// each buffer needs its own slot per event. To bound that memory, a buffer grows only within its share of fanoutSlots,
+// and shrinks again after a burst.
 
 const (
 	// listenerBuffer is the maximum number of events that a fan-out buffers for one listener. The consumer's limit in
 	// bytes applies too.
 	listenerBuffer = 16 << 10
-	// fanoutSlots limits the total number of slots in a fan-out's listener buffers that have grown beyond the default
-	// size. That many slots take 20 MiB, not counting the data of the events.
+	// fanoutSlots limits the combined capacity, in events, of a fan-out's listener buffers. Only buffers larger than
+	// the default size count. At the limit they take 20 MiB, not counting the data of the events.
 	fanoutSlots = 32 * listenerBuffer
 )
 
-// hasUsedItsShare reports whether c feeds a listener and has a full buffer that cannot double without exceeding its
-// share. The share is fanoutSlots divided by the number of attached consumers, but at least the default size. Fanout.mu
-// and c.mu must be locked.
+// hasUsedItsShare reports whether c feeds a listener and its buffer is full and may not grow. A buffer may double only
+// within its share of the fan-out's memory: fanoutSlots divided by the number of attached consumers, but at least the
+// default size. Fanout.mu and c.mu must be locked.
 func (c *Consumer) hasUsedItsShare() bool {
 	slots := len(c.ring)
 	if !c.feedsListener || c.stats.Buffered < slots {
@@ -31,9 +31,9 @@ func (c *Consumer) hasUsedItsShare() bool {
 	return 2*slots > share
 }
 
-// shrink frees the memory of a listener's buffer that has grown beyond the default size. It drops the newest events if
-// they do not fit that size. So call it only if the buffer is empty, or if the consumer is about to be detached, after
-// which the listener reads the dropped events from the server. c.mu must be locked.
+// shrink reduces a listener's enlarged buffer to free its memory. It drops the newest events if they do not fit the
+// default size. So call it only if the buffer is empty or the consumer is about to be detached. A detached listener
+// reads the dropped events from the server. c.mu must be locked.
 func (c *Consumer) shrink() {
 	if !c.feedsListener || len(c.ring) <= defaultConsumerBuffer {
 		return

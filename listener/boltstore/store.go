@@ -34,8 +34,8 @@ type Store struct {
 	bucket []byte
 }
 
-// location identifies the database and the bucket, so that listeners that share a checkpoint can be detected. The alias
-// keeps the embedded field unexported.
+// location identifies the database and the bucket, so that we can detect listeners that share a checkpoint. It is an
+// alias so that Store can embed the type without exporting a field.
 type location = checkpoints.Place
 
 var (
@@ -137,7 +137,7 @@ func (s *Store) InTx(
 			return err
 		}
 		if next == at {
-			return nil // an unchanged checkpoint keeps its stored ID
+			return nil // the checkpoint has not moved, so leave it and its stored ID as they are
 		}
 		return s.writeID(ctx, tx, name)
 	})

@@ -64,8 +64,8 @@ func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 			return err
 		}
 
-		// The error may be about another transaction. Call Rollback to find out, because it returns ErrTxDone only if
-		// tx is finished. A canceled context also finishes tx, which is not the fault of f.
+		// Check whether f has ended tx itself, since its ErrTxDone may come from another transaction. Rollback returns
+		// ErrTxDone only if tx has ended. A canceled context also ends tx, so we do not blame f in that case.
 		failure := tx.Rollback()
 		if errors.Is(failure, sql.ErrTxDone) && ctx.Err() == nil {
 			return sqltx.NotBusy{Err: table.ErrEnded}
