@@ -7,8 +7,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends has the appends whose call waits for an earlier one. The read loop never waits with them. Instead, clients
-// limit what they have in flight, and ours does not repeat an append that waits here.
+// waitingAppends tracks the appends that are not sent yet because their call waits for an earlier call. The read loop
+// never blocks on them. Instead, clients limit what they have in flight, and our client does not retry an append that
+// is listed here.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}
@@ -17,12 +18,13 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold notes that an append waits. It ends the bridge if far more waits than the client may have in flight. A refusal would let
-// later appends overtake this one.
+// hold records that an append waits for an earlier call. It shuts down the bridge if far more bytes wait than the
+// client may have in flight. Rejecting only this append would let later appends overtake it.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.ids[a.id] = struct{}{}
 	w.bytes += a.bytes
 	if w.bytes/2 > max(b.cfg.AppendBytes, messages.MaxFrame) {
@@ -30,13 +32,14 @@ func (b *Bridge) hold(a pendingAppend) {
 	}
 }
 
-// begin notes that the appends of the call no longer wait.
+// begin marks the call as started, and removes its appends from the set of waiting appends.
 func (c *batchCall) begin() {
 	w := &c.b.waiting
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	c.hasBegun = true
 	for _, a := range c.pending {
 		delete(w.ids, a.id)
@@ -44,7 +47,8 @@ func (c *batchCall) begin() {
 	}
 }
 
-// Holds reports whether a request waits in the bridge. Package conn then treats it as not written, and extends its timeout.
+// Holds reports whether a request waits in the bridge. Package conn then treats it as not written, and extends its
+// timeout.
 func (p pipeEnd) Holds(id messages.ID) bool {
 	w := &p.b.waiting
 	w.mu.Lock()

@@ -1,28 +1,29 @@
 package bridge
 
-// appendFailure is what the bridge knows when an append has failed without a result of the node's writer.
+// appendFailure describes an append that failed without a result from the node's storage writer. It has the facts
+// needed to decide whether the append may have been stored.
 type appendFailure struct {
 	err  error
 	seen failurePlace
 
-	isDirect   bool // see Bridge.talksToOneNode
-	isOnlyOpen bool // it is the last append of its call, and all earlier ones have their replies
+	isDirect   bool // each call reaches one node, once, as far as Bridge.talksToOneNode can tell
+	isOnlyOpen bool // this is the last append of its call, and all earlier appends have their replies
 	isInChain  bool
 }
 
-// failurePlace says which message has reported a failure.
+// failurePlace says at which stage of a BatchAppend call a failure was reported.
 type failurePlace uint8
 
 const (
-	beforeCall failurePlace = iota // the reply to checkNode
-	atOpening                      // the headers of the call, which has ended without any reply
-	inReply                        // the reply to this append
-	atEnd                          // the status of the call
+	beforeCall failurePlace = iota // in checkNode, before the append was sent
+	atOpening                      // in the headers of the call, which failed without any reply
+	inReply                        // in the reply to this append
+	atEnd                          // in the final status of the call
 )
 
-// provesAbsence reports whether this attempt is certainly not stored, so that the client may resend the append without looking for
-// it. A wrong true stores an append twice. docs/maintainers/grpc.md gives the reason for each condition, in "When a refusal proves
-// that an append is absent".
+// provesAbsence reports whether this attempt is certainly not stored, so that the client may resend the append without
+// looking for it. A wrong true stores an append twice. docs/maintainers/grpc.md gives the reason for each condition, in
+// "When a refusal proves that an append is absent".
 func (f appendFailure) provesAbsence() bool {
 	kind, _ := kindOf(f.err)
 	switch f.seen {
@@ -37,6 +38,7 @@ func (f appendFailure) provesAbsence() bool {
 		}
 	case atEnd:
 	}
+
 	isRedirect := kind == notLeader && f.isDirect
 	refusesOne := kind == tooLarge || isRedirect
 	return refusesOne && f.isOnlyOpen
@@ -45,8 +47,8 @@ func (f appendFailure) provesAbsence() bool {
 // talksToOneNode reports whether, as far as the bridge can tell, each call reaches one node and reaches it once.
 func (b *Bridge) talksToOneNode() bool { return b.cfg.IsMember && !b.hasProxy.Load() }
 
-// noteWebServer is called with the header Server of each reply. Envoy and nginx put their own name there. The embedded server and
-// some proxies send none.
+// noteWebServer records that there is a proxy if name, the Server header of a reply, is not the web server of real
+// nodes. Envoy and nginx put their own name there. The embedded server and some proxies send no such header.
 func (b *Bridge) noteWebServer(name string) {
 	if name != "" && name != "Kestrel" {
 		b.hasProxy.Store(true)

@@ -12,18 +12,19 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 )
 
-// consumer is the state of a group's subscription that outlives its calls. When a call ends, the node delivers the
-// unacknowledged messages again. The client still has them, so the bridge drops one copy of each. Nodes take an ack by
-// the event id, whichever call it comes on. The zero value is that of a subscription without a group.
+// consumer tracks which messages of a persistent subscription (a group) the client holds, across gRPC calls. When a
+// call stops, the node redelivers the unacknowledged messages. The client still has them, so the bridge drops one copy
+// of each. Nodes match an ack by event ID, whichever call it arrives on. A subscription without a group keeps the zero
+// value.
 type consumer struct {
-	mu     sync.Mutex // guards the fields below
-	acks   *queue     // the requests of the present call; nil between two calls
-	limit  int        // of held
-	held   map[uuid.UUID]delivery
-	copies map[uuid.UUID]delivery // held when the last call ended
+	mu     sync.Mutex             // guards the fields below
+	acks   *queue                 // the request queue of the current call; nil between two calls
+	limit  int                    // the maximum number of entries in held
+	held   map[uuid.UUID]delivery // the messages that the client has received and not answered
+	copies map[uuid.UUID]delivery // messages held when the last call stopped; one redelivery of each is dropped
 }
 
-// delivery is a message that the client has got and not answered.
+// delivery identifies a message that the client has received and has not yet acked or nacked.
 type delivery struct {
 	number, prepare int64 // different events can have the same id
 	at              time.Time
@@ -32,7 +33,7 @@ type delivery struct {
 // maxHoldTime is how long the bridge assumes that the client works on a message. The client may never answer it.
 const maxHoldTime = time.Hour
 
-// join makes a call the present one.
+// join makes acks the request queue of the current call. window is how many messages the node may have in flight.
 func (c *consumer) join(acks *queue, window int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -41,7 +42,8 @@ func (c *consumer) join(acks *queue, window int32) {
 	}
 }
 
-// leave ends the present call, if there is one, and returns its requests.
+// leave detaches the consumer from its current call, and returns that call's request queue, or nil if there is no call.
+// The messages that the client holds are then expected to be redelivered.
 func (c *consumer) leave() (acks *queue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -51,20 +53,23 @@ func (c *consumer) leave() (acks *queue) {
 	return acks
 }
 
-// requests returns the queue of the present call, or nil.
+// requests returns the request queue of the current call, or nil between two calls.
 func (c *consumer) requests() *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.acks
 }
 
-// deliver reports whether the client gets a message.
+// deliver reports whether a message from the node should be passed to the client, and if so records it as held. It
+// drops a redelivery that was caused by a change of calls.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.acks == nil { // the call is about to end, and the next one gets the message again
 		return false
 	}
+
 	if first, ok := c.copies[e.ID]; ok && first.number == e.Number && first.prepare == e.Prepare {
 		delete(c.copies, e.ID)
 		if _, held := c.held[e.ID]; !held { // the ack came while the node was not waiting for it
@@ -72,7 +77,8 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 		}
 		return false
 	}
-	if len(c.held) >= c.limit { // the client leaves messages to their timeout
+
+	if len(c.held) >= c.limit { // the client lets messages time out instead of answering them
 		clear(c.held)
 		clear(c.copies)
 	}
@@ -80,17 +86,18 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 	return true
 }
 
-// ack is called with mu held, and with a present call.
+// ack queues an ack on the current call, which must exist. The caller must hold mu.
 func (c *consumer) ack(ids ...uuid.UUID) {
 	c.acks.add(func(out []byte) []byte { return appendAck(out, ids) })
 	c.acks.announce()
 }
 
-// answer notes that the client has answered messages, and returns the queue for the answer, or nil. After a nack the
-// client must get the next copy.
+// answer records that the client has acked or nacked messages. It returns the queue on which to send that answer, or
+// nil between two calls. After a nack, the next redelivery is not dropped, because the client expects it.
 func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, id := range ids {
 		if delete(c.held, id); isNack {
 			delete(c.copies, id)
@@ -99,10 +106,12 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	return c.acks
 }
 
-// keepAlive reports whether the client works on a message. The call is then silent for a good reason, and a new one
-// would cost the message a retry. So keepAlive sends an ack without ids, which restarts the idle timers of some proxies.
+// keepAlive reports whether the client is working on a message, and if so sends an empty ack, which restarts the idle
+// timers of some proxies. Such a call is silent for a good reason, and replacing it would use up one of the message's
+// retries.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if busy && c.acks != nil {
@@ -112,13 +121,15 @@ func (c *consumer) keepAlive() bool {
 }
 
 const (
-	// finishTime is how long a busy consumer waits for a moment without messages before it leaves its connection.
+	// finishTime is how long a busy consumer waits for a moment in which it holds no message, before it leaves its
+	// connection anyway.
 	finishTime = 30 * time.Second
 	finishStep = 250 * time.Millisecond
 )
 
-// finish waits for a good moment to end the present call, and lets the node read its acks. It waits at least for the
-// messages that the client has now, so a message meets at most one such end.
+// finish prepares the current call to be replaced. It waits until the client holds no message, or for finishTime, and
+// then lets the node read the acks. It always waits for the messages that the client holds now, so a message is
+// interrupted by at most one such replacement.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	for begun := time.Now(); c.holdsFrom(begun) || time.Since(begun) < finishTime && c.holdsFrom(time.Now()); {
@@ -129,10 +140,11 @@ func (c *consumer) finish(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return waitForAcks(ctx, c.leave())
 }
 
-// holdsFrom reports whether the client works on a message that it has got at this time or earlier.
+// holdsFrom reports whether the client is still working on a message that it received at t or earlier.
 func (c *consumer) holdsFrom(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

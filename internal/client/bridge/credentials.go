@@ -10,12 +10,14 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// cutToken moves the token of a frame from its body to the read loop, where authorizationOf finds it.
+// cutToken removes the bearer token, if there is one, from the body of a frame, and stores it in b.loop for
+// authorizationOf.
 func (b *Bridge) cutToken(f *messages.Frame) error {
 	b.loop.hasToken = b.cfg.OwnClient && tcpext.HasToken(f)
 	if !b.loop.hasToken {
 		return nil
 	}
+
 	token, request, err := tcpext.CutToken(f.Body)
 	if err != nil {
 		return err
@@ -27,25 +29,27 @@ func (b *Bridge) cutToken(f *messages.Frame) error {
 	return nil
 }
 
-// authorizationOf returns the header for the credentials of a frame, or else for those of Authenticate. It returns ""
-// if there are none. As on a server, those of Authenticate apply from the next frame on, even if they are wrong.
+// authorizationOf returns the Authorization header for a frame. It uses the frame's own credentials, or else the login
+// from an earlier Authenticate, and returns "" if there is neither. As on a server, the credentials of Authenticate
+// apply from the next frame on, even if they are wrong.
 func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 	l, isLogin := &b.loop, f.Command == messages.Authenticate
 	switch {
 	case l.hasToken && b.cfg.RefuseTokens != nil:
 		return "", rpc.NewStatus(rpc.Unauthenticated, b.cfg.RefuseTokens.Error())
-	case l.hasToken: // it never applies to other frames
+	case l.hasToken: // a token applies only to its own frame
 		return l.bearer, nil
 	case !f.HasCredentials && isLogin:
 		return "", nil
 	case !f.HasCredentials:
 		return l.login, nil
-	case bytes.IndexByte(f.Login, ':') >= 0: // the server would take the part before it for the login
+	case bytes.IndexByte(f.Login, ':') >= 0: // the server would take the text before the colon for the login
 		if isLogin {
 			l.login = nobody
 		}
 		return "", rpc.NewStatus(rpc.Unauthenticated, "a user name cannot contain a colon over gRPC")
 	}
+
 	if login, password, ok := strings.Cut(l.credentials, ":"); !ok || login != string(f.Login) || password != string(f.Password) {
 		l.credentials = string(f.Login) + ":" + string(f.Password)
 		l.authorization = "Basic " + base64.StdEncoding.EncodeToString([]byte(l.credentials))
@@ -56,5 +60,5 @@ func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 	return l.authorization, nil
 }
 
-// nobody is the authorization with an empty login and password, which servers refuse.
+// nobody is the Authorization header for an empty login and password, which servers reject.
 const nobody = "Basic Og=="

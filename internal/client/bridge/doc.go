@@ -24,6 +24,7 @@
 // # Goroutines
 //
 // The read loop serves appends and acks itself, so that they stay in order, but only queues them and never waits for
-// their call. Each other request has a goroutine, and so has each call of BatchAppend. These goroutines write their replies
-// themselves, in turn. While the client does not read, they wait, and the flow control of HTTP/2 stops the node.
+// their call. Each other request has a goroutine, and so has each call of BatchAppend. These goroutines write their
+// replies themselves, one at a time. While the client does not read, they wait, and the flow control of HTTP/2 stops
+// the node.
 package bridge

@@ -12,21 +12,22 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// source is the call that pages are filled from, with all that is known about it. Each new call begins with the zero value.
+// source is the Read call from which pages are filled, with its state. It is reset to the zero value for each new call.
 type source struct {
 	call    *call // nil if none is open
 	endCall context.CancelCauseFunc
-	next    place // of the request that continues the last page
+	next    place // what a request must ask for to continue the previous page
 
 	searches bool     // the call is a subscription, because the filter is sparse
-	drains   bool     // it has no filter, so it ends right after its last event
-	left     int64    // how many more events it may have
-	previous Position // of its last event, if it reads an index; endOfAll before the first
-	isAtEnd  bool     // it has ended at the end of $all, which only an empty page can tell the client
-	logEnd   Position // the last event of the log before a filtered call began
+	drains   bool     // the call has no filter, so the node finishes it right after its last event
+	left     int64    // how many more events the call may deliver
+	previous Position // the last event that the call has read from an index; endOfAll before the first
+	isAtEnd  bool     // the call has reached the end of $all, which only an empty page can tell the client
+	logEnd   Position // the last event of the log before a filtered call started
 }
 
-// place has what must be the same for a request to continue a page. The client never changes the rest.
+// place identifies where a page starts. A request continues the previous page only if all these fields match. The
+// client never changes the other parameters during a read.
 type place struct {
 	sender
 	command messages.Command
@@ -34,6 +35,7 @@ type place struct {
 	from    Position // for a stream, Commit is the event number
 }
 
+// reset closes the call, if there is one, and clears its state.
 func (s *source) reset() {
 	if s.call != nil {
 		s.call.close()
@@ -44,7 +46,8 @@ func (s *source) reset() {
 	*s = source{}
 }
 
-// beginPage drops the source of the cursor, unless the page continues the last one.
+// beginPage closes the cursor's call, unless the requested page continues the previous page and the call's connection
+// has had no GOAWAY.
 func (r *request) beginPage(index string, from Position) {
 	c := r.cursor
 	isGone := c.call != nil && c.call.link.isGone()
@@ -54,32 +57,33 @@ func (r *request) beginPage(index string, from Position) {
 	c.next = place{}
 }
 
-// endPage notes where the next page begins.
+// endPage records where the next page starts, so that its request can reuse the cursor's call.
 func (r *request) endPage(index string, next Position) {
 	r.cursor.next = place{r.sender, r.command, index, next}
 }
 
-// filler has what differs between the kinds of pages.
+// filler holds the callbacks with which fill builds one kind of page.
 type filler struct {
-	// options returns those of a new call, and how many events the page needs from it.
+	// options returns the options for a new Read call, and how many events the page needs from that call.
 	options func() (o *readOptions, count int64, err error)
-	// visit is called when request.got has a reply. It returns false if the page is complete.
+	// visit handles the reply in request.got. It returns false if the page is complete.
 	visit func() bool
-	// hasMoved reports whether the page can be sent as it is.
+	// hasMoved reports whether the page has made progress, so that it can be sent even if it is incomplete.
 	hasMoved func() bool
-	// patience is optional. The call is canceled with errSparse if the page is not complete after this time.
+	// patience is optional. If the page is not complete within this timeout, the call is canceled with errSparse.
 	patience patience
 }
 
-// patience is how long a filtered read may take before the bridge searches instead.
+// patience says how long a filtered read may take before the bridge switches to a subscription, which reports its
+// progress.
 type patience struct {
 	usual time.Duration // 0 for no limit
-	// longest applies while large replies are arriving. On a slow link, one of them may be the next match, and each attempt would
-	// give it up and download it again.
+	// longest is the limit while large replies are arriving. On a slow network, such a reply may be the next match, and
+	// each attempt would otherwise abandon it and download it again.
 	longest time.Duration
 }
 
-// endWhenSparse calls endCall when the patience is over, unless stop is called before.
+// endWhenSparse cancels a filtered read with errSparse once the timeout p has expired, unless stop is called first.
 func (b *Bridge) endWhenSparse(ctx context.Context, p patience, endCall context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	latest, window := time.Now().Add(p.longest), p.usual/3
@@ -93,14 +97,15 @@ func (b *Bridge) endWhenSparse(ctx context.Context, p patience, endCall context.
 		}
 		endCall(errSparse)
 	})
+
 	return func() {
 		timer.Stop()
 		cancel()
 	}
 }
 
-// fill fills a page from the call of the cursor, or from a new one. isEnd says that there are no further events. If a call is
-// interrupted, the page ends early.
+// fill fills a page from the cursor's open call, or from a new call. isEnd reports that there are no further events. If
+// the call is interrupted, the page may be shorter than requested.
 func (r *request) fill(ctx context.Context, f *filler) (isEnd bool, err error) {
 	c := r.cursor
 	isResumed := c.call != nil
@@ -108,6 +113,7 @@ func (r *request) fill(ctx context.Context, f *filler) (isEnd bool, err error) {
 	if err == nil {
 		return false, nil
 	}
+
 	isEOF, searches, left := errors.Is(err, io.EOF), c.searches, c.left
 	c.reset()
 	mayEndEarly := isResumed || IsInterrupted(err)
@@ -128,23 +134,29 @@ func (r *request) fill(ctx context.Context, f *filler) (isEnd bool, err error) {
 	return false, err
 }
 
+// fillFromCall passes the replies of one Read call to f.visit until the page is complete or the call stops. It opens a
+// call if the cursor has none.
 func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	c := r.cursor
-	var life context.Context // of a new call, which outlives the request
+	var life context.Context // the context of a new call, which outlives the request
 	if c.call == nil {
 		c.reset()
 		life, c.endCall = context.WithCancelCause(c.ctx)
 	}
-	endCall := c.endCall // it must work before the call is open, because a node may send no headers until it has an event
+
+	// Canceling must work before the call is open, because a node may send no headers until it has an event.
+	endCall := c.endCall
 	defer context.AfterFunc(ctx, func() { endCall(nil) })()
 	if f.patience.usual > 0 {
 		defer r.endWhenSparse(ctx, f.patience, endCall)()
 	}
+
 	if c.call == nil {
 		if err := r.openSource(life, f); err != nil { //nolint:contextcheck // the call outlives the request
 			return err
 		}
 	}
+
 	for {
 		if err := r.receive(c.call); err != nil {
 			return err
@@ -152,9 +164,12 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 		if r.got.Content == rpc.HasEvent {
 			c.left--
 		}
+
 		wantsMore := f.visit()
 		switch {
-		case c.left == 0 && c.drains: // the end of a call has the last number of a stream, and proxies log a call that is canceled
+		// Read on until the node finishes the call. A stream's last event number comes at the end, and proxies log a
+		// canceled call.
+		case c.left == 0 && c.drains:
 		case c.left <= 0:
 			c.reset()
 			return nil
@@ -164,17 +179,21 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	}
 }
 
+// openSource opens a new Read call for the cursor. Its count includes the events that the client allows it to read
+// ahead.
 func (r *request) openSource(ctx context.Context, f *filler) error {
 	o, count, err := f.options()
 	if err != nil {
 		return err
 	}
+
 	c := r.cursor
 	c.searches, c.drains, c.left, c.previous = count == subscribing, o.GetFilter() == nil, math.MaxInt64, endOfAll
 	if !c.searches {
 		count = min(count+r.part.Ahead, math.MaxInt32)
 		c.left = count
 	}
+
 	c.call, err = r.openRead(ctx, o, count)
 	if err == nil {
 		c.call.isLong = r.part.Ahead > 0

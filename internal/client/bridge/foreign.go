@@ -10,21 +10,22 @@ import (
 // Foreign serves what differs for third-party clients, which expect exactly the replies of a TCP server. The gateway
 // implements it. Each bridge needs its own.
 type Foreign interface {
-	// AdmitRead runs in the read loop for each read of a page or an event. It waits until there is room for the read, and
-	// returns false if ctx ends first.
+	// AdmitRead runs in the read loop for each read of a page or an event. It waits until there is capacity for the
+	// read, and returns false if ctx is done first.
 	AdmitRead(ctx context.Context) bool
 	// ServeRead replies to a read that was admitted. It runs in a goroutine of its own.
 	ServeRead(ctx context.Context, r Reader)
-	// Resumes reports whether a subscription to a stream or $all gets another call after an error, and so many failed calls in a row.
+	// Resumes reports whether a subscription to a stream or $all gets a new call after err. failures is the number of
+	// consecutive failed calls.
 	Resumes(ctx context.Context, stream string, err error, failures int) bool
-	// CloseGap is called when a subscription to a stream has skipped the events between last and next. It pushes those that
-	// can still be read, and returns how far it has come.
+	// CloseGap is called when a subscription to a stream has skipped the events between last and next. It pushes those
+	// that can still be read, and returns how far it has come.
 	CloseGap(ctx context.Context, r Reader, stream string, resolve bool, last, next int64) int64
 	// Warn logs a warning about a stream, which is "" for $all.
 	Warn(ctx context.Context, message, stream string, attributes ...slog.Attr)
 }
 
-// Close ends the bridge. Serve returns cause, unless the bridge has ended before.
+// Close shuts down the bridge. Serve returns cause, unless the bridge has shut down before.
 func (b *Bridge) Close(cause error) { b.fail(cause) }
 
 // HasRoomFor reports whether a command would leave the bridge with at most limit subscriptions. It first waits for the
@@ -33,23 +34,28 @@ func (b *Bridge) HasRoomFor(c messages.Command, limit int) bool {
 	if commands[c].lasting == nil {
 		return true
 	}
+
 	b.turn <- struct{}{}
 	<-b.turn
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.subscriptions) < limit
 }
 
-// keepsSubscription reports whether the client expects this subscription to last. A TCP server never ends one to a stream or
-// $all, and foreign clients take SubscriptionDropped for their own wish.
+// keepsSubscription reports whether the bridge must keep a confirmed subscription alive for a third-party client. A TCP
+// server never drops a subscription to a stream or $all, so such clients take SubscriptionDropped for the result of
+// their own unsubscribe.
 func (r *request) keepsSubscription() bool {
 	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
 
-// closeGap calls Foreign.CloseGap with a Reader of its own, because r.got has the event after the gap.
+// closeGap lets Config.Foreign push the events that a subscription skipped between last and next, and returns the event
+// number that it reached. It uses a separate request, because r.got still holds the event after the gap.
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]
+
 	reader := &request{Bridge: r.Bridge, sender: r.sender, id: r.id, subscription: r.subscription}
 	return r.cfg.Foreign.CloseGap(ctx, Reader{reader}, stream, resolve, last, next)
 }

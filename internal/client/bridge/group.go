@@ -14,13 +14,14 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// errGroupOnAll is what a TCP server says about a group on $all.
+// errGroupOnAll is the error with which a TCP server rejects a persistent subscription (a group) on $all.
 var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions to $all are only supported over gRPC through gRPC clients")
 
-// isAll reports whether a request is for a group on $all. Other clients name a stream, as they do over TCP.
+// isAll reports whether a group's stream name means $all. That holds only for our own client: for other clients it is
+// an ordinary stream name, as over TCP.
 func (b *Bridge) isAll(stream string) bool { return b.cfg.OwnClient && stream == "$all" }
 
-// changeGroup creates or updates a group.
+// changeGroup creates or updates a persistent subscription (a group).
 func (r *request) changeGroup(ctx context.Context) error {
 	var m pb.CreatePersistentSubscription // an update has the same fields
 	if err := r.unmarshal(&m); err != nil {
@@ -29,6 +30,7 @@ func (r *request) changeGroup(ctx context.Context) error {
 	if m.GetEventStreamId() == "$all" && !r.cfg.OwnClient {
 		return r.answerChange(errGroupOnAll)
 	}
+
 	stream, settings := streamName(m.GetEventStreamId()), groupSettings(&m)
 	source := &rpcpb.GroupChange_OnStream{Stream: stream, From: &rpcpb.GroupChange_OnStream_Number{Number: uint64(m.GetStartFrom())}}
 	if m.GetStartFrom() == -1 {
@@ -44,10 +46,13 @@ func (r *request) changeGroup(ctx context.Context) error {
 		}
 		change.Options.OldStream, change.Options.Source = nil, &rpcpb.GroupChange_Options_All{All: all}
 	}
+
 	if r.command == messages.CreatePersistentSubscription {
 		return r.change(ctx, "Create", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
 	}
-	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() { // the node would set another one
+
+	// An update cannot name a custom strategy: the node would set a different strategy.
+	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() {
 		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, tcpext.Unsupported.Text("an update with the strategy "+name+"; delete the group and create it again")))
 	}
 	settings.StrategyName = ""
@@ -60,10 +65,12 @@ func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, erro
 	if err != nil {
 		return nil, err
 	}
+
 	all := &rpcpb.GroupChange_OnAll{Selection: &rpcpb.GroupChange_OnAll_NoFilter{}}
 	if filter != nil {
 		all.Selection = &rpcpb.GroupChange_OnAll_Filter{Filter: b.filterOf(filter, serverPage)}
 	}
+
 	switch from {
 	case Position{}:
 		all.From = &rpcpb.GroupChange_OnAll_Start{}
@@ -75,12 +82,14 @@ func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, erro
 	return all, nil
 }
 
+// groupSettings converts the settings in a TCP request for a group into their gRPC form.
 func groupSettings(m *pb.CreatePersistentSubscription) *rpcpb.GroupSettings {
 	strategy := rpcpb.GroupSettings_DispatchToSingle
 	if m.GetPreferRoundRobin() {
 		strategy = rpcpb.GroupSettings_RoundRobin
 	}
 	name := cmp.Or(m.GetNamedConsumerStrategy(), strategy.String())
+
 	return &rpcpb.GroupSettings{
 		ResolveLinks: m.GetResolveLinkTos(), OldNumber: uint64(m.GetStartFrom()), Statistics: m.GetRecordStatistics(),
 		MaxRetries: m.GetMaxRetryCount(), CheckpointMin: m.GetCheckpointMinCount(), CheckpointMax: m.GetCheckpointMaxCount(),
@@ -99,6 +108,7 @@ func (r *request) deleteGroup(ctx context.Context) error {
 	if m.GetEventStreamId() == "$all" && !r.cfg.OwnClient {
 		return r.answerChange(errGroupOnAll)
 	}
+
 	options := &rpcpb.GroupDelete_Options{
 		Group: m.GetSubscriptionGroupName(), Source: &rpcpb.GroupDelete_Options_Stream{Stream: streamName(m.GetEventStreamId())},
 	}
@@ -117,8 +127,9 @@ func (r *request) change(ctx context.Context, method, stream, group string, m pr
 	return r.answerChange(err)
 }
 
-// answerChange sends the result of creating, updating or deleting a group. The three replies have the same fields and
-// numbers. The result 1 says that the group exists, or that it does not.
+// answerChange sends the result of creating, updating or deleting a group. The three TCP replies have the same fields
+// and numbers, so one message type serves for all. The result 1 means "already exists" for a create, and "does not
+// exist" otherwise.
 func (r *request) answerChange(err error) error {
 	result, reason := pb.CreatePersistentSubscriptionCompleted_Success, ""
 	switch kind, status := kindOf(err); {
@@ -129,7 +140,7 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
 	case kind == undecided && !servertext.IsUnhandledException(status.Message), mayBeApplied(err):
 		return r.unknownOutcome(status)
-	case kind == failed, kind == undecided: // the node reports an unhandled exception for settings that it refuses
+	case kind == failed, kind == undecided: // the node reports an unhandled exception for settings that it rejects
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:
 		return err
@@ -137,11 +148,13 @@ func (r *request) answerChange(err error) error {
 	return r.answer(r.command+1, &pb.CreatePersistentSubscriptionCompleted{Result: &result, Reason: &reason})
 }
 
+// getGroupInfo serves GetGroupInfo, whose request has the same fields as the request to delete a group.
 func (r *request) getGroupInfo(ctx context.Context) error {
 	var m pb.DeletePersistentSubscription
 	if err := r.unmarshal(&m); err != nil {
 		return err
 	}
+
 	info, err := r.groupInfo(ctx, m.GetEventStreamId(), m.GetSubscriptionGroupName())
 	kind, _ := kindOf(err)
 	if err != nil && kind != denied {
@@ -157,6 +170,7 @@ func (r *request) groupInfo(ctx context.Context, stream, group string) (*rpcpb.G
 	if r.isAll(stream) {
 		name.Source = &rpcpb.GroupName_All{}
 	}
+
 	var reply rpcpb.GroupGetInfoReply
 	err := r.unary(ctx, r.sender, serviceGroups+"GetInfo", &rpcpb.GroupGetInfo{Options: name}, &reply)
 	_, s := kindOf(err)

@@ -18,41 +18,48 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
+// joinGroup serves ConnectToPersistentSubscription. It joins the group and forwards its messages to the client.
 func (r *request) joinGroup(ctx context.Context) error {
 	var m pb.ConnectToPersistentSubscription
 	if err := r.unmarshal(&m); err != nil {
 		return err
 	}
+
 	s, stream, group := r.subscription, m.GetEventStreamId(), m.GetSubscriptionId()
 	isAll := r.isAll(stream)
 	f := &feed{stream: stream}
 	if isAll {
 		f.stream = ""
 	}
+
 	f.open = func(ctx context.Context) (*call, error) {
 		c, err := r.openGroup(ctx, stream, group, m.GetAllowedInFlightMessages())
 		if err != nil || s.confirmed {
 			return c, err
 		}
+
 		confirmation := &pb.PersistentSubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String(stream + "::" + group)}
 		if isAll {
 			end, _ := r.endOf(ctx, f)
 			f.end.Store(end)
-		} else if last, err := r.lastNumber(ctx, stream); err == nil { // the group works without it
+		} else if last, err := r.lastNumber(ctx, stream); err == nil { // the group works without the last number
 			f.end.Store(last)
 			confirmation.LastEventNumber = &last
 		}
 		r.confirm(messages.PersistentSubscriptionConfirmation, confirmation)
 		return c, nil
 	}
+
 	f.push = func() bool {
 		if r.got.Content != rpc.HasEvent || !s.consumer.deliver(r.got.Event.Original()) {
 			return true
 		}
+
 		at, end := r.position(), r.got.Event.Original().Number
 		if isAll {
 			end = at.Commit
 		}
+
 		event, link := r.records()
 		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
 			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // servers leave out the count of a first delivery
@@ -67,18 +74,21 @@ func (r *request) joinGroup(ctx context.Context) error {
 		f.end.Store(end)
 		return true
 	}
+
 	return r.follow(ctx, f)
 }
 
 // openGroup joins a group and waits for the confirmation. The caller must close the call.
 func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
 	s := r.subscription
-	if err := r.waitForLeavers(ctx); err != nil { // a group may have no room for another consumer before
+	if err := r.waitForLeavers(ctx); err != nil { // until they have left, the group may be full
 		return nil, err
 	}
 	if s.confirmed {
-		_ = pause.For(ctx, ackTime) // the node removes the consumer of the last call. If ctx ends, so does the next one
+		// Give the node time to remove the consumer of the previous call. If ctx is done, the next call fails too.
+		_ = pause.For(ctx, ackTime)
 	}
+
 	o := &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: window, Ids: idsAsNumbers}
 	if r.isAll(stream) {
 		o.Source = &rpcpb.GroupRead_Options_All{}
@@ -87,12 +97,14 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	if err != nil {
 		return nil, err
 	}
+
 	var acks *queue
 	open := func() (*call, error) {
 		acks = newQueue()
-		acks.sending = first // not through add, so that flush does not wait for it as for an ack
+		acks.sending = first // bypass add, so that flush does not wait for this request as if it were an ack
 		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}
+
 	c, err := open()
 	if mayHideError(err, stream, group) {
 		c, err = r.explainJoin(ctx, stream, group, open)
@@ -104,11 +116,12 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	return c, err
 }
 
-// waitForLeavers waits for the end of the subscriptions that the client has closed.
+// waitForLeavers waits until the subscriptions from which the client has unsubscribed have stopped.
 func (b *Bridge) waitForLeavers(ctx context.Context) error {
 	b.mu.Lock()
 	all := slices.Collect(maps.Keys(b.leavers))
 	b.mu.Unlock()
+
 	for _, s := range all {
 		select {
 		case <-s.done:
@@ -119,9 +132,10 @@ func (b *Bridge) waitForLeavers(ctx context.Context) error {
 	return nil
 }
 
-// ackCount is how many ids one request has at most, so that it stays below the limits of servers.
+// ackCount limits the event IDs in one ack or nack message, so that the message stays below the limits of servers.
 const ackCount = 2000
 
+// ack forwards the client's acks to the call of their group.
 func (b *Bridge) ack(f *messages.Frame) error {
 	m := &b.loop.ack
 	if cap(m.IDs) > maxCount {
@@ -130,6 +144,7 @@ func (b *Bridge) ack(f *messages.Frame) error {
 	if err := m.Decode(f.Body, &b.loop.names); err != nil {
 		return err
 	}
+
 	b.sendToGroup(f, m.IDs, appendAck)
 	return nil
 }
@@ -138,21 +153,24 @@ func appendAck(out []byte, ids []uuid.UUID) []byte {
 	return rpc.EndMessage(rpc.AppendAck(rpc.BeginMessage(out), ids), len(out))
 }
 
-// maxReason is how many bytes of the reason of a nack the node gets.
+// maxReason is the length in bytes to which the reason of a nack is truncated.
 const maxReason = 8 << 10
 
+// nack forwards the client's nacks to the call of their group.
 func (b *Bridge) nack(f *messages.Frame) error {
 	var m messages.PersistentNak
 	if err := m.Decode(f.Body, &b.loop.names); err != nil {
 		return err
 	}
+
 	reason := strings.ToValidUTF8(m.Message[:min(len(m.Message), maxReason)], "?")
 	b.sendToGroup(f, m.IDs, func(out []byte, ids []uuid.UUID) []byte {
 		nack := &rpcpb.GroupRead_Nack{Action: rpcpb.GroupRead_Nack_Action(m.Action), Reason: reason}
 		for _, id := range ids {
 			nack.Ids = append(nack.Ids, rpc.NewUUID(id))
 		}
-		out, _ = rpc.AppendMessage(out, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Nack_{Nack: nack}}) // the text is valid
+		// Encoding cannot fail, because reason is valid UTF-8.
+		out, _ = rpc.AppendMessage(out, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Nack_{Nack: nack}})
 		return out
 	})
 	return nil
@@ -161,8 +179,8 @@ func (b *Bridge) nack(f *messages.Frame) error {
 // maxAnswers is how many bytes of acks and nacks may wait for a node that does not read them.
 const maxAnswers = 16 << 20
 
-// sendToGroup lets encode append the requests for an ack or a nack to the call of a subscription. It drops those for one
-// that has ended, as servers do.
+// sendToGroup queues an ack or a nack, encoded by encode, on the call of the subscription that f belongs to. Like a
+// server, it drops the answer if the subscription has stopped.
 func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte, []uuid.UUID) []byte) {
 	b.mu.Lock()
 	s := b.subscriptions[f.ID]
@@ -170,10 +188,12 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 	if s == nil {
 		return
 	}
+
 	acks := s.consumer.answer(ids, f.Command == messages.PersistentSubscriptionNakEvents)
 	if acks == nil {
 		return
 	}
+
 	for part := range slices.Chunk(ids, ackCount) {
 		if acks.add(func(out []byte) []byte { return encode(out, part) }) > maxAnswers {
 			s.cancel() // the client joins again, and the node delivers the messages again
@@ -182,11 +202,11 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 	b.announce(acks)
 }
 
-// ackTime is how long the node gets to read an ack. It does not reply to acks, and drops those that it has not read when
-// the call is cancelled.
+// ackTime is how long the node gets to read an ack. It does not reply to acks, and drops those that it has not read
+// when the call is cancelled.
 const ackTime = 50 * time.Millisecond
 
-// waitForAcks waits until the node has had time to read the acks so far. A queue may be nil.
+// waitForAcks waits until the queued acks are written, and the node has had time to read them. A queue may be nil.
 func waitForAcks(ctx context.Context, queues ...*queue) error {
 	var last time.Time
 	for _, acks := range queues {
@@ -198,14 +218,15 @@ func waitForAcks(ctx context.Context, queues ...*queue) error {
 			last = written
 		}
 	}
+
 	if age := time.Since(last); age < ackTime && pause.For(ctx, ackTime-age) != nil {
 		return ErrNoReply
 	}
 	return nil
 }
 
-// waitForGroups waits for the acks of all groups, and for the end of the subscriptions that the client has left. A
-// client pings to know that the node has them.
+// waitForGroups waits until the node has had time to read the acks of all groups, and the subscriptions that the client
+// has left have stopped. A client pings to be sure of both.
 func (b *Bridge) waitForGroups(ctx context.Context) error {
 	b.mu.Lock()
 	var queues []*queue
@@ -213,6 +234,7 @@ func (b *Bridge) waitForGroups(ctx context.Context) error {
 		queues = append(queues, s.consumer.requests())
 	}
 	b.mu.Unlock()
+
 	if err := waitForAcks(ctx, queues...); err != nil {
 		return err
 	}

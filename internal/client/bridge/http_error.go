@@ -10,12 +10,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
-// httpError is the end of a call without a gRPC status of the node: an HTTP status, a gRPC status that a proxy may have
-// made, a reset stream, or a reply that is not valid. Its status has the code that the gRPC specification gives it.
+// httpError is the failure of a call that got no gRPC status from the node. The cause is an HTTP status, a gRPC status
+// that a proxy may have made, a reset stream, or an invalid reply. Its status has the code that the gRPC specification
+// assigns to that cause.
 type httpError struct {
 	kind       kind
 	status     rpc.Status
-	httpStatus int  // 200 with a gRPC status; 0 if the reply had none, or had 200 and was not gRPC
+	httpStatus int  // 200 for a gRPC status; 0 if there was no HTTP status, or 200 without gRPC
 	untouched  bool // the node has certainly not carried out the request
 }
 
@@ -27,7 +28,7 @@ func asHTTPError(err error) (e *httpError) {
 	return e
 }
 
-// interruption returns the error for a call that has ended early. The node may have carried out its request.
+// interruption returns the error for a call that was broken off. The node may have carried out its request.
 func interruption(code rpc.Code, text string) *httpError {
 	return &httpError{kind: undecided, status: rpc.Status{Code: code, Message: text}}
 }
@@ -40,7 +41,7 @@ func notSent(err error) error {
 	return &httpError{kind: notReady, untouched: true, status: rpc.Status{Code: rpc.Unavailable, Message: "probe the server: " + err.Error()}}
 }
 
-// errorOfStatus returns the error for a reply that is not gRPC.
+// errorOfStatus classifies an HTTP reply that is not gRPC, by its status code.
 func errorOfStatus(reply *http.Response) *httpError {
 	n := reply.StatusCode
 	e := &httpError{kind: failed, httpStatus: n, untouched: n >= http.StatusMultipleChoices && n < http.StatusInternalServerError}
@@ -56,7 +57,8 @@ func errorOfStatus(reply *http.Response) *httpError {
 		e.kind, code = forbidden, rpc.PermissionDenied
 	case http.StatusNotFound:
 		code, advice = rpc.Unimplemented, adviceRoute
-	case http.StatusRequestEntityTooLarge: // the earlier requests of a two-way call may have passed
+	// The earlier requests of a bidirectional call may have reached the node.
+	case http.StatusRequestEntityTooLarge:
 		e.kind, e.untouched, code, advice = tooLarge, false, rpc.ResourceExhausted, "; raise the proxy's limit for request bodies"
 	case http.StatusRequestHeaderFieldsTooLarge:
 		advice = "; use a shorter token, or raise the limit for request headers"
@@ -66,20 +68,22 @@ func errorOfStatus(reply *http.Response) *httpError {
 		e.kind, e.untouched, code = undecided, false, rpc.DeadlineExceeded
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		e.kind, code = undecided, rpc.Unavailable
-		if n == http.StatusServiceUnavailable && reply.Header.Get("Retry-After") != "" { // a node has not loaded its users
+		// A node sends Retry-After while it has not loaded its users.
+		if n == http.StatusServiceUnavailable && reply.Header.Get("Retry-After") != "" {
 			e.kind = notReady
 		}
 	case http.StatusNotImplemented, http.StatusHTTPVersionNotSupported:
 		e.untouched = true
 	}
+
 	name := strings.TrimSpace(fmt.Sprintf("%d %s", n, http.StatusText(n)))
 	e.status = rpc.Status{Code: code, Message: "the server or a proxy replied with HTTP status " + name + advice}
 	return e
 }
 
-// errorOfProxy returns the error for a status that a proxy may have made, or nil for one of the node. Envoy sends its own
-// replies as gRPC statuses. Those of a node have the trailer "exception", details, or a known message or code. Unauthenticated
-// means the same from both.
+// errorOfProxy returns an error if a proxy may have made the gRPC status s, and nil if s comes from the node. Envoy
+// sends its own replies as gRPC statuses. A node's statuses have the trailer "exception", details, or a known message
+// or code. Unauthenticated means the same from both.
 func errorOfProxy(s *rpc.Status) *httpError {
 	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
 	e.httpStatus = http.StatusOK
@@ -104,18 +108,19 @@ func errorOfProxy(s *rpc.Status) *httpError {
 
 const adviceRoute = "; check that the proxy routes all gRPC methods to the server"
 
-// statusClientClosed is what some proxies reply for a call that was canceled on its way.
+// statusClientClosed is the HTTP status with which some proxies report a call that was canceled on its way.
 const statusClientClosed = 499
 
-// errorOfTransport returns the error for a call that net/http has ended with err. net/http has no exported types for
-// these errors. If their messages change, they become interruptions, which is always safe.
+// errorOfTransport classifies an error from net/http by its text, because net/http has no exported types for these
+// errors. If the texts change, the errors count as interruptions, which is always safe.
 func errorOfTransport(err error) *httpError {
 	text := err.Error()
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)
 	switch {
 	case strings.Contains(text, "REFUSED_STREAM"): // HAProxy also sends it when it has lost the reply to a request
 		e.status.Code, e.status.Message = rpc.Unavailable, "the server or a proxy reset the call with REFUSED_STREAM"
-	case strings.Contains(text, "graceful shutdown GOAWAY"), strings.Contains(text, "cannot rewind body"): // the GOAWAY came before the request was written
+	// The GOAWAY came before the request was written.
+	case strings.Contains(text, "graceful shutdown GOAWAY"), strings.Contains(text, "cannot rewind body"):
 		e.kind, e.untouched, e.status.Code, e.status.Message = busy, true, rpc.Unavailable, "the server or a proxy did not accept the call"
 	case strings.Contains(text, "INADEQUATE_SECURITY"):
 		e.kind, e.status.Code = forbidden, rpc.PermissionDenied
@@ -125,7 +130,7 @@ func errorOfTransport(err error) *httpError {
 	return e
 }
 
-// IsInterrupted reports whether the way to the node has ended a call, so that the same call may work again.
+// IsInterrupted reports whether a call was broken off by the network or a proxy, so that the same call may work again.
 func IsInterrupted(err error) bool {
 	e := asHTTPError(err)
 	if e == nil {

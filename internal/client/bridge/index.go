@@ -14,32 +14,36 @@ import (
 //
 //   - Only the prepare position says where a read begins, and a backward read includes the event there.
 //   - The node writes the index after the log, so it can be far behind.
-//   - The node looks up as many entries as the count, at most indexPage. If a scavenge has removed all their events, it reports
-//     the end.
+//   - The node looks up as many entries as the count, at most indexPage. If a scavenge has removed all their events,
+//     it reports the end.
 //   - Events are sorted by their prepare positions, so those of a transaction can come too early.
 //   - A backward read makes the node sort all earlier entries, so its cost grows with the database.
 
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// checkIndex refuses an index on a node that would leave out some or all of its events, without an error. In 25.1 and 26.0, a
-// lookup takes at most indexPage entries from the index's file, and then skips to the entries in memory.
+// checkIndex returns an error if name is an index and the node's version would silently omit some or all of its events.
+// In 25.1 and 26.0, a lookup takes at most indexPage entries from the index's file, and then skips to the entries in
+// memory.
 func (b *Bridge) checkIndex(name string) error {
 	if name == "" || b.Since(26, 1, 0) {
 		return nil
 	}
+
 	err := tcpext.Unsupported.Errorf("the index %q on a server before 26.1, whose indexes skip events or do not exist; "+
 		"upgrade the server, or %s", name, index.Advice)
 	if b.cfg.OwnClient {
 		return err
 	}
-	return rpc.NewStatus(rpc.FailedPrecondition, err.Error()) // after BadRequest, a TCP client may filter, and find nothing
+	// After BadRequest, a TCP client may apply the filter itself, and find nothing.
+	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
 // isNoIndex reports whether a status says that an index does not exist.
 func isNoIndex(s *rpc.Status) bool { return s != nil && s.Trailer("exception") == "index-not-found" }
 
-// indexStart returns the position to send for a read of an index from p. The read may begin with events that the page leaves out.
+// indexStart returns the position to send for a read of an index from p. The read may begin with events that the page
+// leaves out.
 func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
@@ -50,11 +54,13 @@ func indexStart(p Position, backward bool) Position {
 	return forServer(p)
 }
 
-// lastOf returns the position of the last event in an index, or in $all if filter is nil. For an empty one it is endOfAll.
+// lastOf returns the position of the last event in an index, or in $all if filter is nil. For an empty one it is
+// endOfAll.
 func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, error) {
 	if filter != nil {
 		return r.edgeOf(ctx, filter, true)
 	}
+
 	last, err := r.firstEvent(ctx, inAll(endOfAll, true, false), 1)
 	if err == nil {
 		r.noteLogEnd(last)
@@ -62,23 +68,26 @@ func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, e
 	return last, err
 }
 
-// edgeOf returns the position of the first or the last event in an index, or endOfAll.
+// edgeOf returns the position of the first or the last event in an index, or endOfAll if it finds none.
 func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (edge Position, err error) {
 	var from Position
 	if last {
 		from = endOfAll
 	}
+
 	if edge, err = r.firstEvent(ctx, filtered(inAll(from, last, false), filter), 1); edge != endOfAll || err != nil {
 		return edge, err
 	}
 	return r.firstEvent(ctx, filtered(inAll(from, last, false), filter), indexPage)
 }
 
-// readIndex fills a page of an index. It believes the end only if the event at that end of the index has been read.
+// readIndex fills a page from an index. A node can report the end too early after a scavenge, so readIndex accepts the
+// end only if the read has passed the index's final event in its direction.
 func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
 		return err
 	}
+
 	edge, err := r.edgeOf(ctx, p.filter, !p.Backward)
 	rest := allPage{AllRead: p.AllRead, from: p.from}
 	if p.events > 0 {
@@ -87,6 +96,7 @@ func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err != nil || edge == endOfAll || !rest.wants(edge) {
 		return err
 	}
+
 	p.end = false
 	if p.events > 0 {
 		return nil
@@ -99,8 +109,8 @@ func (r *request) readIndex(ctx context.Context, p *allPage) error {
 		"in a row; rebuild the server's indexes, or %s", p.index, p.from.Commit, p.from.Prepare, indexPage, index.Advice)
 }
 
-// nextInIndex returns the commit position of the first event of an index after a commit position, or that position itself if
-// there is none. after is -1 for the start.
+// nextInIndex returns the commit position of the first event in an index beyond the commit position after, or after
+// itself if there is no such event. after is -1 for the start of the index.
 func (r *request) nextInIndex(ctx context.Context, filter *rpcpb.Filter, after int64) (next int64, err error) {
 	from := Position{Commit: max(after, 0), Prepare: max(after, 0)}
 	next = after
@@ -113,8 +123,8 @@ func (r *request) nextInIndex(ctx context.Context, filter *rpcpb.Filter, after i
 	return next, err
 }
 
-// checkOrder returns an error if the event of an index at a position should have come before the previous one. A subscription
-// would drop such an event.
+// checkOrder returns an error if an index delivers the event at the given position out of order. A subscription would
+// drop such an event.
 func (r *request) checkOrder(p *allPage, at Position) error {
 	previous := r.cursor.previous
 	r.cursor.previous = at

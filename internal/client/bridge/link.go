@@ -10,24 +10,24 @@ import (
 	"sync/atomic"
 )
 
-// link is an HTTP/2 connection to the node, above TLS. It follows the frame headers in both directions, because
-// net/http reports neither a GOAWAY nor the end of an idle connection, and may send WINDOW_UPDATE after RST_STREAM.
+// link is an HTTP/2 connection to the node, above TLS. It inspects the frame headers in both directions, because
+// net/http reports neither a GOAWAY nor the loss of an idle connection, and may send WINDOW_UPDATE after RST_STREAM.
 type link struct {
 	net.Conn
 	b      *Bridge
 	gone   chan struct{} // closed at the first GOAWAY
 	closed atomic.Bool   // net/http has closed the connection
 
-	// Only for Read.
+	// Only Read uses these fields.
 	in       frameScanner
-	isInData bool // the last frame that has begun is a part of a reply's body
+	isInData bool // the most recent frame is a DATA frame
 
-	// Only for Write, which net/http calls from one goroutine at a time.
+	// Only Write uses these fields. net/http calls it from one goroutine at a time.
 	out               frameScanner
-	reset, resetEarly map[uint32]bool // the last streams that the bridge has reset, in two generations
+	reset, resetEarly map[uint32]bool // recently reset stream IDs: the current generation, and the one before
 }
 
-// The parts of HTTP/2 that a link knows. See RFC 9113.
+// The HTTP/2 constants that link needs. See RFC 9113.
 const (
 	preface           = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	frameHeaderSize   = 9
@@ -38,14 +38,15 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets is the size of a generation of link.reset. A call does not begin to read after it was canceled, so a late
-// WINDOW_UPDATE closely follows its reset.
+// maxResets is how many stream IDs link.reset holds before a new generation starts. Old IDs can be forgotten: a call
+// starts no read after it was canceled, so a late WINDOW_UPDATE closely follows its reset.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {
 	return &link{Conn: nc, b: b, gone: make(chan struct{}), out: frameScanner{skip: len(preface)}, reset: make(map[uint32]bool)}
 }
 
+// Read reads from the connection, and requests a probe when it sees a GOAWAY or a reset with an error code.
 func (l *link) Read(b []byte) (int, error) {
 	n, err := l.Conn.Read(b)
 	l.in.scan(b[:n], func(frameType byte, _ uint32, _, end int) {
@@ -59,18 +60,20 @@ func (l *link) Read(b []byte) (int, error) {
 			close(l.gone)
 			l.b.goAways.Add(1)
 			l.b.requestProbe()
-		case frameType == frameReset && !isNoError: // its call notices it only after all earlier replies were read
+		case frameType == frameReset && !isNoError: // the call itself sees the reset only after all earlier replies
 			l.b.requestProbe()
 		}
 	})
+
 	if n > 0 && l.isInData && l.in.skip > 0 {
 		l.b.partialReads.Add(1)
 	}
 	return n, l.failed(err)
 }
 
-// Write leaves out each WINDOW_UPDATE for a stream that was reset. Kestrel before October 2025, the web server of real
-// nodes, answers one by closing the connection. net/http flushes each frame, so these small ones are never split.
+// Write writes b without the WINDOW_UPDATE frames for streams that were reset. Kestrel, the web server of real nodes,
+// closes the connection on such a frame in versions before October 2025. net/http flushes each frame, so these small
+// frames are never split.
 func (l *link) Write(b []byte) (int, error) {
 	var kept []byte
 	done := 0 // bytes of b that are in kept or left out
@@ -85,10 +88,12 @@ func (l *link) Write(b []byte) (int, error) {
 			kept, done = append(kept, b[done:start]...), end
 		}
 	})
+
 	if done == 0 {
 		n, err := l.Conn.Write(b)
 		return n, l.failed(err)
 	}
+
 	if kept = append(kept, b[done:]...); len(kept) > 0 {
 		if _, err := l.Conn.Write(kept); err != nil {
 			return 0, l.failed(err)
@@ -97,7 +102,8 @@ func (l *link) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Close is called by net/http, for example after a ping without a reply.
+// Close closes the connection, and requests a probe unless there was a GOAWAY. net/http calls it, for example after a
+// ping without a reply.
 func (l *link) Close() error {
 	if !l.closed.Swap(true) && !l.isGone() {
 		l.b.requestProbe()
@@ -105,6 +111,7 @@ func (l *link) Close() error {
 	return l.Conn.Close()
 }
 
+// isGone reports whether the connection has received a GOAWAY.
 func (l *link) isGone() bool {
 	select {
 	case <-l.gone:
@@ -114,12 +121,12 @@ func (l *link) isGone() bool {
 	}
 }
 
-// failed ends the bridge if the connection has ended without a GOAWAY. It returns err.
+// failed shuts down the bridge if err means that the connection was lost without a GOAWAY. It returns err.
 func (l *link) failed(err error) error {
 	switch {
 	case err == nil, l.closed.Load(), l.isGone():
 	case errors.Is(err, os.ErrDeadlineExceeded): // net/http goes on after a slow write
-	case errors.Is(err, io.EOF): // io.EOF would stand for the client
+	case errors.Is(err, io.EOF): // Serve returns io.EOF only if the client has closed
 		l.b.fail(fmt.Errorf("the server closed the connection: %w", io.ErrUnexpectedEOF))
 	default:
 		l.b.fail(err)
@@ -131,19 +138,21 @@ func (l *link) failed(err error) error {
 type frameScanner struct {
 	skip   int // bytes up to the next header
 	header [frameHeaderSize]byte
-	filled int // bytes of header
+	filled int // how many bytes of header have arrived
 }
 
-// scan calls found for each header that ends in b, which has the next bytes of the connection. start and end are the
-// bounds of the whole frame, and may be outside of b.
+// scan takes the next bytes of the connection, and calls found for each frame header that is completed in b. start and
+// end are the offsets of the whole frame in b, and may lie outside of b.
 func (s *frameScanner) scan(b []byte, found func(frameType byte, stream uint32, start, end int)) {
 	for at := 0; ; {
 		skipped := min(s.skip, len(b)-at)
 		at, s.skip = at+skipped, s.skip-skipped
+
 		copied := copy(s.header[s.filled:], b[at:])
 		if at, s.filled = at+copied, s.filled+copied; s.filled < frameHeaderSize {
 			return
 		}
+
 		s.filled, s.skip = 0, int(binary.BigEndian.Uint32(s.header[:])>>8)
 		found(s.header[3], binary.BigEndian.Uint32(s.header[5:]), at-frameHeaderSize, at+s.skip)
 	}

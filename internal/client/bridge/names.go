@@ -16,7 +16,8 @@ import (
 // ASCII there, and replies with the HTTP status 500 for other names. The functions in this file find out which error
 // that was. A proxy may send the same status for its own reasons, so they never conclude from a single reply.
 
-// mayHideError reports whether err may stand for an error with one of the names.
+// mayHideError reports whether err may be the HTTP status 500 that a node sends in place of the real error when one of
+// the names is not printable ASCII.
 func mayHideError(err error, names ...string) bool {
 	e := asHTTPError(err)
 	if e == nil || e.httpStatus != http.StatusInternalServerError {
@@ -26,7 +27,8 @@ func mayHideError(err error, names ...string) bool {
 	return strings.Map(printable, all) != all
 }
 
-// checkASCII returns an error unless the node answers a read that has an ASCII name.
+// checkASCII makes a control read with an ASCII stream name, and returns an error unless the node answers it. This
+// tells a status 500 caused by a name from a general failure.
 func (r *request) checkASCII(ctx context.Context) error {
 	control := &request{Bridge: r.Bridge, sender: r.sender}
 	_, err := control.readOne(ctx, tcpext.LeaderQuestion, -1, false, nil)
@@ -36,12 +38,14 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain repeats a call that may have hidden an error. It returns hidden if the node fails again, although it serves
-// ASCII names. The caller must close the call.
+// openAgain repeats a call that got the HTTP status 500, possibly because name is not ASCII. If a read with an ASCII
+// name works and the call fails in the same way again, it returns hidden as the real error. The caller must close the
+// call.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
 	}
+
 	c, err := open()
 	if mayHideError(err, name) {
 		return nil, hidden
@@ -49,10 +53,12 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 	return c, err
 }
 
-// errDeleted is the only error of a read that has a name.
+// errDeleted reports a hard-deleted stream. It is the only error of a read for which the node puts the stream's name
+// into a trailer.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
-// explainDelete returns the hidden error of a delete, or err if the stream shows no reason for one.
+// explainDelete works out why a delete with a non-ASCII name got the HTTP status 500, by reading the stream's last
+// event number. It returns err if the stream shows no reason.
 func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err error) error {
 	expected := m.GetExpectedVersion()
 	last, readErr := r.lastNumber(ctx, m.GetEventStreamId())
@@ -64,13 +70,15 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 		return err
 	case last == messages.DeletedNumber:
 		return errDeleted
-	case expected >= expectNoStream && last != expected, last == -1 && !m.GetHardDelete(): // a soft delete needs a stream
+	// A soft delete also fails if the stream does not exist.
+	case expected >= expectNoStream && last != expected, last == -1 && !m.GetHardDelete():
 		return rpc.NewStatus(rpc.FailedPrecondition, textWrongVersion, "exception", "wrong-expected-version", "actual-version", strconv.FormatInt(last, 10))
 	}
 	return err
 }
 
-// groupExists asks the node about a group whose call may have hidden an error.
+// groupExists reports whether a group exists, after a call for it got the HTTP status 500. It first checks that the
+// node answers other calls.
 func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return false, err
@@ -90,7 +98,8 @@ var (
 	errGroupFull = rpc.NewStatus(rpc.FailedPrecondition, "the group has reached its maximum number of consumers", "exception", exceptionGroupFull)
 )
 
-// explainChange returns the hidden error of creating, updating or deleting a group.
+// explainChange works out why creating, updating or deleting a group with a non-ASCII name got the HTTP status 500, by
+// asking whether the group exists.
 func (r *request) explainChange(ctx context.Context, stream, group string, err error) error {
 	exists, infoErr := r.groupExists(ctx, stream, group)
 	switch creating := r.command == messages.CreatePersistentSubscription; {
@@ -104,13 +113,15 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 	return rpc.NewStatus(rpc.Internal, err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
 }
 
-// explainJoin returns the hidden error of joining a group, or the call of another attempt. The caller must close it.
+// explainJoin retries joining a group with a non-ASCII name after the HTTP status 500. It returns the new call, which
+// the caller must close, or the real error: the group is missing or full.
 func (r *request) explainJoin(ctx context.Context, stream, group string, open func() (*call, error)) (*call, error) {
 	exists, err := r.groupExists(ctx, stream, group)
 	if kind, _ := kindOf(err); err != nil && kind != denied {
 		return nil, err
 	}
-	hidden := errNoGroup // the likelier one, for a user who may not ask
+
+	hidden := errNoGroup // also the likelier cause if the user may not ask whether the group exists
 	if exists {
 		hidden = errGroupFull
 	}

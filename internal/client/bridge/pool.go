@@ -6,25 +6,28 @@ import (
 	"sync"
 )
 
-// callsPerConnection is the limit of nodes. If a proxy has a lower one, a transport opens further connections itself.
+// callsPerConnection is how many concurrent calls a node allows on one connection. If a proxy allows fewer, a transport
+// opens further connections itself.
 const callsPerConnection = 100
 
-// pool gives each connection its own http.Transport, so that a call waits for one dial at most. In a shared transport, each new
-// connection wakes all waiting calls, and those that find it full start over.
+// pool gives each connection its own http.Transport, so that a call waits for one dial at most. In a shared transport,
+// each new connection wakes all waiting calls, and those that find it full start over.
 type pool struct {
 	model *http.Transport
 
 	mu   sync.Mutex
-	free []*http.Transport // has a transport once for each call that it has room for
+	free []*http.Transport // lists each transport once for each further call that it can carry
 }
 
-// take returns a transport with room for a call. The caller must put it back.
+// take reserves capacity for one call, and returns the transport that has it. The caller must return it with put.
 func (p *pool) take() *http.Transport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if len(p.free) == 0 {
 		p.free = slices.Repeat([]*http.Transport{p.model.Clone()}, callsPerConnection)
 	}
+
 	t := p.free[len(p.free)-1]
 	p.free = p.free[:len(p.free)-1]
 	return t

@@ -10,31 +10,34 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
-// A proxy can replace the node between two calls of a read, and the new node may have another history. So a new call
-// begins one event early where it can. If that event is the last one of the previous page, the node has the history so
-// far. Otherwise the page waits for a probe, which costs a round trip.
+// A proxy can replace the node between two calls of a read, and the new node may have a different history. So a new
+// call starts one event early where it can. If that event is the last event of the previous page, the node has the same
+// history up to there. Otherwise the page waits for a probe, which costs a round trip.
 
-// pageProof has what the calls for a page have shown about their node.
+// pageProof holds the evidence on whether a page comes from the same server history as the previous page of its read.
 type pageProof struct {
-	hasNewCall bool // the page does not only come from the call of its cursor
-	overlaps   bool // the last new call has begun with the last event of the previous page
-	isLastPage bool // it reaches the end of the stream or the log
+	hasNewCall bool // a new call was opened for this page
+	overlaps   bool // the latest new call started with the last event of the previous page
+	isLastPage bool // the page reaches the end of the stream or the log
 }
 
-// isEnough reports whether a page has proved its node, so that it need not wait for a probe. Nothing else decides that.
+// isEnough reports whether the page can be sent without waiting for a probe to verify the node. This is the only place
+// that decides it.
 func (p pageProof) isEnough(part tcpext.Part) bool {
-	isOfPager := !part.OmitLast // only a Pager asks for that number
+	isOfPager := !part.OmitLast // only a Pager asks for the stream's last event number
 	switch {
 	case !part.Continues:
 		return true
-	case isOfPager && p.isLastPage: // its caller goes on with what it has learned from other calls, such as a subscription
+	// A Pager's caller continues with what it has learned from other calls, such as a subscription.
+	case isOfPager && p.isLastPage:
 		return false
 	}
 	return !p.hasNewCall || p.overlaps
 }
 
-// confirmNode returns when the page may be sent. Each new call of a read that continues asks for a probe, whether its
-// page waits for that or not. Once the probe has found the same node, all earlier replies were replies of that node.
+// confirmNode waits, if necessary, until a probe has confirmed that the page comes from the same node as the earlier
+// pages. Each new call of a continued read asks for a probe, whether or not its page waits for it. Once the probe has
+// found the same node, all earlier replies are known to be from that node.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
 		r.cursor.probe = r.health.askForProbe()
@@ -45,12 +48,13 @@ func (r *request) confirmNode(ctx context.Context) error {
 	return r.health.waitForAnswer(ctx, r.cursor.probe)
 }
 
-// noteOverlap is called for an event in r.got that comes before the page.
+// noteOverlap records whether the event in r.got, which precedes the page, is the last event of the previous page.
 func (r *request) noteOverlap() {
 	r.proof.overlaps = r.part.PreviousID != uuid.Nil && r.part.PreviousID == historyID(&r.got.Event)
 }
 
-// notePageEvent is called for each event in r.got that the page gets. size is that of its encoded records.
+// notePageEvent records the event in r.got as the page's last event so far, so that the next page can check for it.
+// size is the size of its encoded records.
 func (r *request) notePageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
 	if size >= mark.LargeRecord { // reading it twice could take longer than a probe
@@ -58,8 +62,8 @@ func (r *request) notePageEvent(size int) {
 	}
 }
 
-// historyID returns the ID by which an event shows its history. Like the client's own check, it prefers the target of a
-// link, because a link can have the same ID in two histories.
+// historyID returns the event ID that is compared to tell whether two servers have the same history. Like the client's
+// own check, it prefers the target of a link, because a link can have the same ID in two histories.
 func historyID(e *rpc.Event) uuid.UUID {
 	if e.HasEvent {
 		return e.Event.ID

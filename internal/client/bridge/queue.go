@@ -7,19 +7,20 @@ import (
 	"time"
 )
 
-// queue is the body of a two-way call. The read loop adds requests, and net/http reads them.
+// queue is the request body of a bidirectional gRPC call. The read loop adds encoded requests, and net/http reads them.
 //
-// It returns io.EOF only after end. A server that sees the end of the requests stores the remaining appends without replies.
+// Read returns io.EOF only after the end method was called, because a server that sees the end of the requests stores
+// the remaining appends without replying.
 type queue struct {
-	more chan struct{} // has room for one value, which tells Read to look again
+	more chan struct{} // capacity 1; wakes Read when there may be something new
 
-	sending []byte // only for Read
-	sent    int    // bytes of sending
+	sending []byte // the requests that Read is handing to net/http; only Read uses it
+	sent    int    // how many bytes of sending Read has returned
 
 	mu      sync.Mutex // guards the fields below
 	added   []byte
 	closed  bool
-	ended   bool
+	ended   bool          // no more requests will be added
 	readAt  time.Time     // when Read last returned requests
 	busy    bool          // some requests are not written to the connection yet
 	idleAt  time.Time     // when busy became false
@@ -28,7 +29,8 @@ type queue struct {
 
 func newQueue() *queue { return &queue{more: make(chan struct{}, 1)} }
 
-// add lets encode append requests, and returns how many bytes wait. The caller must call announce later.
+// add calls encode to append requests to the queue, and returns how many bytes are waiting. The caller must call
+// announce later.
 func (q *queue) add(encode func([]byte) []byte) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -40,7 +42,7 @@ func (q *queue) add(encode func([]byte) []byte) int {
 
 func (q *queue) announce() { signal(q.more) }
 
-// signal gives a value to a channel with room for one, unless it has one.
+// signal sends on a channel of capacity 1 without blocking. It does nothing if a signal is already pending.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -59,6 +61,7 @@ func (q *queue) Read(b []byte) (int, error) {
 		closed, ended := q.closed, q.ended
 		q.notify()
 		q.mu.Unlock()
+
 		if closed {
 			return 0, io.ErrClosedPipe
 		}
@@ -69,9 +72,11 @@ func (q *queue) Read(b []byte) (int, error) {
 			<-q.more
 		}
 	}
+
 	q.mu.Lock()
 	q.readAt = time.Now()
 	q.mu.Unlock()
+
 	n := copy(b, q.sending[q.sent:])
 	q.sent += n
 	return n, nil
@@ -84,8 +89,8 @@ func (q *queue) lastRead() time.Time {
 	return q.readAt
 }
 
-// end says that there are no further requests. Unlike Close, it lets the call end with a status, which proxies and
-// nodes do not log as an error.
+// end marks the end of the requests. Unlike Close, it lets the call finish with a status, which proxies and nodes do
+// not log as an error.
 func (q *queue) end() {
 	q.mu.Lock()
 	q.ended = true
@@ -103,7 +108,7 @@ func (q *queue) Close() error {
 	return nil
 }
 
-// notify is called with mu held.
+// notify wakes the goroutines that wait in flush. The caller must hold mu.
 func (q *queue) notify() {
 	if q.changed != nil {
 		close(q.changed)
@@ -111,7 +116,8 @@ func (q *queue) notify() {
 	}
 }
 
-// flush waits until all requests are written to the connection, and returns when the last one was. q may be nil.
+// flush waits until all requests are written to the connection, and returns the time at which that happened. q may be
+// nil.
 func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
 	for q != nil {
 		q.mu.Lock()
@@ -120,9 +126,11 @@ func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
 		}
 		busy, idleAt, changed := q.busy, q.idleAt, q.changed
 		q.mu.Unlock()
+
 		if !busy {
 			return idleAt, nil
 		}
+
 		q.announce()
 		select {
 		case <-changed:

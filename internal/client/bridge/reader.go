@@ -11,15 +11,16 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Reader gives a Foreign the steps from which the bridge builds its own replies. It holds the reply until that is sent. Most
-// methods are described at the method of request that they call.
+// Reader gives a Foreign the steps from which the bridge builds its own replies. It holds the reply until that is sent.
+// Most methods are described at the method of request that they call.
 type Reader struct{ r *request }
 
 // Meter watches the replies of the node during an attempt.
 type Meter interface {
-	// Admit is called before the reply to the client and the next one of the node take so many bytes. An error ends the call.
+	// Admit is called before the reply to the client and the next one of the node take so many bytes. An error ends the
+	// call.
 	Admit(bytes int) error
-	// Heard is called after each wait for the node.
+	// Heard is called after each wait for data from the node.
 	Heard()
 }
 
@@ -34,7 +35,8 @@ func (r Reader) Attempt(ctx context.Context, m Meter, isLarge bool, serve func()
 	return err
 }
 
-// awaitReply waits until c.next need not wait, unless the meter refuses the reply.
+// awaitReply reads from the call until c.next can return without waiting. Before each read it asks r.meter to admit the
+// memory, and returns the meter's error if it does not.
 func (r *request) awaitReply(c *call) error {
 	for {
 		size := rpc.HeadSize
@@ -44,6 +46,7 @@ func (r *request) awaitReply(c *call) error {
 		if err := r.meter.Admit(len(r.out) + size); err != nil {
 			return err
 		}
+
 		if c.ready() || c.err != nil || c.ctx.Err() != nil || size >= maxReply {
 			return nil //nolint:nilerr // next returns the error
 		}
@@ -137,7 +140,7 @@ func (r Reader) BeginPage() { r.r.beginReply(r.r.pageReply()) }
 // AddEvent adds the event in Got to the page of a stream.
 func (r Reader) AddEvent() { r.r.out = r.r.appendEvent(r.r.out, 1) }
 
-// lengthSize is the size of the length in front of a frame.
+// lengthSize is the size of the length prefix of a TCP frame.
 const lengthSize = 4
 
 // ExceedsFrame reports whether the page is too large for a frame.
@@ -148,6 +151,7 @@ func (r Reader) SendPage(head, tail []byte) {
 	q := r.r
 	eventsAt := len(messages.AppendFrameStart(nil, q.pageReply(), q.id, nil))
 	q.out = append(slices.Insert(q.out, eventsAt, head...), tail...)
+
 	binary.LittleEndian.PutUint32(q.out, uint32(len(q.out)-lengthSize))
 	q.send(q.out)
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// leadership is what the appends to several streams have learned about the node.
+// leadership caches the node's role and features for AppendStreams, the atomic append to several streams.
 type leadership struct {
-	checked atomic.Bool                // it has led when it was last asked
-	refusal atomic.Pointer[rpc.Status] // why it has not taken the last append, if the client has not been told yet
+	checked atomic.Bool                // the node was the leader when it was last asked
+	refusal atomic.Pointer[rpc.Status] // why the node rejected the last append, if the client has not been told yet
 
 	features atomic.Pointer[severalFeatures] // never nil after connect
 }
@@ -29,23 +29,27 @@ type leadership struct {
 // AppendsToStreams reports whether the node has a method for AppendStreams.
 func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method != "" }
 
-// appendStreams serves AppendStreams. During an upgrade the leader may have a feature that this node lacks, and the node
-// behind a proxy may have changed. So it asks for the role and the features again before it reports a missing one.
+// appendStreams serves AppendStreams, the atomic append to several streams. Before it reports a missing feature, it
+// asks again for the node's role and features: during an upgrade the leader may have a feature that this node lacks,
+// and the node behind a proxy may have changed.
 func (r *request) appendStreams(ctx context.Context) error {
 	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
 		return err
 	}
+
 	var features rpcpb.Features
 	if err := r.unary(ctx, sender{isProbe: true}, methodFeatures, &rpcpb.Empty{}, &features); err != nil {
 		return err
 	}
+
 	r.leads.features.Store(severalFeaturesOf(&features))
 	r.leads.checked.Store(false)
 	return r.sendSeveral(ctx)
 }
 
-// sendSeveral makes the call for AppendStreams. What provesAbsence knows of refusals was verified only for BatchAppend. So here a
-// refusal becomes a timeout, and only the question before the next append gets NotHandled.
+// sendSeveral makes one attempt at an append to several streams. The rules for when a rejection proves that nothing was
+// stored (provesAbsence) were verified only for BatchAppend. So a rejection is reported as a timeout here, and only the
+// leader check before the next append results in NotHandled.
 func (r *request) sendSeveral(ctx context.Context) error {
 	if r.needsLeader = true; !r.leads.checked.Load() {
 		var before handover
@@ -57,16 +61,19 @@ func (r *request) sendSeveral(ctx context.Context) error {
 		}
 		r.leads.checked.Store(true)
 	}
+
 	features := r.leads.features.Load()
 	body, err := features.encode(r.body)
 	if err != nil {
 		return err
 	}
+
 	c, err := r.openWith(ctx, r.sender, features.method, bytes.NewReader(body))
 	if err != nil {
 		return r.answerFailed(err)
 	}
 	defer c.close()
+
 	reply, err := c.next()
 	if errors.Is(err, io.EOF) {
 		err = errNoMessage
@@ -88,14 +95,16 @@ func (r *request) answerFailed(err error) error {
 	if kind == noStatus || kind == unauthenticated || kind == tooLarge || isUntouched(err) {
 		return err
 	}
+
 	var reason rpcpb.ErrorReason
 	_ = proto.Unmarshal(detailOf(s, "ErrorInfo"), &reason) // without a reason, the code decides
 	if failed := sessionConflict(reason.GetReason(), s); failed != nil {
 		encoded, _ := proto.Marshal(failed) // its text was decoded, so it is UTF-8
 		return r.answerSeveral(messages.WrongExpectedVersion, encoded)
 	}
+
 	switch name := reason.GetReason(); {
-	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // its code would make the client repeat it
+	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // its status code would make the client retry
 		return errors.New(s.Message)
 	case name == "APPEND_CONSISTENCY_VIOLATION":
 		return r.answerSeveral(messages.WrongExpectedVersion, detailOf(s, "AppendConsistencyViolationErrorDetails"))
@@ -109,12 +118,14 @@ func (r *request) answerFailed(err error) error {
 		return lacks("appends to several streams on this server; append to each stream")
 	case name == "NOT_LEADER_NODE":
 		var other rpcpb.OtherLeader
-		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other) // without an address, the client asks for gossip
+		// If the leader's address cannot be decoded, the client asks for gossip.
+		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other)
 		r.leads.refusal.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
 			"leader-endpoint-host", other.GetLeader().GetHost(), "leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
-	case kind == failed, servertext.IsUnhandledException(s.Message): // a repeat would fail again, perhaps for ever
+	case kind == failed, servertext.IsUnhandledException(s.Message): // a retry would fail again, perhaps forever
 		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))
 	}
+
 	r.leads.checked.Store(false)
 	return r.answerSeveral(messages.CommitTimeout, []byte(tcpext.CallEnded.Text(s.Message)))
 }

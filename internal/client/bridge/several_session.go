@@ -22,8 +22,8 @@ const (
 	methodSession  = "/" + serviceSeveral + "/AppendSession"
 )
 
-// maxRecordsBody is the limit of the server's web framework for a call with one request. No option raises it, and the server
-// reports it like a failure after which the events may be stored.
+// maxRecordsBody is the size limit that the server's web framework puts on a call with one request. No option raises
+// it, and the server reports exceeding it like a failure after which the events may be stored.
 const maxRecordsBody = 30_000_000
 
 // severalFeatures says how a node appends to several streams.
@@ -32,12 +32,15 @@ type severalFeatures struct {
 	unicodeTypes bool
 }
 
+// severalFeaturesOf chooses the method for appends to several streams, from the methods and the version that the node
+// reports.
 func severalFeaturesOf(features *rpcpb.Features) *severalFeatures {
 	has := func(method string) bool {
 		return slices.ContainsFunc(features.GetMethods(), func(m *rpcpb.Features_Method) bool {
 			return strings.EqualFold("/"+m.GetService()+"/"+m.GetName(), method)
 		})
 	}
+
 	switch v := parseVersion(features.GetVersion()); {
 	case has(methodRecords), !has(methodSession) && v.since(26, 1, 0):
 		return &severalFeatures{method: methodRecords, unicodeTypes: v.since(26, 1, 0)}
@@ -54,15 +57,18 @@ type featureError string
 
 func (e featureError) Error() string { return tcpext.Unsupported.Text(string(e)) }
 
+// lacks returns a featureError with a formatted text.
 func lacks(format string, args ...any) error { return featureError(fmt.Sprintf(format, args...)) }
 
-// encode returns the body of a call of f.method, for the body of AppendStreams.
+// encode converts the body of an AppendStreams frame into the request body for the node's gRPC method. It returns a
+// featureError if the node cannot serve the append.
 func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	if f.method == "" {
 		return nil, lacks("atomic appends to several streams on servers before 25.1.1; upgrade the server, preferably to 26.1, or append to each stream")
 	}
+
 	var m rpcpb.SeveralRequest
-	if !f.unicodeTypes { // so it is for each node with methodSession
+	if !f.unicodeTypes { // always true for methodSession, which needs m below
 		if err := proto.Unmarshal(request, &m); err != nil {
 			return nil, err
 		}
@@ -72,6 +78,7 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 			return nil, lacks("non-ASCII event types, such as %.100q, in an append to several streams on servers before 26.1; upgrade the server, or use Append", name)
 		}
 	}
+
 	if f.method == methodSession {
 		return encodeSession(&m)
 	}
@@ -100,6 +107,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 		}
 		r.Stream, p.Records = "", append(p.Records, r)
 	}
+
 	for _, check := range m.GetChecks() {
 		stream := check.GetStream().GetStream()
 		p := byName[stream]
@@ -109,6 +117,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 		}
 		p.Expected = proto.Int64(check.GetStream().GetState())
 	}
+
 	for _, p := range parts {
 		if body, err = rpc.AppendMessage(body, p); err != nil {
 			return nil, err
@@ -120,8 +129,8 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 // hardDeleted is the state of a hard-deleted stream in a failed check.
 const hardDeleted = -6
 
-// sessionConflict returns the failed checks for an error of AppendSession, which names at most one stream. It returns
-// nil for other errors.
+// sessionConflict converts a conflict reported by AppendSession, which names at most one stream, into a list of failed
+// checks. It returns nil for other errors.
 func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 	conflict := new(rpcpb.StreamConflict)
 	var err error
@@ -132,10 +141,12 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
 		conflict.Expected, conflict.Actual = expectAny, hardDeleted
 	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
-		// The writer has refused a mix of stored and new events without naming a stream, and the service expects a name.
+		// The writer has rejected a mix of stored and new events without naming a stream, and the service expects a
+		// name.
 	default:
 		return nil
 	}
+
 	if err != nil || conflict.GetStream() == "" && conflict.GetActual() != hardDeleted {
 		return new(rpcpb.FailedChecks)
 	}

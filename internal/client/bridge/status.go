@@ -17,16 +17,16 @@ import (
 // ErrAccessDenied is eventstore.ErrAccessDenied. Dial returns it if a proxy denies access.
 var ErrAccessDenied = errors.New("access denied")
 
-// kind says what the end of a call means.
+// kind classifies the error of a gRPC call by what the client should do about it.
 type kind uint8
 
 const (
-	noStatus  kind = iota // there is no error, or it is from the bridge
-	failed                // the node has refused the request, and its text says why
+	noStatus  kind = iota // there is no error, or the error comes from the bridge itself
+	failed                // the node has rejected the request, and its text says why
 	undecided             // the node may have carried out the request
 	unauthenticated
-	denied    // by the node
-	forbidden // by a proxy, which says nothing about the user's permissions for a stream
+	denied    // the node has denied access
+	forbidden // a proxy has denied access, which says nothing about the user's permissions
 	deleted   // the stream is hard-deleted
 	notLeader
 	notReady
@@ -34,7 +34,7 @@ const (
 	tooLarge
 )
 
-// kindOf returns what an error means. The status is nil for noStatus.
+// kindOf classifies the error of a call, and returns its gRPC status. The status is nil for noStatus.
 func kindOf(err error) (kind, *rpc.Status) {
 	if err == nil {
 		return noStatus, nil
@@ -46,6 +46,7 @@ func kindOf(err error) (kind, *rpc.Status) {
 	if !errors.As(err, &s) {
 		return noStatus, nil
 	}
+
 	exception := s.Trailer("exception")
 	switch {
 	case s.Code == rpc.Unauthenticated, s.Code == rpc.Unknown && servertext.CannotCheckLogin(s.Message):
@@ -75,7 +76,7 @@ func IsDenied(err error) bool { return hasKind(err, denied) }
 // IsDeleted reports whether the stream of a call is hard-deleted.
 func IsDeleted(err error) bool { return hasKind(err, deleted) }
 
-// IsUnauthenticated reports whether the credentials of a call were refused.
+// IsUnauthenticated reports whether the credentials of a call were rejected.
 func IsUnauthenticated(err error) bool { return hasKind(err, unauthenticated) }
 
 func hasKind(err error, want kind) bool {
@@ -83,7 +84,7 @@ func hasKind(err error, want kind) bool {
 	return kind == want
 }
 
-// RefusalText returns why the node has refused a request, if the error has no other meaning.
+// RefusalText returns why the node has rejected a request, if the error has no more specific meaning.
 func RefusalText(err error) (text string, isRefused bool) {
 	kind, status := kindOf(err)
 	if kind != failed {
@@ -92,10 +93,11 @@ func RefusalText(err error) (text string, isRefused bool) {
 	return status.Message, true
 }
 
-// refusalOf returns the reply that stands for an error in place of the proper one.
+// refusalOf converts an error into the generic TCP reply (NotHandled, BadRequest or NotAuthenticated) that replaces the
+// command's normal reply.
 //
-// A request that changes something must handle undecided itself. For all others it is NotHandled, and the client tries
-// again.
+// An error of the kind undecided becomes NotHandled, after which the client retries. So a request that changes
+// something must handle that kind itself.
 func refusalOf(err error) messages.Request {
 	kind, s := kindOf(err)
 	switch kind {
@@ -107,10 +109,13 @@ func refusalOf(err error) messages.Request {
 		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: leaderInfo(s)})
 	case notReady, busy, undecided:
 		m := &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()}
-		if kind == notReady || kind == undecided && s.Code == rpc.Unavailable { // a client of a cluster looks for another node
+		// | kind == undecided|After NotReady, a client of a cluster looks for another node.
+		if kind == notReady || kind == undecided && s.Code == rpc.Unavailable {
 			m.Reason = pb.NotHandled_NotReady.Enum()
 		}
-		if kind == undecided || asHTTPError(err) != nil { // servers send information only about a leader
+		// | asHTTP|Pass on the text of such errors. The field is free, because servers use it only for the leader's
+		// address.
+		if kind == undecided || asHTTPError(err) != nil {
 			m.AdditionalInfo = []byte(s.Message)
 		}
 		return messages.Of(messages.NotHandled, m)
@@ -123,13 +128,15 @@ func refusalOf(err error) messages.Request {
 	}
 }
 
-// leaderInfo returns the address of the leader as NotHandled has it, or nil. It is the address for HTTP in all fields.
+// leaderInfo encodes the leader's address from a "not leader" status for a NotHandled reply, or returns nil if s has no
+// address. All address fields get the HTTP address.
 func leaderInfo(s *rpc.Status) []byte {
 	host := s.Trailer("leader-endpoint-host")
 	number, err := strconv.ParseUint(s.Trailer("leader-endpoint-port"), 10, 16)
 	if host == "" || err != nil {
 		return nil
 	}
+
 	port := int32(number)
 	info, _ := proto.Marshal(&pb.LeaderInfo{ // the message has no field that can be wrong
 		ExternalTcpAddress: &host, ExternalTcpPort: &port, ExternalSecureTcpAddress: &host, ExternalSecureTcpPort: &port,
@@ -138,8 +145,8 @@ func leaderInfo(s *rpc.Status) []byte {
 	return info
 }
 
-// unknownOutcome returns the error for a change that may be applied, when its TCP reply cannot express that. The gateway's
-// clients would read any reply as a refusal, so they are left to time out.
+// unknownOutcome returns the error for a change that may have been applied, when its TCP reply cannot express that. The
+// gateway's clients would take any reply for a rejection, so they are left to time out.
 func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	if !b.cfg.OwnClient {
 		return ErrNoReply
@@ -147,7 +154,7 @@ func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	return tcpext.CallEnded.Errorf("%s", s.Message)
 }
 
-// refuse replies to a request that has failed.
+// refuse sends the client the reply for a request that failed with err. For ErrNoReply it sends nothing.
 func (b *Bridge) refuse(id messages.ID, err error) {
 	if !errors.Is(err, ErrNoReply) {
 		b.reply(id, refusalOf(err))

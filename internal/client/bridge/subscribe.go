@@ -17,28 +17,31 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// subscription is a request with many replies.
+// subscription is the state of a running subscription to a stream, to $all or to a group.
 type subscription struct {
 	cancel    context.CancelFunc
-	done      chan struct{} // closed when its call has ended
+	done      chan struct{} // closed when the subscription's last call has stopped
 	consumer  consumer
 	pushed    atomic.Uint64 // how many frames the client has got after the confirmation
-	joined    atomic.Bool   // a group reads acks
-	confirmed bool          // only for the goroutine of the request
+	joined    atomic.Bool   // the subscription has joined a group
+	confirmed bool          // the client has its confirmation; only the request's goroutine uses this field
 	leaving   atomic.Bool   // the client has unsubscribed
 }
 
-// startSubscription serves a lasting request in a new goroutine.
+// startSubscription registers a subscription, and runs serve for it in a new goroutine. It cancels an earlier
+// subscription with the same correlation ID.
 func (r *request) startSubscription(serve func(*request, context.Context) error) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	s := &subscription{cancel: cancel, done: make(chan struct{})}
 	r.subscription = s
+
 	r.mu.Lock()
 	if previous := r.subscriptions[r.id]; previous != nil {
 		previous.cancel()
 	}
 	r.subscriptions[r.id] = s
 	r.mu.Unlock()
+
 	r.goroutines.Go(func() {
 		err := serve(r, ctx)
 		cancel()
@@ -46,6 +49,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 			_ = pause.For(r.ctx, ackTime) //nolint:contextcheck // ctx has ended
 		}
 		close(s.done)
+
 		r.mu.Lock()
 		delete(r.leavers, s)
 		current := r.subscriptions[r.id] == s
@@ -53,13 +57,14 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 			delete(r.subscriptions, r.id)
 		}
 		r.mu.Unlock()
+
 		if current && r.ctx.Err() == nil {
 			r.endSubscription(err)
 		}
 	})
 }
 
-// endSubscription sends the last frame of a subscription.
+// endSubscription tells the client that its subscription has stopped, with SubscriptionDropped or with an error reply.
 func (r *request) endSubscription(err error) {
 	reason := pb.SubscriptionDropped_Unsubscribed // our client subscribes again
 	switch kind, status := kindOf(err); {
@@ -68,7 +73,8 @@ func (r *request) endSubscription(err error) {
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
 		if kind != unauthenticated {
-			err = tcpext.SubscriptionFailed.Errorf("%v", err) // a status could become NotHandled, which clients do not expect now
+			// A plain status could become NotHandled, which clients do not expect after the confirmation.
+			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
 		r.refuse(r.id, err)
 		return
@@ -84,6 +90,7 @@ func (r *request) endSubscription(err error) {
 		r.refuse(r.id, err)
 		return
 	}
+
 	var m pb.SubscriptionDropped
 	if reason != m.GetReason() { // servers leave out the default
 		m.Reason = &reason
@@ -91,15 +98,18 @@ func (r *request) endSubscription(err error) {
 	_ = r.answer(messages.SubscriptionDropped, &m)
 }
 
-// isAboutRequest reports whether an error of the kind failed says that the request is wrong. The others come from a
-// proxy, or from a node that is in trouble.
+// isAboutRequest reports whether err, which must have the kind failed, says that the request itself is wrong. Other
+// errors of that kind come from a proxy or from an unhealthy node.
 func isAboutRequest(err error) bool {
 	_, s := kindOf(err)
 	return asHTTPError(err) == nil && s.Code != rpc.Unknown && s.Code != rpc.Internal && s.Code != rpc.Unimplemented
 }
 
+// unsubscribe serves UnsubscribeFromStream. It cancels the subscription in the background, after the node has had time
+// to read its last acks.
 func (b *Bridge) unsubscribe(f *messages.Frame) error {
 	b.announce(nil)
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if s := b.subscriptions[f.ID]; s != nil && !s.leaving.Load() {
@@ -108,8 +118,10 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 		b.goroutines.Go(func() {
 			ctx, cancel := context.WithTimeout(b.ctx, b.cfg.Timeout)
 			defer cancel()
+
 			written, _ := s.consumer.requests().flush(ctx) // if acks are lost, the node delivers the events again
-			if !written.IsZero() {                         // a stall may hold them up, so ackTime begins with the reply to a later call
+			// A stall may delay the acks, so start waiting for ackTime only after a later call has had its reply.
+			if !written.IsZero() {
 				short, stop := context.WithTimeout(ctx, 10*ackTime) // a client that leaves does not wait long
 				defer stop()
 				_ = b.unary(short, sender{isProbe: true}, methodFeatures, &rpcpb.Empty{}, &rpcpb.Empty{})
@@ -121,17 +133,19 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 	return nil
 }
 
-// awaitConfirmation reads the first reply of a subscription whose call was opened with these results. It closes the call
-// after an error.
+// awaitConfirmation waits for the node to confirm a subscription. c and err are the results of opening its call. It
+// closes the call if no confirmation arrives.
 func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.buffer = make([]byte, 0, idleBuffer)
 	err = r.receive(c)
 	if err == nil && r.got.Content == rpc.HasConfirmation {
 		return c, nil
 	}
+
 	c.close()
 	if kind, _ := kindOf(err); kind != noStatus || errors.Is(err, ErrNoReply) {
 		return nil, err
@@ -139,7 +153,7 @@ func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
 	return nil, ErrEndedEarly
 }
 
-// confirm tells the client that the subscription has begun.
+// confirm sends the client the confirmation of its subscription.
 func (r *request) confirm(c messages.Command, m proto.Message) {
 	r.subscription.confirmed = true
 	_ = r.answer(c, m)
@@ -148,8 +162,8 @@ func (r *request) confirm(c messages.Command, m proto.Message) {
 // idleKept is the size of the largest buffer that a subscription keeps while it waits.
 const idleKept = 64 << 10
 
-// forward calls push when r.got has a reply, until the call ends or push returns false. It sends the frames that push
-// adds to r.out before it waits.
+// forward calls push for each reply of a subscription's call, until the call stops or push returns false. The reply is
+// in r.got, and push adds frames to r.out, which forward sends before it waits for the node.
 func (r *request) forward(c *call, push func() bool) error {
 	flush := func() {
 		r.send(r.out)
@@ -157,6 +171,7 @@ func (r *request) forward(c *call, push func() bool) error {
 		r.got = rpc.ReadReply{}
 	}
 	defer flush()
+
 	for {
 		if !c.ready() {
 			flush()
@@ -172,24 +187,28 @@ func (r *request) forward(c *call, push func() bool) error {
 
 // pushFrame adds a frame to r.out. appendBody appends its body.
 func (r *request) pushFrame(c messages.Command, appendBody func([]byte) []byte) {
-	r.out, _ = messages.EndFrame(appendBody(messages.AppendFrameStart(r.out, c, r.id, nil)), len(r.out)) // see maxReply
+	// EndFrame cannot fail, because maxReply keeps a reply small enough for a frame.
+	r.out, _ = messages.EndFrame(appendBody(messages.AppendFrameStart(r.out, c, r.id, nil)), len(r.out))
 	r.subscription.pushed.Add(1)
 }
 
+// pushEvent adds a StreamEventAppeared frame for the event in r.got to r.out.
 func (r *request) pushEvent() {
 	at := r.position()
 	event, link := r.records()
 	r.pushFrame(messages.StreamEventAppeared, func(b []byte) []byte { return messages.AppendAppeared(b, event, link, at.Commit, at.Prepare) })
 }
 
-// errNoIndex says that the node has refused a subscription to an index.
+// errNoIndex says that the node has rejected a subscription to an index.
 var errNoIndex = errors.New("the index cannot be read")
 
+// subscribe serves a subscription to a stream or to $all, with or without a filter.
 func (r *request) subscribe(ctx context.Context) error {
 	var m pb.FilteredSubscribeToStream // its first two fields are those of SubscribeToStream
 	if err := r.unmarshal(&m); err != nil {
 		return err
 	}
+
 	switch filtered := r.command == messages.FilteredSubscribeToStream; {
 	case !filtered && m.GetEventStreamId() != "":
 		return r.subscribeToStream(ctx, m.GetEventStreamId(), m.GetResolveLinkTos())
@@ -198,21 +217,25 @@ func (r *request) subscribe(ctx context.Context) error {
 	case m.GetEventStreamId() != "":
 		return tcpext.Unsupported.Errorf("a filtered subscription to a single stream")
 	}
+
 	filter, indexName := r.filterOf(m.GetFilter(), m.GetCheckpointInterval()), index.Of(m.GetFilter())
 	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter, indexName))
 	switch kind, status := kindOf(err); {
 	case isNoIndex(status) && r.cfg.OwnClient:
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
-		r.warn(ctx, "subscription refused", "", err) // the reply has no room for the reason
+		r.warn(ctx, "subscription refused", "", err) // the reply has no field for the reason
 		return errNoIndex                            // after BadRequest a TCP client may filter, and find nothing
 	}
 	return err
 }
 
+// subscribeToStream pushes the new events of a stream to the client. Each replacement call resumes after the last event
+// that was pushed.
 func (r *request) subscribeToStream(ctx context.Context, stream string, resolve bool) error {
 	var last int64
 	f := &feed{stream: stream}
+
 	f.open = func(ctx context.Context) (c *call, err error) {
 		if !r.subscription.confirmed {
 			c, last, err = r.subscribeToEnd(ctx, stream, resolve)
@@ -222,17 +245,20 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 		if last == messages.DeletedNumber {
 			return nil, errDeleted
 		}
+
 		after := inStream(stream, last, false, resolve)
 		if last < 0 {
 			after.GetStream().From = &rpcpb.ReadRequest_Stream_Start{}
 		}
 		return r.awaitConfirmation(r.openRead(ctx, after, subscribing))
 	}
+
 	f.push = func() bool {
 		number := r.got.Event.Original().Number
 		if r.got.Content == rpc.HasEvent && number-1 > last && number != messages.DeletedNumber && r.keepsSubscription() {
 			last = r.closeGap(ctx, stream, resolve, last, number)
 		}
+
 		switch {
 		case r.got.Content != rpc.HasEvent || number <= last:
 		case number > last+1 && number != messages.DeletedNumber: // the client must read the events in between
@@ -244,6 +270,7 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 		}
 		return true
 	}
+
 	err := r.follow(ctx, f)
 	if last == messages.DeletedNumber { // for a name that is not ASCII, the node resets the call instead of saying so
 		if r.keepsSubscription() { // the client has the tombstone, and only the client ends the subscription
@@ -254,8 +281,9 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	return err
 }
 
-// subscribeToEnd subscribes first, and then asks for the last number. In the other order, an event between the two
-// would be neither in the confirmation nor among the new events. The caller must close the call.
+// subscribeToEnd subscribes to the end of a stream, and confirms to the client with the stream's last event number. It
+// subscribes before it asks for that number. In the other order, an event written in between would be neither in the
+// confirmation nor among the new events. The caller must close the call.
 func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve bool) (c *call, last int64, err error) {
 	c, err = r.awaitConfirmation(r.openRead(ctx, inStream(stream, -1, false, resolve), subscribing))
 	switch kind, _ := kindOf(err); {
@@ -270,24 +298,29 @@ func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve boo
 			return nil, -1, err
 		}
 	}
+
 	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), LastEventNumber: &last})
 	return c, last, err
 }
 
+// subscribeToAll pushes the new events of $all, and the checkpoints of a filter, to the client. filter may be nil.
 func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcpb.Filter, indexName string) error {
 	if err := r.checkIndex(indexName); err != nil {
 		return err
 	}
+
 	next := endOfAll // the client has all events before it
 	f := new(feed)
 	if indexName != "" {
 		f.index = filter
 	}
+
 	f.open = func(ctx context.Context) (*call, error) {
 		start, logEnd, err := r.startOfSubscription(ctx, f, next)
 		if err != nil {
 			return nil, err
 		}
+
 		c, err := r.awaitConfirmation(r.openRead(ctx, afterEvent(start, resolve, filter), subscribing))
 		if err == nil && !r.subscription.confirmed {
 			next = start.Marker()
@@ -299,6 +332,7 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 		}
 		return c, err
 	}
+
 	f.push = func() bool {
 		switch got := &r.got; {
 		case got.Content == rpc.HasEvent && !r.position().Before(next):
@@ -310,6 +344,7 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			if !ok || !next.Before(after) {
 				break
 			}
+
 			next = after
 			isEvent := got.Commit == got.Prepare // otherwise it is (C, 0), which a TCP server never sends
 			if isEvent {
@@ -321,19 +356,22 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 		}
 		return true
 	}
+
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns the event after which a call for $all subscribes. A later call needs the events from next on. For the
-// first call, logEnd is the last event of the log. The client reads the events up to start, so for an index that must be the
-// last one that the index has.
+// startOfSubscription returns start, the event after which a call subscribes to $all. A replacement call needs the
+// events from next on. For the first call, logEnd is the last event of the log. The client reads the events up to start
+// by itself, so for an index, start must be the last event that the index has.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
+
 	if r.subscription.confirmed {
 		start, err = r.startFor(ctx, next)
 		return start, endOfAll, err
 	}
+
 	start, err = r.lastOf(ctx, f.index)
 	if err != nil || f.index == nil {
 		return start, start, err
