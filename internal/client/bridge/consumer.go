@@ -132,7 +132,7 @@ const (
 // interrupted by at most one such replacement.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
-	for begun := time.Now(); c.holdsFrom(begun) || time.Since(begun) < finishTime && c.holdsFrom(time.Now()); {
+	for startedAt := time.Now(); c.holdsFrom(startedAt) || time.Since(startedAt) < finishTime && c.holdsFrom(time.Now()); {
 		if time.Since(keptAlive) >= silenceTime/2 && c.keepAlive() {
 			keptAlive = time.Now()
 		}

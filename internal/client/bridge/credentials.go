@@ -10,9 +10,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// cutToken removes the bearer token, if there is one, from the body of a frame, and stores it in b.loop for
+// extractToken removes the bearer token, if there is one, from the body of a frame, and stores it in b.loop for
 // authorizationOf.
-func (b *Bridge) cutToken(f *messages.Frame) error {
+func (b *Bridge) extractToken(f *messages.Frame) error {
 	b.loop.hasToken = b.cfg.OwnClient && tcpext.HasToken(f)
 	if !b.loop.hasToken {
 		return nil

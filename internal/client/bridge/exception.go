@@ -11,8 +11,8 @@ import (
 // docs/maintainers/grpc.md, "The exception after a refused append".
 type expectedExceptions struct{ count atomic.Int64 }
 
-// errAfterRefusal replaces a spurious exception from the node. The request may have been carried out.
-var errAfterRefusal = rpc.NewStatus(rpc.Aborted, "the node has failed the call after it had refused an append")
+// errAfterRejection replaces a spurious exception from the node. The request may have been carried out.
+var errAfterRejection = rpc.NewStatus(rpc.Aborted, "the node has failed the call after it had refused an append")
 
 func (e *expectedExceptions) add() { e.count.Add(1) }
 

@@ -14,9 +14,9 @@ import (
 
 // source is the Read call from which pages are filled, with its state. It is reset to the zero value for each new call.
 type source struct {
-	call    *call // nil if none is open
-	endCall context.CancelCauseFunc
-	next    place // what a request must ask for to continue the previous page
+	call       *call // nil if none is open
+	cancelCall context.CancelCauseFunc
+	next       pageStart // what a request must ask for to continue the previous page
 
 	searches bool     // the call is a subscription, because the filter is sparse
 	drains   bool     // the call has no filter, so the node finishes it right after its last event
@@ -26,9 +26,9 @@ type source struct {
 	logEnd   Position // the last event of the log before a filtered call started
 }
 
-// place identifies where a page starts. A request continues the previous page only if all these fields match. The
+// pageStart identifies where a page starts. A request continues the previous page only if all these fields match. The
 // client never changes the other parameters during a read.
-type place struct {
+type pageStart struct {
 	sender
 	command messages.Command
 	index   string
@@ -40,8 +40,8 @@ func (s *source) reset() {
 	if s.call != nil {
 		s.call.close()
 	}
-	if s.endCall != nil {
-		s.endCall(nil)
+	if s.cancelCall != nil {
+		s.cancelCall(nil)
 	}
 	*s = source{}
 }
@@ -51,15 +51,15 @@ func (s *source) reset() {
 func (r *request) beginPage(index string, from Position) {
 	c := r.cursor
 	isGone := c.call != nil && c.call.link.isGone()
-	if isGone || c.next != (place{r.sender, r.command, index, from}) {
+	if isGone || c.next != (pageStart{r.sender, r.command, index, from}) {
 		c.reset()
 	}
-	c.next = place{}
+	c.next = pageStart{}
 }
 
 // endPage records where the next page starts, so that its request can reuse the cursor's call.
 func (r *request) endPage(index string, next Position) {
-	r.cursor.next = place{r.sender, r.command, index, next}
+	r.cursor.next = pageStart{r.sender, r.command, index, next}
 }
 
 // filler holds the callbacks with which fill builds one kind of page.
@@ -70,21 +70,21 @@ type filler struct {
 	visit func() bool
 	// hasMoved reports whether the page has made progress, so that it can be sent even if it is incomplete.
 	hasMoved func() bool
-	// patience is optional. If the page is not complete within this timeout, the call is canceled with errSparse.
-	patience patience
+	// timeout is optional. If the page is not complete within this timeout, the call is canceled with errSparse.
+	timeout sparseTimeout
 }
 
-// patience says how long a filtered read may take before the bridge switches to a subscription, which reports its
+// sparseTimeout says how long a filtered read may take before the bridge switches to a subscription, which reports its
 // progress.
-type patience struct {
+type sparseTimeout struct {
 	usual time.Duration // 0 for no limit
 	// longest is the limit while large replies are arriving. On a slow network, such a reply may be the next match, and
 	// each attempt would otherwise abandon it and download it again.
 	longest time.Duration
 }
 
-// endWhenSparse cancels a filtered read with errSparse once the timeout p has expired, unless stop is called first.
-func (b *Bridge) endWhenSparse(ctx context.Context, p patience, endCall context.CancelCauseFunc) (stop func()) {
+// cancelWhenSparse cancels a filtered read with errSparse once the timeout p has expired, unless stop is called first.
+func (b *Bridge) cancelWhenSparse(ctx context.Context, p sparseTimeout, cancelCall context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	latest, window := time.Now().Add(p.longest), p.usual/3
 	timer := time.AfterFunc(p.usual-window, func() {
@@ -95,7 +95,7 @@ func (b *Bridge) endWhenSparse(ctx context.Context, p patience, endCall context.
 			}
 			isArriving = b.partialReads.Load() != before && time.Now().Before(latest)
 		}
-		endCall(errSparse)
+		cancelCall(errSparse)
 	})
 
 	return func() {
@@ -141,14 +141,14 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	var life context.Context // the context of a new call, which outlives the request
 	if c.call == nil {
 		c.reset()
-		life, c.endCall = context.WithCancelCause(c.ctx)
+		life, c.cancelCall = context.WithCancelCause(c.ctx)
 	}
 
 	// Canceling must work before the call is open, because a node may send no headers until it has an event.
-	endCall := c.endCall
-	defer context.AfterFunc(ctx, func() { endCall(nil) })()
-	if f.patience.usual > 0 {
-		defer r.endWhenSparse(ctx, f.patience, endCall)()
+	cancelCall := c.cancelCall
+	defer context.AfterFunc(ctx, func() { cancelCall(nil) })()
+	if f.timeout.usual > 0 {
+		defer r.cancelWhenSparse(ctx, f.timeout, cancelCall)()
 	}
 
 	if c.call == nil {

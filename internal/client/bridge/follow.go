@@ -33,9 +33,9 @@ type feed struct {
 	// end is the latest point in the stream that the subscription knows of: an event number, or a commit position for
 	// $all. If the stream has moved past it, a silent call may have missed events.
 	end atomic.Int64
-	// patience is how long the call may be silent before the bridge checks for missed events. Only follow and guard use
-	// it, and never at the same time.
-	patience time.Duration
+	// silenceTimeout is how long the call may be silent before the bridge checks for missed events. Only follow and
+	// guard use it, and never at the same time.
+	silenceTimeout time.Duration
 }
 
 const (
@@ -63,7 +63,7 @@ var (
 
 // follow serves a subscription, and replaces its gRPC call after each failure that allows resuming.
 func (r *request) follow(ctx context.Context, f *feed) error {
-	f.patience = silenceTime
+	f.silenceTimeout = silenceTime
 	for s, failures := r.subscription, 0; ; {
 		pushed := s.pushed.Load()
 		age, err := r.followCall(ctx, f)
@@ -108,7 +108,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 		return 0, err
 	}
 
-	begun, guarded := time.Now(), make(chan struct{})
+	startedAt, guarded := time.Now(), make(chan struct{})
 	r.goroutines.Go(func() {
 		defer close(guarded)
 		cancel(r.guard(ctx, f, c))
@@ -121,9 +121,9 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	<-guarded
 
 	if errors.Is(err, errMoved) {
-		return max(time.Since(begun), minCallAge), err
+		return max(time.Since(startedAt), minCallAge), err
 	}
-	return time.Since(begun), err
+	return time.Since(startedAt), err
 }
 
 // guard watches the call of a subscription. It returns an error when the call must be replaced, because it has missed
@@ -135,11 +135,11 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 
 	for {
 		if s.pushed.Load() != pushed {
-			f.patience = silenceTime
+			f.silenceTimeout = silenceTime
 		}
 
 		// The jitter spreads the reads of subscriptions that started together.
-		if wait := max(f.patience, rest) - r.since(max(checkedAt, c.heardAt.Load())); wait > silenceTime/4 {
+		if wait := max(f.silenceTimeout, rest) - r.since(max(checkedAt, c.lastReceivedAt.Load())); wait > silenceTime/4 {
 			select {
 			case <-time.After(min(wait, silenceTime) - rand.N(silenceTime/4)):
 				continue
@@ -150,14 +150,14 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 			}
 		}
 
-		begun := r.now()
+		startedAt := r.now()
 		if r.hasMissedEvents(ctx, f, c) {
-			f.patience = min(2*f.patience, maxSilenceTime)
+			f.silenceTimeout = min(2*f.silenceTimeout, maxSilenceTime)
 			r.requestProbe()
 			return ErrSilent
 		}
 		checkedAt = r.now()
-		rest = min(checkShare*r.since(begun), maxSilenceTime)
+		rest = min(checkShare*r.since(startedAt), maxSilenceTime)
 	}
 }
 
@@ -167,9 +167,9 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 		return false
 	}
 
-	heardAt := c.heardAt.Load()
+	lastReceivedAt := c.lastReceivedAt.Load()
 	end, found := r.endOf(ctx, f)
-	if !found || end == f.end.Load() || pause.For(ctx, deliveryTime) != nil || c.heardAt.Load() != heardAt {
+	if !found || end == f.end.Load() || pause.For(ctx, deliveryTime) != nil || c.lastReceivedAt.Load() != lastReceivedAt {
 		return false
 	}
 

@@ -35,8 +35,8 @@ func (b *Bridge) HasRoomFor(c messages.Command, limit int) bool {
 		return true
 	}
 
-	b.turn <- struct{}{}
-	<-b.turn
+	b.writeLock <- struct{}{}
+	<-b.writeLock
 
 	b.mu.Lock()
 	defer b.mu.Unlock()

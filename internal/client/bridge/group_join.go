@@ -81,7 +81,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 // openGroup joins a group and waits for the confirmation. The caller must close the call.
 func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
 	s := r.subscription
-	if err := r.waitForLeavers(ctx); err != nil { // until they have left, the group may be full
+	if err := r.waitForUnsubscribed(ctx); err != nil { // until they have left, the group may be full
 		return nil, err
 	}
 	if s.confirmed {
@@ -116,10 +116,10 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	return c, err
 }
 
-// waitForLeavers waits until the subscriptions from which the client has unsubscribed have stopped.
-func (b *Bridge) waitForLeavers(ctx context.Context) error {
+// waitForUnsubscribed waits until the subscriptions from which the client has unsubscribed have stopped.
+func (b *Bridge) waitForUnsubscribed(ctx context.Context) error {
 	b.mu.Lock()
-	all := slices.Collect(maps.Keys(b.leavers))
+	all := slices.Collect(maps.Keys(b.unsubscribed))
 	b.mu.Unlock()
 
 	for _, s := range all {
@@ -238,5 +238,5 @@ func (b *Bridge) waitForGroups(ctx context.Context) error {
 	if err := waitForAcks(ctx, queues...); err != nil {
 		return err
 	}
-	return b.waitForLeavers(ctx)
+	return b.waitForUnsubscribed(ctx)
 }

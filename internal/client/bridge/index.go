@@ -63,7 +63,7 @@ func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, e
 
 	last, err := r.firstEvent(ctx, inAll(endOfAll, true, false), 1)
 	if err == nil {
-		r.noteLogEnd(last)
+		r.recordLogEnd(last)
 	}
 	return last, err
 }

@@ -48,14 +48,14 @@ func (r *request) confirmNode(ctx context.Context) error {
 	return r.health.waitForAnswer(ctx, r.cursor.probe)
 }
 
-// noteOverlap records whether the event in r.got, which precedes the page, is the last event of the previous page.
-func (r *request) noteOverlap() {
+// recordOverlap records whether the event in r.got, which precedes the page, is the last event of the previous page.
+func (r *request) recordOverlap() {
 	r.proof.overlaps = r.part.PreviousID != uuid.Nil && r.part.PreviousID == historyID(&r.got.Event)
 }
 
-// notePageEvent records the event in r.got as the page's last event so far, so that the next page can check for it.
+// recordPageEvent records the event in r.got as the page's last event so far, so that the next page can check for it.
 // size is the size of its encoded records.
-func (r *request) notePageEvent(size int) {
+func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
 	if size >= mark.LargeRecord { // reading it twice could take longer than a probe
 		r.lastID = uuid.Nil

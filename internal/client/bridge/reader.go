@@ -62,7 +62,7 @@ func (r Reader) Command() messages.Command { return r.r.command }
 func (r Reader) Got() *rpc.ReadReply { return &r.r.got }
 
 // Refuse replies to a request that has failed.
-func (r Reader) Refuse(err error) { r.r.refuse(r.r.id, err) }
+func (r Reader) Refuse(err error) { r.r.reject(r.r.id, err) }
 
 // FindEvent reads the event that a request for one event names.
 func (r Reader) FindEvent(ctx context.Context) (EventReply, error) { return r.r.findEvent(ctx) }

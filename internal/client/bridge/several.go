@@ -20,8 +20,8 @@ import (
 
 // leadership caches the node's role and features for AppendStreams, the atomic append to several streams.
 type leadership struct {
-	checked atomic.Bool                // the node was the leader when it was last asked
-	refusal atomic.Pointer[rpc.Status] // why the node rejected the last append, if the client has not been told yet
+	checked   atomic.Bool                // the node was the leader when it was last asked
+	rejection atomic.Pointer[rpc.Status] // why the node rejected the last append, if the client has not been told yet
 
 	features atomic.Pointer[severalFeatures] // never nil after connect
 }
@@ -53,8 +53,8 @@ func (r *request) appendStreams(ctx context.Context) error {
 func (r *request) sendSeveral(ctx context.Context) error {
 	if r.needsLeader = true; !r.leads.checked.Load() {
 		var before handover
-		if s := r.leads.refusal.Swap(nil); s != nil {
-			before.refusal = s
+		if s := r.leads.rejection.Swap(nil); s != nil {
+			before.rejection = s
 		}
 		if err := r.checkNode(ctx, r.sender, before); err != nil {
 			return err
@@ -120,7 +120,7 @@ func (r *request) answerFailed(err error) error {
 		var other rpcpb.OtherLeader
 		// If the leader's address cannot be decoded, the client asks for gossip.
 		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other)
-		r.leads.refusal.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
+		r.leads.rejection.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
 			"leader-endpoint-host", other.GetLeader().GetHost(), "leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
 	case kind == failed, servertext.IsUnhandledException(s.Message): // a retry would fail again, perhaps forever
 		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))

@@ -85,7 +85,7 @@ func hasKind(err error, want kind) bool {
 }
 
 // RefusalText returns why the node has rejected a request, if the error has no more specific meaning.
-func RefusalText(err error) (text string, isRefused bool) {
+func RefusalText(err error) (text string, isRejected bool) {
 	kind, status := kindOf(err)
 	if kind != failed {
 		return "", false
@@ -93,12 +93,12 @@ func RefusalText(err error) (text string, isRefused bool) {
 	return status.Message, true
 }
 
-// refusalOf converts an error into the generic TCP reply (NotHandled, BadRequest or NotAuthenticated) that replaces the
-// command's normal reply.
+// rejectionOf converts an error into the generic TCP reply (NotHandled, BadRequest or NotAuthenticated) that replaces
+// the command's normal reply.
 //
 // An error of the kind undecided becomes NotHandled, after which the client retries. So a request that changes
 // something must handle that kind itself.
-func refusalOf(err error) messages.Request {
+func rejectionOf(err error) messages.Request {
 	kind, s := kindOf(err)
 	switch kind {
 	case noStatus:
@@ -154,9 +154,9 @@ func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	return tcpext.CallEnded.Errorf("%s", s.Message)
 }
 
-// refuse sends the client the reply for a request that failed with err. For ErrNoReply it sends nothing.
-func (b *Bridge) refuse(id messages.ID, err error) {
+// reject sends the client the reply for a request that failed with err. For ErrNoReply it sends nothing.
+func (b *Bridge) reject(id messages.ID, err error) {
 	if !errors.Is(err, ErrNoReply) {
-		b.reply(id, refusalOf(err))
+		b.reply(id, rejectionOf(err))
 	}
 }

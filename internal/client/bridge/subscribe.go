@@ -51,7 +51,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 		close(s.done)
 
 		r.mu.Lock()
-		delete(r.leavers, s)
+		delete(r.unsubscribed, s)
 		current := r.subscriptions[r.id] == s
 		if current {
 			delete(r.subscriptions, r.id)
@@ -76,7 +76,7 @@ func (r *request) endSubscription(err error) {
 			// A plain status could become NotHandled, which clients do not expect after the confirmation.
 			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
-		r.refuse(r.id, err)
+		r.reject(r.id, err)
 		return
 	case r.subscription.confirmed:
 	case errors.Is(err, errNoIndex), status != nil && status.Trailer("exception") == exceptionNoGroup:
@@ -84,10 +84,10 @@ func (r *request) endSubscription(err error) {
 	case status != nil && status.Trailer("exception") == exceptionGroupFull:
 		reason = pb.SubscriptionDropped_SubscriberMaxCountReached
 	case kind == failed && !isAboutRequest(err):
-		r.refuse(r.id, tcpext.SubscriptionFailed.Errorf("%s", status.Message))
+		r.reject(r.id, tcpext.SubscriptionFailed.Errorf("%s", status.Message))
 		return
 	default:
-		r.refuse(r.id, err)
+		r.reject(r.id, err)
 		return
 	}
 
@@ -114,7 +114,7 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 	defer b.mu.Unlock()
 	if s := b.subscriptions[f.ID]; s != nil && !s.leaving.Load() {
 		s.leaving.Store(true)
-		b.leavers[s] = struct{}{}
+		b.unsubscribed[s] = struct{}{}
 		b.goroutines.Go(func() {
 			ctx, cancel := context.WithTimeout(b.ctx, b.cfg.Timeout)
 			defer cancel()

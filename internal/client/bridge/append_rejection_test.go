@@ -30,7 +30,7 @@ func TestWhichRefusalsProveAbsence(t *testing.T) {
 		ofProxy    = func(status int) error { return errorOfStatus(&http.Response{StatusCode: status}) }
 	)
 	for name, row := range map[string]struct {
-		seen   failurePlace
+		seen   failureStage
 		err    error
 		proves func(appendFailure) bool
 	}{

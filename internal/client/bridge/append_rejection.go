@@ -4,18 +4,18 @@ package bridge
 // needed to decide whether the append may have been stored.
 type appendFailure struct {
 	err  error
-	seen failurePlace
+	seen failureStage
 
 	isDirect   bool // each call reaches one node, once, as far as Bridge.talksToOneNode can tell
 	isOnlyOpen bool // this is the last append of its call, and all earlier appends have their replies
 	isInChain  bool
 }
 
-// failurePlace says at which stage of a BatchAppend call a failure was reported.
-type failurePlace uint8
+// failureStage says at which stage of a BatchAppend call a failure was reported.
+type failureStage uint8
 
 const (
-	beforeCall failurePlace = iota // in checkNode, before the append was sent
+	beforeCall failureStage = iota // in checkNode, before the append was sent
 	atOpening                      // in the headers of the call, which failed without any reply
 	inReply                        // in the reply to this append
 	atEnd                          // in the final status of the call
@@ -30,8 +30,8 @@ func (f appendFailure) provesAbsence() bool {
 	case beforeCall:
 		return true
 	case inReply:
-		isRefusal := kind == notReady || kind == busy
-		return isRefusal && f.isDirect && !f.isInChain
+		isRejection := kind == notReady || kind == busy
+		return isRejection && f.isDirect && !f.isInChain
 	case atOpening:
 		if kind == unauthenticated || kind == denied || isUntouched(f.err) {
 			return true
@@ -40,16 +40,16 @@ func (f appendFailure) provesAbsence() bool {
 	}
 
 	isRedirect := kind == notLeader && f.isDirect
-	refusesOne := kind == tooLarge || isRedirect
-	return refusesOne && f.isOnlyOpen
+	rejectsOne := kind == tooLarge || isRedirect
+	return rejectsOne && f.isOnlyOpen
 }
 
 // talksToOneNode reports whether, as far as the bridge can tell, each call reaches one node and reaches it once.
 func (b *Bridge) talksToOneNode() bool { return b.cfg.IsMember && !b.hasProxy.Load() }
 
-// noteWebServer records that there is a proxy if name, the Server header of a reply, is not the web server of real
+// recordWebServer records that there is a proxy if name, the Server header of a reply, is not the web server of real
 // nodes. Envoy and nginx put their own name there. The embedded server and some proxies send no such header.
-func (b *Bridge) noteWebServer(name string) {
+func (b *Bridge) recordWebServer(name string) {
 	if name != "" && name != "Kestrel" {
 		b.hasProxy.Store(true)
 	}

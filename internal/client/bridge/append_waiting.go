@@ -32,15 +32,15 @@ func (b *Bridge) hold(a pendingAppend) {
 	}
 }
 
-// begin marks the call as started, and removes its appends from the set of waiting appends.
-func (c *batchCall) begin() {
+// markStarted marks the call as started, and removes its appends from the set of waiting appends.
+func (c *batchCall) markStarted() {
 	w := &c.b.waiting
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	c.hasBegun = true
+	c.hasStarted = true
 	for _, a := range c.pending {
 		delete(w.ids, a.id)
 		w.bytes -= a.bytes
