@@ -37,7 +37,9 @@ const maxHoldTime = time.Hour
 func (c *consumer) join(acks *queue, window int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.acks, c.limit = acks, 2*int(min(window, 1<<20))+16; c.held == nil {
+	c.acks = acks
+	c.limit = 2*int(min(window, 1<<20)) + 16
+	if c.held == nil {
 		c.held = make(map[uuid.UUID]delivery)
 	}
 }
@@ -47,7 +49,9 @@ func (c *consumer) join(acks *queue, window int32) {
 func (c *consumer) leave() (acks *queue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if acks, c.acks = c.acks, nil; acks != nil {
+	acks = c.acks
+	c.acks = nil
+	if acks != nil {
 		c.copies = maps.Clone(c.held)
 	}
 	return acks
@@ -99,7 +103,8 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	defer c.mu.Unlock()
 
 	for _, id := range ids {
-		if delete(c.held, id); isNack {
+		delete(c.held, id)
+		if isNack {
 			delete(c.copies, id)
 		}
 	}
@@ -132,7 +137,9 @@ const (
 // interrupted by at most one such replacement.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
-	for startedAt := time.Now(); c.holdsFrom(startedAt) || time.Since(startedAt) < finishTime && c.holdsFrom(time.Now()); {
+	startedAt := time.Now()
+	isWorthWaiting := func() bool { return time.Since(startedAt) < finishTime && c.holdsFrom(time.Now()) }
+	for c.holdsFrom(startedAt) || isWorthWaiting() {
 		if time.Since(keptAlive) >= silenceTime/2 && c.keepAlive() {
 			keptAlive = time.Now()
 		}

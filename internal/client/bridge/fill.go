@@ -114,7 +114,9 @@ func (r *request) fill(ctx context.Context, f *filler) (isEnd bool, err error) {
 		return false, nil
 	}
 
-	isEOF, searches, left := errors.Is(err, io.EOF), c.searches, c.left
+	isEOF := errors.Is(err, io.EOF)
+	searches := c.searches
+	left := c.left
 	c.reset()
 	mayEndEarly := isResumed || IsInterrupted(err)
 	switch {
@@ -188,15 +190,19 @@ func (r *request) openSource(ctx context.Context, f *filler) error {
 	}
 
 	c := r.cursor
-	c.searches, c.drains, c.left, c.previous = count == subscribing, o.GetFilter() == nil, math.MaxInt64, endOfAll
+	c.searches = count == subscribing
+	c.drains = o.GetFilter() == nil
+	c.left = math.MaxInt64
+	c.previous = endOfAll
 	if !c.searches {
 		count = min(count+r.part.Ahead, math.MaxInt32)
 		c.left = count
 	}
 
 	c.call, err = r.openRead(ctx, o, count)
-	if err == nil {
-		c.call.isLong = r.part.Ahead > 0
+	if err != nil {
+		return err
 	}
-	return err
+	c.call.isLong = r.part.Ahead > 0
+	return nil
 }

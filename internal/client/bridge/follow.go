@@ -64,7 +64,8 @@ var (
 // follow serves a subscription, and replaces its gRPC call after each failure that allows resuming.
 func (r *request) follow(ctx context.Context, f *feed) error {
 	f.silenceTimeout = silenceTime
-	for s, failures := r.subscription, 0; ; {
+	s, failures := r.subscription, 0
+	for {
 		pushed := s.pushed.Load()
 		age, err := r.followCall(ctx, f)
 
@@ -73,8 +74,10 @@ func (r *request) follow(ctx context.Context, f *feed) error {
 			failures = 0
 		}
 
-		if ctx.Err() != nil || s.leaving.Load() || !s.confirmed || !r.resumes(ctx, f, err, failures) ||
-			pause.For(ctx, time.Duration(failures)*probePause) != nil {
+		if ctx.Err() != nil || s.leaving.Load() || !s.confirmed || !r.resumes(ctx, f, err, failures) {
+			return err
+		}
+		if pause.For(ctx, time.Duration(failures)*probePause) != nil {
 			return err
 		}
 	}

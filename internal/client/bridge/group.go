@@ -32,19 +32,26 @@ func (r *request) changeGroup(ctx context.Context) error {
 	}
 
 	stream, settings := streamName(m.GetEventStreamId()), groupSettings(&m)
-	source := &rpcpb.GroupChange_OnStream{Stream: stream, From: &rpcpb.GroupChange_OnStream_Number{Number: uint64(m.GetStartFrom())}}
+	source := &rpcpb.GroupChange_OnStream{
+		Stream: stream,
+		From:   &rpcpb.GroupChange_OnStream_Number{Number: uint64(m.GetStartFrom())},
+	}
 	if m.GetStartFrom() == -1 {
 		source.From = &rpcpb.GroupChange_OnStream_End{}
 	}
 	change := &rpcpb.GroupChange{Options: &rpcpb.GroupChange_Options{
-		OldStream: stream, Group: m.GetSubscriptionGroupName(), Settings: settings, Source: &rpcpb.GroupChange_Options_Stream{Stream: source},
+		OldStream: stream,
+		Group:     m.GetSubscriptionGroupName(),
+		Settings:  settings,
+		Source:    &rpcpb.GroupChange_Options_Stream{Stream: source},
 	}}
 	if r.isAll(m.GetEventStreamId()) {
 		all, err := r.startAndFilter(&m)
 		if err != nil {
 			return err
 		}
-		change.Options.OldStream, change.Options.Source = nil, &rpcpb.GroupChange_Options_All{All: all}
+		change.Options.OldStream = nil
+		change.Options.Source = &rpcpb.GroupChange_Options_All{All: all}
 	}
 
 	if r.command == messages.CreatePersistentSubscription {
@@ -53,7 +60,8 @@ func (r *request) changeGroup(ctx context.Context) error {
 
 	// An update cannot name a custom strategy: the node would set a different strategy.
 	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() {
-		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, tcpext.Unsupported.Text("an update with the strategy "+name+"; delete the group and create it again")))
+		text := tcpext.Unsupported.Text("an update with the strategy " + name + "; delete the group and create it again")
+		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, text))
 	}
 	settings.StrategyName = ""
 	return r.change(ctx, "Update", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
@@ -77,7 +85,9 @@ func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, erro
 	case endOfAll:
 		all.From = &rpcpb.GroupChange_OnAll_End{}
 	default:
-		all.From = &rpcpb.GroupChange_OnAll_Position{Position: &rpcpb.Position{Commit: uint64(from.Commit), Prepare: uint64(from.Prepare)}}
+		all.From = &rpcpb.GroupChange_OnAll_Position{
+			Position: &rpcpb.Position{Commit: uint64(from.Commit), Prepare: uint64(from.Prepare)},
+		}
 	}
 	return all, nil
 }
@@ -91,10 +101,18 @@ func groupSettings(m *pb.CreatePersistentSubscription) *rpcpb.GroupSettings {
 	name := cmp.Or(m.GetNamedConsumerStrategy(), strategy.String())
 
 	return &rpcpb.GroupSettings{
-		ResolveLinks: m.GetResolveLinkTos(), OldNumber: uint64(m.GetStartFrom()), Statistics: m.GetRecordStatistics(),
-		MaxRetries: m.GetMaxRetryCount(), CheckpointMin: m.GetCheckpointMinCount(), CheckpointMax: m.GetCheckpointMaxCount(),
-		MaxConsumers: m.GetSubscriberMaxCount(), LiveBuffer: m.GetLiveBufferSize(), ReadBatch: m.GetReadBatchSize(), Buffer: m.GetBufferSize(),
-		Strategy: rpcpb.GroupSettings_Strategy(rpcpb.GroupSettings_Strategy_value[name]), StrategyName: name,
+		ResolveLinks:    m.GetResolveLinkTos(),
+		OldNumber:       uint64(m.GetStartFrom()),
+		Statistics:      m.GetRecordStatistics(),
+		MaxRetries:      m.GetMaxRetryCount(),
+		CheckpointMin:   m.GetCheckpointMinCount(),
+		CheckpointMax:   m.GetCheckpointMaxCount(),
+		MaxConsumers:    m.GetSubscriberMaxCount(),
+		LiveBuffer:      m.GetLiveBufferSize(),
+		ReadBatch:       m.GetReadBatchSize(),
+		Buffer:          m.GetBufferSize(),
+		Strategy:        rpcpb.GroupSettings_Strategy(rpcpb.GroupSettings_Strategy_value[name]),
+		StrategyName:    name,
 		Timeout:         &rpcpb.GroupSettings_TimeoutMs{TimeoutMs: m.GetMessageTimeoutMilliseconds()},
 		CheckpointAfter: &rpcpb.GroupSettings_CheckpointAfterMs{CheckpointAfterMs: m.GetCheckpointAfterTime()},
 	}
@@ -110,7 +128,8 @@ func (r *request) deleteGroup(ctx context.Context) error {
 	}
 
 	options := &rpcpb.GroupDelete_Options{
-		Group: m.GetSubscriptionGroupName(), Source: &rpcpb.GroupDelete_Options_Stream{Stream: streamName(m.GetEventStreamId())},
+		Group:  m.GetSubscriptionGroupName(),
+		Source: &rpcpb.GroupDelete_Options_Stream{Stream: streamName(m.GetEventStreamId())},
 	}
 	if r.isAll(m.GetEventStreamId()) {
 		options.Source = &rpcpb.GroupDelete_Options_All{}
@@ -132,15 +151,18 @@ func (r *request) change(ctx context.Context, method, stream, group string, m pr
 // exist" otherwise.
 func (r *request) answerChange(err error) error {
 	result, reason := pb.CreatePersistentSubscriptionCompleted_Success, ""
-	switch kind, status := kindOf(err); {
+	kind, status := kindOf(err)
+	isAboutExistence := kind == failed && (status.Code == rpc.AlreadyExists || status.Code == rpc.NotFound)
+	isBrokenOff := kind == undecided && !servertext.IsUnhandledException(status.Message)
+	switch {
 	case err == nil:
 	case kind == denied:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AccessDenied, status.Message
-	case kind == failed && (status.Code == rpc.AlreadyExists || status.Code == rpc.NotFound):
+	case isAboutExistence:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
-	case kind == undecided && !servertext.IsUnhandledException(status.Message), mayBeApplied(err):
+	case isBrokenOff || mayBeApplied(err):
 		return r.unknownOutcome(status)
-	case kind == failed, kind == undecided: // the node reports an unhandled exception for settings that it rejects
+	case kind == failed || kind == undecided: // the node reports an unhandled exception for settings that it rejects
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:
 		return err

@@ -25,7 +25,9 @@ func (r *request) joinGroup(ctx context.Context) error {
 		return err
 	}
 
-	s, stream, group := r.subscription, m.GetEventStreamId(), m.GetSubscriptionId()
+	s := r.subscription
+	stream := m.GetEventStreamId()
+	group := m.GetSubscriptionId()
 	isAll := r.isAll(stream)
 	f := &feed{stream: stream}
 	if isAll {
@@ -38,7 +40,10 @@ func (r *request) joinGroup(ctx context.Context) error {
 			return c, err
 		}
 
-		confirmation := &pb.PersistentSubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String(stream + "::" + group)}
+		confirmation := &pb.PersistentSubscriptionConfirmation{
+			LastCommitPosition: proto.Int64(-1),
+			SubscriptionId:     proto.String(stream + "::" + group),
+		}
 		if isAll {
 			end, _ := r.endOf(ctx, f)
 			f.end.Store(end)
@@ -89,7 +94,12 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 		_ = pause.For(ctx, ackTime)
 	}
 
-	o := &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: window, Ids: idsAsNumbers}
+	o := &rpcpb.GroupRead_Options{
+		Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)},
+		Group:  group,
+		Window: window,
+		Ids:    idsAsNumbers,
+	}
 	if r.isAll(stream) {
 		o.Source = &rpcpb.GroupRead_Options_All{}
 	}
@@ -109,11 +119,13 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	if mayHideError(err, stream, group) {
 		c, err = r.explainJoin(ctx, stream, group, open)
 	}
-	if err == nil {
-		s.consumer.join(acks, window)
-		s.joined.Store(true)
+	if err != nil {
+		return nil, err
 	}
-	return c, err
+
+	s.consumer.join(acks, window)
+	s.joined.Store(true)
+	return c, nil
 }
 
 // waitForUnsubscribed waits until the subscriptions from which the client has unsubscribed have stopped.
@@ -195,7 +207,8 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 	}
 
 	for part := range slices.Chunk(ids, ackCount) {
-		if acks.add(func(out []byte) []byte { return encode(out, part) }) > maxAnswers {
+		waiting := acks.add(func(out []byte) []byte { return encode(out, part) })
+		if waiting > maxAnswers {
 			s.cancel() // the client joins again, and the node delivers the messages again
 		}
 	}

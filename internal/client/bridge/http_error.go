@@ -38,7 +38,11 @@ func notSent(err error) error {
 	if isUntouched(err) {
 		return err
 	}
-	return &httpError{kind: notReady, untouched: true, status: rpc.Status{Code: rpc.Unavailable, Message: "probe the server: " + err.Error()}}
+	return &httpError{
+		kind:      notReady,
+		untouched: true,
+		status:    rpc.Status{Code: rpc.Unavailable, Message: "probe the server: " + err.Error()},
+	}
 }
 
 // errorOfStatus classifies an HTTP reply that is not gRPC, by its status code.
@@ -48,26 +52,36 @@ func errorOfStatus(reply *http.Response) *httpError {
 	code, advice := rpc.Unknown, ""
 	switch n {
 	case http.StatusOK:
-		e.httpStatus, advice = 0, fmt.Sprintf(" and content type %.80q instead of gRPC", reply.Header.Get("Content-Type"))
+		e.httpStatus = 0
+		advice = fmt.Sprintf(" and content type %.80q instead of gRPC", reply.Header.Get("Content-Type"))
 	case http.StatusBadRequest:
 		code = rpc.Internal
 	case http.StatusUnauthorized:
-		e.kind, code = unauthenticated, rpc.Unauthenticated
+		e.kind = unauthenticated
+		code = rpc.Unauthenticated
 	case http.StatusForbidden:
-		e.kind, code = forbidden, rpc.PermissionDenied
+		e.kind = forbidden
+		code = rpc.PermissionDenied
 	case http.StatusNotFound:
 		code, advice = rpc.Unimplemented, adviceRoute
 	// The earlier requests of a bidirectional call may have reached the node.
 	case http.StatusRequestEntityTooLarge:
-		e.kind, e.untouched, code, advice = tooLarge, false, rpc.ResourceExhausted, "; raise the proxy's limit for request bodies"
+		e.kind = tooLarge
+		e.untouched = false
+		code = rpc.ResourceExhausted
+		advice = "; raise the proxy's limit for request bodies"
 	case http.StatusRequestHeaderFieldsTooLarge:
 		advice = "; use a shorter token, or raise the limit for request headers"
 	case http.StatusTooManyRequests:
-		e.kind, code = busy, rpc.Unavailable
+		e.kind = busy
+		code = rpc.Unavailable
 	case http.StatusRequestTimeout, statusClientClosed:
-		e.kind, e.untouched, code = undecided, false, rpc.DeadlineExceeded
+		e.kind = undecided
+		e.untouched = false
+		code = rpc.DeadlineExceeded
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		e.kind, code = undecided, rpc.Unavailable
+		e.kind = undecided
+		code = rpc.Unavailable
 		// A node sends Retry-After while it has not loaded its users.
 		if n == http.StatusServiceUnavailable && reply.Header.Get("Retry-After") != "" {
 			e.kind = notReady
@@ -87,14 +101,18 @@ func errorOfStatus(reply *http.Response) *httpError {
 func errorOfProxy(s *rpc.Status) *httpError {
 	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
 	e.httpStatus = http.StatusOK
-	switch kind, _ := kindOf(s); {
-	case s.Trailer("exception") != "", len(s.Details) > 0, servertext.IsFailureOfNode(s.Message):
+	kind, _ := kindOf(s)
+	isInterruption := kind == undecided && s.Code != rpc.Aborted
+	switch {
+	case s.Trailer("exception") != "" || len(s.Details) > 0 || servertext.IsFailureOfNode(s.Message):
 		return nil
 	case kind == denied:
-		e.kind, e.untouched = forbidden, true
-	case kind == undecided && s.Code != rpc.Aborted, s.Code == rpc.Internal:
+		e.kind = forbidden
+		e.untouched = true
+	case isInterruption || s.Code == rpc.Internal:
 	case s.Code == rpc.Unimplemented:
-		e.kind, e.untouched = failed, true
+		e.kind = failed
+		e.untouched = true
 		e.status.Message += adviceRoute
 	case s.Code == rpc.Unknown && s.Message == "Payload Too Large":
 		e.kind = tooLarge
@@ -118,19 +136,27 @@ func errorOfTransport(err error) *httpError {
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)
 	switch {
 	case strings.Contains(text, "REFUSED_STREAM"): // HAProxy also sends it when it has lost the reply to a request
-		e.status.Code, e.status.Message = rpc.Unavailable, "the server or a proxy reset the call with REFUSED_STREAM"
+		e.status.Code = rpc.Unavailable
+		e.status.Message = "the server or a proxy reset the call with REFUSED_STREAM"
 	// The GOAWAY came before the request was written.
-	case strings.Contains(text, "graceful shutdown GOAWAY"), strings.Contains(text, "cannot rewind body"):
-		e.kind, e.untouched, e.status.Code, e.status.Message = busy, true, rpc.Unavailable, "the server or a proxy did not accept the call"
+	case strings.Contains(text, "graceful shutdown GOAWAY") || strings.Contains(text, "cannot rewind body"):
+		e.kind = busy
+		e.untouched = true
+		e.status.Code = rpc.Unavailable
+		e.status.Message = "the server or a proxy did not accept the call"
 	case strings.Contains(text, "INADEQUATE_SECURITY"):
-		e.kind, e.status.Code = forbidden, rpc.PermissionDenied
+		e.kind = forbidden
+		e.status.Code = rpc.PermissionDenied
 	case strings.Contains(text, "header list larger"):
-		e.kind, e.untouched, e.status.Message = failed, true, "the request headers are larger than the server allows; use a shorter token"
+		e.kind = failed
+		e.untouched = true
+		e.status.Message = "the request headers are larger than the server allows; use a shorter token"
 	}
 	return e
 }
 
-// IsInterrupted reports whether a call was broken off by the network or a proxy, so that the same call may work again.
+// IsInterrupted reports whether a call was broken off or temporarily turned away without a gRPC status from the node,
+// so that the same call may work again.
 func IsInterrupted(err error) bool {
 	e := asHTTPError(err)
 	if e == nil {

@@ -48,7 +48,7 @@ func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	case backward, p.Prepare == 0: // no event before p has a later prepare position, and (C, 0) would be the start
+	case backward || p.Prepare == 0: // no event before p has a later prepare position, and (C, 0) would be the start
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
 	return forServer(p)
@@ -61,11 +61,12 @@ func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, e
 		return r.edgeOf(ctx, filter, true)
 	}
 
-	last, err := r.firstEvent(ctx, inAll(endOfAll, true, false), 1)
-	if err == nil {
-		r.recordLogEnd(last)
+	last, err := r.firstEvent(ctx, inAll(endOfAll, readFlags{backward: true}), 1)
+	if err != nil {
+		return last, err
 	}
-	return last, err
+	r.recordLogEnd(last)
+	return last, nil
 }
 
 // edgeOf returns the position of the first or the last event in an index, or endOfAll if it finds none.
@@ -75,10 +76,11 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 		from = endOfAll
 	}
 
-	if edge, err = r.firstEvent(ctx, filtered(inAll(from, last, false), filter), 1); edge != endOfAll || err != nil {
+	edge, err = r.firstEvent(ctx, filtered(inAll(from, readFlags{backward: last}), filter), 1)
+	if edge != endOfAll || err != nil {
 		return edge, err
 	}
-	return r.firstEvent(ctx, filtered(inAll(from, last, false), filter), indexPage)
+	return r.firstEvent(ctx, filtered(inAll(from, readFlags{backward: last}), filter), indexPage)
 }
 
 // readIndex fills a page from an index. A node can report the end too early after a scavenge, so readIndex accepts the
@@ -114,7 +116,7 @@ func (r *request) readIndex(ctx context.Context, p *allPage) error {
 func (r *request) nextInIndex(ctx context.Context, filter *rpcpb.Filter, after int64) (next int64, err error) {
 	from := Position{Commit: max(after, 0), Prepare: max(after, 0)}
 	next = after
-	_, err = r.read(ctx, filtered(inAll(from, false, false), filter), indexPage, func() bool {
+	_, err = r.read(ctx, filtered(inAll(from, readFlags{}), filter), indexPage, func() bool {
 		if r.got.Content == rpc.HasEvent {
 			next = max(next, r.position().Commit)
 		}

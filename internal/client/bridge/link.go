@@ -78,13 +78,15 @@ func (l *link) Write(b []byte) (int, error) {
 	var kept []byte
 	done := 0 // bytes of b that are in kept or left out
 	l.out.scan(b, func(frameType byte, stream uint32, start, end int) {
+		isObsolete := frameType == frameWindowUpdate && (l.reset[stream] || l.resetEarly[stream])
 		switch {
 		case frameType == frameReset:
 			if len(l.reset) >= maxResets {
-				l.reset, l.resetEarly = make(map[uint32]bool), l.reset
+				l.resetEarly = l.reset
+				l.reset = make(map[uint32]bool)
 			}
 			l.reset[stream] = true
-		case frameType == frameWindowUpdate && (l.reset[stream] || l.resetEarly[stream]) && start >= 0 && end <= len(b):
+		case isObsolete && start >= 0 && end <= len(b):
 			kept, done = append(kept, b[done:start]...), end
 		}
 	})
@@ -94,7 +96,8 @@ func (l *link) Write(b []byte) (int, error) {
 		return n, l.failed(err)
 	}
 
-	if kept = append(kept, b[done:]...); len(kept) > 0 {
+	kept = append(kept, b[done:]...)
+	if len(kept) > 0 {
 		if _, err := l.Conn.Write(kept); err != nil {
 			return 0, l.failed(err)
 		}
@@ -124,7 +127,7 @@ func (l *link) isGone() bool {
 // failed shuts down the bridge if err means that the connection was lost without a GOAWAY. It returns err.
 func (l *link) failed(err error) error {
 	switch {
-	case err == nil, l.closed.Load(), l.isGone():
+	case err == nil || l.closed.Load() || l.isGone():
 	case errors.Is(err, os.ErrDeadlineExceeded): // net/http goes on after a slow write
 	case errors.Is(err, io.EOF): // Serve returns io.EOF only if the client has closed
 		l.b.fail(fmt.Errorf("the server closed the connection: %w", io.ErrUnexpectedEOF))
@@ -146,14 +149,18 @@ type frameScanner struct {
 func (s *frameScanner) scan(b []byte, found func(frameType byte, stream uint32, start, end int)) {
 	for at := 0; ; {
 		skipped := min(s.skip, len(b)-at)
-		at, s.skip = at+skipped, s.skip-skipped
+		at += skipped
+		s.skip -= skipped
 
 		copied := copy(s.header[s.filled:], b[at:])
-		if at, s.filled = at+copied, s.filled+copied; s.filled < frameHeaderSize {
+		at += copied
+		s.filled += copied
+		if s.filled < frameHeaderSize {
 			return
 		}
 
-		s.filled, s.skip = 0, int(binary.BigEndian.Uint32(s.header[:])>>8)
+		s.filled = 0
+		s.skip = int(binary.BigEndian.Uint32(s.header[:]) >> 8)
 		found(s.header[3], binary.BigEndian.Uint32(s.header[5:]), at-frameHeaderSize, at+s.skip)
 	}
 }

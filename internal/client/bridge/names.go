@@ -62,6 +62,8 @@ var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception",
 func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err error) error {
 	expected := m.GetExpectedVersion()
 	last, readErr := r.lastNumber(ctx, m.GetEventStreamId())
+	hasOtherVersion := expected >= expectNoStream && last != expected
+	lacksStream := last == -1 && !m.GetHardDelete()
 	switch kind, _ := kindOf(readErr); {
 	case kind == denied:
 		return rpc.NewStatus(rpc.FailedPrecondition, "the stream has a different version or is hard-deleted; "+
@@ -71,8 +73,9 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 	case last == messages.DeletedNumber:
 		return errDeleted
 	// A soft delete also fails if the stream does not exist.
-	case expected >= expectNoStream && last != expected, last == -1 && !m.GetHardDelete():
-		return rpc.NewStatus(rpc.FailedPrecondition, textWrongVersion, "exception", "wrong-expected-version", "actual-version", strconv.FormatInt(last, 10))
+	case hasOtherVersion || lacksStream:
+		return rpc.NewStatus(rpc.FailedPrecondition, textWrongVersion,
+			"exception", "wrong-expected-version", "actual-version", strconv.FormatInt(last, 10))
 	}
 	return err
 }
@@ -95,7 +98,8 @@ const (
 
 var (
 	errNoGroup   = rpc.NewStatus(rpc.NotFound, "the group does not exist", "exception", exceptionNoGroup)
-	errGroupFull = rpc.NewStatus(rpc.FailedPrecondition, "the group has reached its maximum number of consumers", "exception", exceptionGroupFull)
+	errGroupFull = rpc.NewStatus(rpc.FailedPrecondition, "the group has reached its maximum number of consumers",
+		"exception", exceptionGroupFull)
 )
 
 // explainChange works out why creating, updating or deleting a group with a non-ASCII name got the HTTP status 500, by
@@ -110,7 +114,8 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 	case !creating && !exists:
 		return errNoGroup
 	}
-	return rpc.NewStatus(rpc.Internal, err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
+	return rpc.NewStatus(rpc.Internal,
+		err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
 }
 
 // explainJoin retries joining a group with a non-ASCII name after the HTTP status 500. It returns the new call, which

@@ -35,7 +35,8 @@ func (q *queue) add(encode func([]byte) []byte) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.closed {
-		q.added, q.busy = encode(q.added), true
+		q.added = encode(q.added)
+		q.busy = true
 	}
 	return len(q.added)
 }
@@ -54,9 +55,11 @@ func signal(c chan struct{}) {
 func (q *queue) Read(b []byte) (int, error) {
 	for q.sent == len(q.sending) {
 		q.mu.Lock()
-		q.sending, q.added, q.sent = q.added, emptied(q.sending, maxKept), 0
+		q.sending, q.added = q.added, emptied(q.sending, maxKept)
+		q.sent = 0
 		if len(q.sending) == 0 && q.busy { // net/http writes what it has read before it reads again
-			q.busy, q.idleAt = false, time.Now()
+			q.busy = false
+			q.idleAt = time.Now()
 		}
 		closed, ended := q.closed, q.ended
 		q.notify()
@@ -101,7 +104,9 @@ func (q *queue) end() {
 // Close drops the requests that wait, and makes net/http cancel the call.
 func (q *queue) Close() error {
 	q.mu.Lock()
-	q.closed, q.busy, q.added = true, false, nil
+	q.closed = true
+	q.busy = false
+	q.added = nil
 	q.notify()
 	q.mu.Unlock()
 	q.announce()
@@ -124,7 +129,9 @@ func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
 		if q.busy && q.changed == nil {
 			q.changed = make(chan struct{})
 		}
-		busy, idleAt, changed := q.busy, q.idleAt, q.changed
+		busy := q.busy
+		idleAt := q.idleAt
+		changed := q.changed
 		q.mu.Unlock()
 
 		if !busy {

@@ -27,11 +27,18 @@ type Meter interface {
 // Attempt calls serve, and then drops all that it has read. The calls of a large attempt have a larger buffer.
 func (r Reader) Attempt(ctx context.Context, m Meter, isLarge bool, serve func() error) error {
 	q := r.r
-	q.meter, q.wide = m, isLarge
-	q.temporary, q.cursor = cursor{ctx: ctx}, &q.temporary
+	q.meter = m
+	q.wide = isLarge
+	q.temporary = cursor{ctx: ctx}
+	q.cursor = &q.temporary
+
 	err := serve()
+
 	q.returnCursor()
-	q.out, q.event, q.link, q.got = nil, nil, nil, rpc.ReadReply{}
+	q.out = nil
+	q.event = nil
+	q.link = nil
+	q.got = rpc.ReadReply{}
 	return err
 }
 
@@ -80,7 +87,8 @@ func (r Reader) StreamPage(ctx context.Context, m *messages.StreamRead, read Pag
 
 // ReadStream makes one call for m, and calls visit for each reply until that returns false.
 func (r Reader) ReadStream(ctx context.Context, m *messages.StreamRead, from, count int64, visit func() bool) error {
-	_, err := r.r.read(ctx, inStream(m.Stream, from, m.Backward, m.ResolveLinks), count, visit)
+	flags := readFlags{backward: m.Backward, resolveLinks: m.ResolveLinks}
+	_, err := r.r.read(ctx, inStream(m.Stream, from, flags), count, visit)
 	return err
 }
 

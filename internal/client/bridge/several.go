@@ -51,9 +51,11 @@ func (r *request) appendStreams(ctx context.Context) error {
 // stored (provesAbsence) were verified only for BatchAppend. So a rejection is reported as a timeout here, and only the
 // leader check before the next append results in NotHandled.
 func (r *request) sendSeveral(ctx context.Context) error {
-	if r.needsLeader = true; !r.leads.checked.Load() {
+	r.needsLeader = true
+	if !r.leads.checked.Load() {
 		var before handover
-		if s := r.leads.rejection.Swap(nil); s != nil {
+		s := r.leads.rejection.Swap(nil)
+		if s != nil {
 			before.rejection = s
 		}
 		if err := r.checkNode(ctx, r.sender, before); err != nil {
@@ -121,8 +123,9 @@ func (r *request) answerFailed(err error) error {
 		// If the leader's address cannot be decoded, the client asks for gossip.
 		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other)
 		r.leads.rejection.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
-			"leader-endpoint-host", other.GetLeader().GetHost(), "leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
-	case kind == failed, servertext.IsUnhandledException(s.Message): // a retry would fail again, perhaps forever
+			"leader-endpoint-host", other.GetLeader().GetHost(),
+			"leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
+	case kind == failed || servertext.IsUnhandledException(s.Message): // a retry would fail again, perhaps forever
 		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))
 	}
 

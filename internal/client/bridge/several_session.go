@@ -41,8 +41,10 @@ func severalFeaturesOf(features *rpcpb.Features) *severalFeatures {
 		})
 	}
 
-	switch v := parseVersion(features.GetVersion()); {
-	case has(methodRecords), !has(methodSession) && v.since(26, 1, 0):
+	v := parseVersion(features.GetVersion())
+	hasUnlistedRecords := !has(methodSession) && v.since(26, 1, 0)
+	switch {
+	case has(methodRecords) || hasUnlistedRecords:
 		return &severalFeatures{method: methodRecords, unicodeTypes: v.since(26, 1, 0)}
 	// When an append begins a new chunk of the log, 25.1.0 gives each stream its own transaction position, and indexes
 	// only the events of the last one. So its appends are not atomic.
@@ -64,7 +66,8 @@ func lacks(format string, args ...any) error { return featureError(fmt.Sprintf(f
 // featureError if the node cannot serve the append.
 func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	if f.method == "" {
-		return nil, lacks("atomic appends to several streams on servers before 25.1.1; upgrade the server, preferably to 26.1, or append to each stream")
+		return nil, lacks("atomic appends to several streams on servers before 25.1.1; " +
+			"upgrade the server, preferably to 26.1, or append to each stream")
 	}
 
 	var m rpcpb.SeveralRequest
@@ -75,7 +78,8 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 	for _, r := range m.GetRecords() {
 		if name := r.GetSchema().GetName(); strings.ContainsFunc(name, func(c rune) bool { return c > unicode.MaxASCII }) {
-			return nil, lacks("non-ASCII event types, such as %.100q, in an append to several streams on servers before 26.1; upgrade the server, or use Append", name)
+			return nil, lacks("non-ASCII event types, such as %.100q, in an append to several streams on servers before 26.1; "+
+				"upgrade the server, or use Append", name)
 		}
 	}
 
@@ -84,7 +88,8 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 	size := rpc.HeadSize + len(request)
 	if size > maxRecordsBody {
-		return nil, tcpext.TooLarge.Errorf("the append takes %d bytes, but servers accept at most %d for several streams", size, maxRecordsBody)
+		return nil, tcpext.TooLarge.Errorf("the append takes %d bytes, but servers accept at most %d for several streams",
+			size, maxRecordsBody)
 	}
 	return rpc.EndMessage(append(rpc.BeginMessage(nil), request...), 0), nil
 }
@@ -105,7 +110,8 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 			return nil, lacks("events for %.200q before and after those of another stream on servers before 26.0.3; "+
 				"upgrade the server, or put the events of each stream together", stream)
 		}
-		r.Stream, p.Records = "", append(p.Records, r)
+		r.Stream = ""
+		p.Records = append(p.Records, r)
 	}
 
 	for _, check := range m.GetChecks() {
@@ -139,7 +145,8 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 		err = proto.Unmarshal(detailOf(s, "StreamRevisionConflictErrorDetails"), conflict)
 	case reason == "STREAM_TOMBSTONED": // also for StreamExists and a soft-deleted stream
 		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
-		conflict.Expected, conflict.Actual = expectAny, hardDeleted
+		conflict.Expected = expectAny
+		conflict.Actual = hardDeleted
 	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
 		// The writer has rejected a mix of stored and new events without naming a stream, and the service expects a
 		// name.
@@ -147,7 +154,8 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 		return nil
 	}
 
-	if err != nil || conflict.GetStream() == "" && conflict.GetActual() != hardDeleted {
+	isUnspecific := conflict.GetStream() == "" && conflict.GetActual() != hardDeleted
+	if err != nil || isUnspecific {
 		return new(rpcpb.FailedChecks)
 	}
 	return &rpcpb.FailedChecks{Checks: []*rpcpb.FailedChecks_Check{{Conflict: conflict}}}

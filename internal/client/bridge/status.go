@@ -48,23 +48,26 @@ func kindOf(err error) (kind, *rpc.Status) {
 	}
 
 	exception := s.Trailer("exception")
+	cannotCheckLogin := s.Code == rpc.Unknown && servertext.CannotCheckLogin(s.Message)
+	knowsNoLeader := s.Code == rpc.Unknown && servertext.KnowsNoLeader(s.Message)
+	isMessageTooLarge := s.Code == rpc.ResourceExhausted && servertext.IsMessageTooLarge(s.Message)
 	switch {
-	case s.Code == rpc.Unauthenticated, s.Code == rpc.Unknown && servertext.CannotCheckLogin(s.Message):
+	case s.Code == rpc.Unauthenticated || cannotCheckLogin:
 		return unauthenticated, s
 	case s.Code == rpc.PermissionDenied:
 		return denied, s
 	case exception == "stream-deleted":
 		return deleted, s
-	case exception == "not-leader", s.Code == rpc.Unknown && servertext.KnowsNoLeader(s.Message):
+	case exception == "not-leader" || knowsNoLeader:
 		return notLeader, s
 	case s.Code == rpc.Unavailable && servertext.IsNotReady(s.Message):
 		return notReady, s
 	case s.Code == rpc.Unavailable && servertext.IsBusy(s.Message):
 		return busy, s
-	case strings.HasPrefix(exception, "maximum-append"), s.Code == rpc.ResourceExhausted && servertext.IsMessageTooLarge(s.Message):
+	case strings.HasPrefix(exception, "maximum-append") || isMessageTooLarge:
 		return tooLarge, s
-	case s.Code == rpc.Aborted, s.Code == rpc.DeadlineExceeded, s.Code == rpc.Canceled, s.Code == rpc.Unavailable,
-		s.Code == rpc.ResourceExhausted, servertext.IsUnhandledException(s.Message):
+	case s.Code == rpc.Aborted || s.Code == rpc.DeadlineExceeded || s.Code == rpc.Canceled ||
+		s.Code == rpc.Unavailable || s.Code == rpc.ResourceExhausted || servertext.IsUnhandledException(s.Message):
 		return undecided, s
 	}
 	return failed, s
@@ -106,15 +109,18 @@ func rejectionOf(err error) messages.Request {
 	case unauthenticated:
 		return messages.Raw(messages.NotAuthenticated, []byte(s.Message))
 	case notLeader:
-		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: leaderInfo(s)})
+		return messages.Of(messages.NotHandled, &pb.NotHandled{
+			Reason:         pb.NotHandled_NotLeader.Enum(),
+			AdditionalInfo: leaderInfo(s),
+		})
 	case notReady, busy, undecided:
 		m := &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()}
-		// | kind == undecided|After NotReady, a client of a cluster looks for another node.
-		if kind == notReady || kind == undecided && s.Code == rpc.Unavailable {
+		// After NotReady, a client of a cluster looks for another node.
+		isUnavailable := kind == undecided && s.Code == rpc.Unavailable
+		if kind == notReady || isUnavailable {
 			m.Reason = pb.NotHandled_NotReady.Enum()
 		}
-		// | asHTTP|Pass on the text of such errors. The field is free, because servers use it only for the leader's
-		// address.
+		// Pass on the text of such errors. The field is free, because servers use it only for the leader's address.
 		if kind == undecided || asHTTPError(err) != nil {
 			m.AdditionalInfo = []byte(s.Message)
 		}
@@ -139,8 +145,12 @@ func leaderInfo(s *rpc.Status) []byte {
 
 	port := int32(number)
 	info, _ := proto.Marshal(&pb.LeaderInfo{ // the message has no field that can be wrong
-		ExternalTcpAddress: &host, ExternalTcpPort: &port, ExternalSecureTcpAddress: &host, ExternalSecureTcpPort: &port,
-		HttpAddress: &host, HttpPort: &port,
+		ExternalTcpAddress:       &host,
+		ExternalTcpPort:          &port,
+		ExternalSecureTcpAddress: &host,
+		ExternalSecureTcpPort:    &port,
+		HttpAddress:              &host,
+		HttpPort:                 &port,
 	})
 	return info
 }

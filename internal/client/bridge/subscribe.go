@@ -67,7 +67,9 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 // endSubscription tells the client that its subscription has stopped, with SubscriptionDropped or with an error reply.
 func (r *request) endSubscription(err error) {
 	reason := pb.SubscriptionDropped_Unsubscribed // our client subscribes again
-	switch kind, status := kindOf(err); {
+	kind, status := kindOf(err)
+	isGroupMissing := status != nil && status.Trailer("exception") == exceptionNoGroup
+	switch {
 	case r.subscription.leaving.Load():
 	case kind == denied:
 		reason = pb.SubscriptionDropped_AccessDenied
@@ -79,7 +81,7 @@ func (r *request) endSubscription(err error) {
 		r.reject(r.id, err)
 		return
 	case r.subscription.confirmed:
-	case errors.Is(err, errNoIndex), status != nil && status.Trailer("exception") == exceptionNoGroup:
+	case errors.Is(err, errNoIndex) || isGroupMissing:
 		reason = pb.SubscriptionDropped_NotFound
 	case status != nil && status.Trailer("exception") == exceptionGroupFull:
 		reason = pb.SubscriptionDropped_SubscriberMaxCountReached
@@ -167,7 +169,9 @@ const idleKept = 64 << 10
 func (r *request) forward(c *call, push func() bool) error {
 	flush := func() {
 		r.send(r.out)
-		r.out, r.event, r.link = emptied(r.out, idleKept), emptied(r.event, idleKept), emptied(r.link, idleKept)
+		r.out = emptied(r.out, idleKept)
+		r.event = emptied(r.event, idleKept)
+		r.link = emptied(r.link, idleKept)
 		r.got = rpc.ReadReply{}
 	}
 	defer flush()
@@ -196,7 +200,9 @@ func (r *request) pushFrame(c messages.Command, appendBody func([]byte) []byte) 
 func (r *request) pushEvent() {
 	at := r.position()
 	event, link := r.records()
-	r.pushFrame(messages.StreamEventAppeared, func(b []byte) []byte { return messages.AppendAppeared(b, event, link, at.Commit, at.Prepare) })
+	r.pushFrame(messages.StreamEventAppeared, func(b []byte) []byte {
+		return messages.AppendAppeared(b, event, link, at.Commit, at.Prepare)
+	})
 }
 
 // errNoIndex says that the node has rejected a subscription to an index.
@@ -246,7 +252,7 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 			return nil, errDeleted
 		}
 
-		after := inStream(stream, last, false, resolve)
+		after := inStream(stream, last, readFlags{resolveLinks: resolve})
 		if last < 0 {
 			after.GetStream().From = &rpcpb.ReadRequest_Stream_Start{}
 		}
@@ -285,7 +291,7 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 // subscribes before it asks for that number. In the other order, an event written in between would be neither in the
 // confirmation nor among the new events. The caller must close the call.
 func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve bool) (c *call, last int64, err error) {
-	c, err = r.awaitConfirmation(r.openRead(ctx, inStream(stream, -1, false, resolve), subscribing))
+	c, err = r.awaitConfirmation(r.openRead(ctx, inStream(stream, -1, readFlags{resolveLinks: resolve}), subscribing))
 	switch kind, _ := kindOf(err); {
 	case kind == deleted:
 		last = messages.DeletedNumber
@@ -299,7 +305,10 @@ func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve boo
 		}
 	}
 
-	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), LastEventNumber: &last})
+	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{
+		LastCommitPosition: proto.Int64(-1),
+		LastEventNumber:    &last,
+	})
 	return c, last, err
 }
 
@@ -322,15 +331,17 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 		}
 
 		c, err := r.awaitConfirmation(r.openRead(ctx, afterEvent(start, resolve, filter), subscribing))
-		if err == nil && !r.subscription.confirmed {
-			next = start.Marker()
-			if start == endOfAll {
-				next = Position{}
-			}
-			f.end.Store(start.Commit)
-			r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &logEnd.Commit})
+		if err != nil || r.subscription.confirmed {
+			return c, err
 		}
-		return c, err
+
+		next = start.Marker()
+		if start == endOfAll {
+			next = Position{}
+		}
+		f.end.Store(start.Commit)
+		r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &logEnd.Commit})
+		return c, nil
 	}
 
 	f.push = func() bool {
@@ -351,7 +362,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 				f.end.Store(got.Commit)
 			}
 			if isEvent || r.cfg.OwnClient {
-				r.pushFrame(messages.CheckpointReached, func(b []byte) []byte { return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare) })
+				r.pushFrame(messages.CheckpointReached, func(b []byte) []byte {
+					return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare)
+				})
 			}
 		}
 		return true
