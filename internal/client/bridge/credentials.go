@@ -11,7 +11,7 @@ import (
 )
 
 // extractToken removes the bearer token, if there is one, from the body of a frame, and stores it in b.loop for
-// authorizationOf.
+// authorizationOf. Without Config.OwnClient, it leaves the frame as it is.
 func (b *Bridge) extractToken(f *messages.Frame) error {
 	b.loop.hasToken = b.cfg.OwnClient && tcpext.HasToken(f)
 	if !b.loop.hasToken {

@@ -7,8 +7,8 @@ import (
 )
 
 // expectedExceptions counts the spurious errors that the node may still send. After a node fails a BatchAppend call
-// with "not leader", it fails a later call with an unhandled exception, whatever that call's request is. See
-// docs/maintainers/grpc.md, "The exception after a refused append".
+// with "not leader", it fails the next call on that connection with an unhandled exception, which says nothing about
+// that call's request. See docs/maintainers/grpc.md, "The exception after a refused append".
 type expectedExceptions struct{ count atomic.Int64 }
 
 // errAfterRejection replaces a spurious exception from the node. The request may have been carried out.

@@ -33,8 +33,8 @@ type feed struct {
 	// end is the latest point in the stream that the subscription knows of: an event number, or a commit position for
 	// $all. If the stream has moved past it, a silent call may have missed events.
 	end atomic.Int64
-	// silenceTimeout is how long the call may be silent before the bridge checks for missed events. Only follow and
-	// guard use it, and never at the same time.
+	// silenceTimeout is how long a call that has had no event yet may be silent before the bridge checks for missed
+	// events. An event resets it to silenceTime. Only follow and guard use it, and never at the same time.
 	silenceTimeout time.Duration
 }
 
@@ -129,8 +129,8 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	return time.Since(startedAt), err
 }
 
-// guard watches the call of a subscription. It returns an error when the call must be replaced, because it has missed
-// events or its connection got a GOAWAY. It returns nil when ctx is done.
+// guard watches the call of a subscription. It returns an error when the call must be replaced, because it may have
+// missed events or its connection got a GOAWAY. It returns nil when ctx is done.
 func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 	s, checkedAt := r.subscription, r.now()
 	pushed := s.pushed.Load()
@@ -180,8 +180,8 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	return true
 }
 
-// endOf asks the node where the subscribed stream ends now, for comparison with feed.end. It can be called while
-// another goroutine serves r.
+// endOf asks the node where the subscribed stream ends now, for comparison with feed.end. For an index, it returns the
+// first event after feed.end instead, or feed.end if there is none. It can be called while another goroutine serves r.
 func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()

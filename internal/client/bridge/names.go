@@ -119,7 +119,7 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 }
 
 // explainJoin retries joining a group with a non-ASCII name after the HTTP status 500. It returns the new call, which
-// the caller must close, or the real error: the group is missing or full.
+// the caller must close. If the status 500 repeats, it returns the error behind it: the group is missing or full.
 func (r *request) explainJoin(ctx context.Context, stream, group string, open func() (*call, error)) (*call, error) {
 	exists, err := r.groupExists(ctx, stream, group)
 	if kind, _ := kindOf(err); err != nil && kind != denied {

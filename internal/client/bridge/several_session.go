@@ -71,7 +71,7 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 
 	var m rpcpb.SeveralRequest
-	if !f.unicodeTypes { // always true for methodSession, which needs m below
+	if !f.unicodeTypes { // every node with methodSession takes this branch, and encodeSession needs m
 		if err := proto.Unmarshal(request, &m); err != nil {
 			return nil, err
 		}

@@ -26,7 +26,7 @@ const (
 	undecided             // the node may have carried out the request
 	unauthenticated
 	denied    // the node has denied access
-	forbidden // a proxy has denied access, which says nothing about the user's permissions
+	forbidden // a proxy has denied access, which says nothing about the user's permissions for a stream
 	deleted   // the stream is hard-deleted
 	notLeader
 	notReady
