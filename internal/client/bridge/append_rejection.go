@@ -6,7 +6,7 @@ type appendFailure struct {
 	err  error
 	seen failureStage
 
-	isDirect   bool // each call reaches one node, once, as far as Bridge.talksToOneNode can tell
+	isDirect   bool // no proxy seems to reroute or repeat calls; see Bridge.talksToOneNode
 	isOnlyOpen bool // this is the last append of its call, and all earlier appends have their replies
 	isInChain  bool
 }
@@ -21,9 +21,9 @@ const (
 	atEnd                          // in the final status of the call
 )
 
-// provesAbsence reports whether this attempt is certainly not stored, so that the client may resend the append without
-// looking for it. A wrong true stores an append twice. docs/maintainers/grpc.md gives the reason for each condition, in
-// "When a refusal proves that an append is absent".
+// provesAbsence reports whether the failure proves that this attempt stored nothing. The client may then resend the
+// append without checking the stream first, so a false positive stores it twice. docs/maintainers/grpc.md gives the
+// reason for each condition, in "When a refusal proves that an append is absent".
 func (f appendFailure) provesAbsence() bool {
 	kind, _ := kindOf(f.err)
 	switch f.seen {
@@ -44,11 +44,12 @@ func (f appendFailure) provesAbsence() bool {
 	return rejectsOne && f.isOnlyOpen
 }
 
-// talksToOneNode reports whether, as far as the bridge can tell, each call reaches one node and reaches it once.
+// talksToOneNode reports whether we seem to talk directly to one node, with no proxy that could reroute or repeat
+// calls.
 func (b *Bridge) talksToOneNode() bool { return b.cfg.IsMember && !b.hasProxy.Load() }
 
-// recordWebServer records that there is a proxy if name, the Server header of a reply, is not the web server of real
-// nodes. Envoy and nginx put their own name there. The embedded server and some proxies send no such header.
+// recordWebServer detects a proxy from name, the Server header of a reply. Real nodes send "Kestrel", while Envoy and
+// nginx send their own name. An empty name proves nothing: the embedded server and some proxies omit the header.
 func (b *Bridge) recordWebServer(name string) {
 	if name != "" && name != "Kestrel" {
 		b.hasProxy.Store(true)

@@ -7,9 +7,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends tracks the appends that are not sent yet because their call waits for an earlier call. The read loop
-// never blocks on them. Instead, clients limit what they have in flight, and our client does not retry an append that
-// is listed here.
+// waitingAppends tracks the appends that are not sent yet because their gRPC call waits for an earlier call. We never
+// block the read loop to limit them. They stay bounded because clients limit what they have in flight, and our client
+// does not retry an append that is listed here.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}
@@ -18,8 +18,8 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold records that an append waits for an earlier call. It shuts down the bridge if far more bytes wait than the
-// client may have in flight. Rejecting only this append would let later appends overtake it.
+// hold records that an append waits for an earlier call. If far more bytes wait than the client may have in flight, it
+// shuts down the bridge. We cannot reject just this append, because later appends would then overtake it.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()

@@ -26,14 +26,15 @@ type consumer struct {
 
 // delivery identifies a message that the client has received and has not yet acked or nacked.
 type delivery struct {
-	number, prepare int64 // different events can have the same id
+	number, prepare int64 // event number and log position, because an event ID need not be unique
 	at              time.Time
 }
 
-// maxHoldTime is how long the bridge assumes that the client works on a message. The client may never answer it.
+// maxHoldTime is how long we treat an unacknowledged message as in progress. The client may never ack or nack it.
 const maxHoldTime = time.Hour
 
-// join makes acks the request queue of the current call. window is how many messages the node may have in flight.
+// join attaches the consumer to a new call, with that call's request queue. window is how many messages the node may
+// have in flight.
 func (c *consumer) join(acks *queue, window int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,13 +77,13 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 
 	if first, ok := c.copies[e.ID]; ok && first.number == e.Number && first.prepare == e.Prepare {
 		delete(c.copies, e.ID)
-		if _, held := c.held[e.ID]; !held { // the ack came while the node was not waiting for it
+		if _, held := c.held[e.ID]; !held { // ack again: the client's ack came when the node did not expect it
 			c.ack(e.ID)
 		}
 		return false
 	}
 
-	if len(c.held) >= c.limit { // the client lets messages time out instead of answering them
+	if len(c.held) >= c.limit { // the client lets messages time out without an ack, so stop tracking them
 		clear(c.held)
 		clear(c.copies)
 	}
@@ -111,9 +112,9 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	return c.acks
 }
 
-// keepAlive reports whether the client is working on a message, and if so sends an empty ack, which restarts the idle
-// timers of some proxies. Such a call is silent for a good reason, and replacing it would use up one of the message's
-// retries.
+// keepAlive reports whether the client is still processing a message. If so, it sends an empty ack to restart the idle
+// timers of some proxies. A busy consumer's call is expected to be silent and should not be replaced, because a new
+// call would use up one of the message's retries.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
 
@@ -126,15 +127,15 @@ func (c *consumer) keepAlive() bool {
 }
 
 const (
-	// finishTime is how long a busy consumer waits for a moment in which it holds no message, before it leaves its
-	// connection anyway.
+	// finishTime is how long a consumer waits for the client to become idle before it moves to another connection
+	// anyway.
 	finishTime = 30 * time.Second
 	finishStep = 250 * time.Millisecond
 )
 
-// finish prepares the current call to be replaced. It waits until the client holds no message, or for finishTime, and
-// then lets the node read the acks. It always waits for the messages that the client holds now, so a message is
-// interrupted by at most one such replacement.
+// finish prepares the current call to be replaced. It waits until the client has acked or nacked all messages, and then
+// gives the node time to read the acks. After finishTime it waits only for the messages that the client already had at
+// the start. That way, no message is interrupted by more than one such replacement.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()

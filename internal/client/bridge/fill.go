@@ -12,17 +12,17 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// source is the Read call from which pages are filled, with its state. It is reset to the zero value for each new call.
+// source holds the gRPC Read call that supplies the events for pages, and its state. It is zeroed for each new call.
 type source struct {
 	call       *call // nil if none is open
 	cancelCall context.CancelCauseFunc
 	next       pageStart // what a request must ask for to continue the previous page
 
-	searches bool     // the call is a subscription, because the filter is sparse
+	searches bool     // the call is a subscription, which we use if a filter rarely matches
 	drains   bool     // the call has no filter, so the node finishes it right after its last event
 	left     int64    // how many more events the call may deliver
 	previous Position // the last event that the call has read from an index; endOfAll before the first
-	isAtEnd  bool     // the call has reached the end of $all, which only an empty page can tell the client
+	isAtEnd  bool     // the call reached the end of $all; the next page is empty to signal that
 	logEnd   Position // the last event of the log before a filtered call started
 }
 
@@ -78,8 +78,8 @@ type filler struct {
 // progress.
 type sparseTimeout struct {
 	usual time.Duration // 0 for no limit
-	// longest is the limit while large replies are arriving. On a slow network, such a reply may be the next match, and
-	// each attempt would otherwise abandon it and download it again.
+	// longest is the extended timeout that applies while a large reply is arriving. On a slow network that reply may be
+	// the next matching event, and each attempt would otherwise cancel its download and start again.
 	longest time.Duration
 }
 
@@ -146,7 +146,8 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 		life, c.cancelCall = context.WithCancelCause(c.ctx)
 	}
 
-	// Canceling must work before the call is open, because a node may send no headers until it has an event.
+	// Set up cancellation before opening the call. Opening can block, as a node may send no headers until it has an
+	// event.
 	cancelCall := c.cancelCall
 	defer context.AfterFunc(ctx, func() { cancelCall(nil) })()
 	if f.timeout.usual > 0 {
@@ -169,8 +170,8 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 
 		wantsMore := f.visit()
 		switch {
-		// Read on until the node finishes the call. A stream's last event number comes at the end, and proxies log a
-		// canceled call.
+		// Keep reading until the node finishes the call. The stream's last event number arrives only at the end, and
+		// canceling the call would show up in proxy logs.
 		case c.left == 0 && c.drains:
 		case c.left <= 0:
 			c.reset()

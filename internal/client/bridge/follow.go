@@ -33,8 +33,8 @@ type feed struct {
 	// end is the latest point in the stream that the subscription knows of: an event number, or a commit position for
 	// $all. If the stream has moved past it, a silent call may have missed events.
 	end atomic.Int64
-	// silenceTimeout is how long a call that has had no event yet may be silent before the bridge checks for missed
-	// events. An event resets it to silenceTime. Only follow and guard use it, and never at the same time.
+	// silenceTimeout is how long a call may be silent before we check for missed events. It grows while calls deliver
+	// nothing, and an event resets it to silenceTime. Only follow and guard use it, and never at the same time.
 	silenceTimeout time.Duration
 }
 
@@ -43,15 +43,15 @@ const (
 	// maxFailures in a row, so that it needs no backoff of its own.
 	minCallAge  = time.Second
 	maxFailures = 3
-	// silenceTime is how long a call may be silent before the bridge looks at the end of its stream. The time doubles
-	// up to maxSilenceTime while new calls get no events either, because a filter or other consumers may take all of
-	// them.
+	// silenceTime is how long a call may be silent before we check whether its stream has new events. If replacement
+	// calls get no events either, the time doubles up to maxSilenceTime. The silence may be normal: a filter may
+	// exclude all events, or other consumers may get them.
 	silenceTime    = 20 * time.Second
 	maxSilenceTime = 5 * time.Minute
 	// checkShare keeps the checks of silent calls from filling a slow network. Checking the end of $all downloads its
 	// last event, which may be large, so the next check waits checkShare times as long as the previous check took.
 	checkShare = 10
-	// deliveryTime is how long an event that a read has found may take to arrive in the call.
+	// deliveryTime is how long we wait for a subscription to deliver an event that a separate read has already found.
 	deliveryTime = 2 * time.Second
 )
 
@@ -102,7 +102,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	defer cancel(nil)
 
 	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(ErrSilent) })
-	if !r.subscription.confirmed { // the client has a timeout of its own, and unsubscribes
+	if !r.subscription.confirmed { // no time limit on the first call: the client times out and unsubscribes
 		late.Stop()
 	}
 	c, err := f.open(ctx)
@@ -187,7 +187,8 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	defer cancel()
 
 	reader := &request{Bridge: r.Bridge, sender: r.sender}
-	// A node sorts the whole index to find its last event, and any event after f.end shows that the call is stuck.
+	// For an index, look for any event after f.end, which is enough to show that the call is stuck. Asking for the last
+	// event would make the node sort the whole index.
 	if f.index != nil {
 		next, err := reader.nextInIndex(ctx, f.index, f.end.Load())
 		return next, err == nil

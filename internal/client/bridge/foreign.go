@@ -50,8 +50,9 @@ func (r *request) keepsSubscription() bool {
 	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
 
-// closeGap lets Config.Foreign push the events that a subscription skipped between last and next, and returns the event
-// number that it reached. It uses a separate request, because r.got still holds the event after the gap.
+// closeGap asks Config.Foreign to send the client the events that a subscription skipped between the two given event
+// numbers. It returns the event number reached. It uses a separate request, because r.got still holds the event after
+// the gap.
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]

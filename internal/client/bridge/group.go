@@ -58,7 +58,7 @@ func (r *request) changeGroup(ctx context.Context) error {
 		return r.change(ctx, "Create", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
 	}
 
-	// An update can name only the strategies in the gRPC enum. For any other name, the node would set a different one.
+	// Reject a strategy that is not in the gRPC enum. In an update, the node would silently set a different one.
 	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() {
 		text := tcpext.Unsupported.Text("an update with the strategy " + name + "; delete the group and create it again")
 		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, text))

@@ -86,7 +86,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 // openGroup joins a group and waits for the confirmation. The caller must close the call.
 func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
 	s := r.subscription
-	if err := r.waitForUnsubscribed(ctx); err != nil { // until they have left, the group may be full
+	if err := r.waitForUnsubscribed(ctx); err != nil { // consumers that are still leaving could fill the group
 		return nil, err
 	}
 	if s.confirmed {
@@ -215,8 +215,8 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 	b.announce(acks)
 }
 
-// ackTime is how long the node gets to read an ack. It does not reply to acks, and drops those that it has not read
-// when the call is cancelled.
+// ackTime is how long we give the node to read an ack. We have to guess, because the node does not confirm acks, and it
+// drops unread acks when the call is cancelled.
 const ackTime = 50 * time.Millisecond
 
 // waitForAcks waits until the queued acks are written, and the node has had time to read them. A queue may be nil.
@@ -238,8 +238,8 @@ func waitForAcks(ctx context.Context, queues ...*queue) error {
 	return nil
 }
 
-// waitForGroups waits until the node has had time to read the acks of all groups, and the subscriptions that the client
-// has left have stopped. A client pings to be sure of both.
+// waitForGroups waits until the node has had time to read the acks of all groups. It also waits until all unsubscribed
+// subscriptions have stopped. Ping calls it, so that a client can wait for both with a ping.
 func (b *Bridge) waitForGroups(ctx context.Context) error {
 	b.mu.Lock()
 	var queues []*queue

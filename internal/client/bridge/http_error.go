@@ -16,7 +16,7 @@ import (
 type httpError struct {
 	kind       kind
 	status     rpc.Status
-	httpStatus int  // 200 for a gRPC status; 0 if there was no HTTP status, or 200 without gRPC
+	httpStatus int  // 200 for a gRPC error; 0 if there was no HTTP reply, or a 200 reply that was not gRPC
 	untouched  bool // the node has certainly not carried out the request
 }
 
@@ -33,7 +33,8 @@ func interruption(code rpc.Code, text string) *httpError {
 	return &httpError{kind: undecided, status: rpc.Status{Code: code, Message: text}}
 }
 
-// notSent returns the error for a request that the bridge has held back, because a probe has failed with err.
+// notSent returns the error for a request that we did not send, because the node's health check (probe) failed with
+// err.
 func notSent(err error) error {
 	if isUntouched(err) {
 		return err
@@ -64,7 +65,8 @@ func errorOfStatus(reply *http.Response) *httpError {
 		code = rpc.PermissionDenied
 	case http.StatusNotFound:
 		code, advice = rpc.Unimplemented, adviceRoute
-	// The earlier requests of a bidirectional call may have reached the node.
+	// Status 413 does not prove that nothing was applied: earlier requests of a bidirectional call may have got
+	// through.
 	case http.StatusRequestEntityTooLarge:
 		e.kind = tooLarge
 		e.untouched = false
@@ -165,7 +167,8 @@ func IsInterrupted(err error) bool {
 	return e.kind == undecided || e.kind == busy || e.kind == notReady
 }
 
-// mayBeApplied reports whether a proxy has failed on a request that it may have passed on, as with the status 500.
+// mayBeApplied reports whether err is a proxy failure, such as status 500, that may have come after the request reached
+// the node.
 func mayBeApplied(err error) bool {
 	e := asHTTPError(err)
 	return e != nil && e.kind == failed && !e.untouched

@@ -42,13 +42,15 @@ func (b *Bridge) checkIndex(name string) error {
 // isNoIndex reports whether a status says that an index does not exist.
 func isNoIndex(s *rpc.Status) bool { return s != nil && s.Trailer("exception") == "index-not-found" }
 
-// indexStart returns the position to send for a read of an index from p. The read may begin with events that the page
-// leaves out.
+// indexStart converts p into the start position for reading an index. The read may first return some events from before
+// the page, which the caller must skip.
 func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	case backward || p.Prepare == 0: // no event before p has a later prepare position, and (C, 0) would be the start
+	// Use (C, C): no earlier event has a higher prepare position, and the node would take (C, 0) for the start of the
+	// index.
+	case backward || p.Prepare == 0:
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
 	return forServer(p)
@@ -111,8 +113,8 @@ func (r *request) readIndex(ctx context.Context, p *allPage) error {
 		"in a row; rebuild the server's indexes, or %s", p.index, p.from.Commit, p.from.Prepare, indexPage, index.Advice)
 }
 
-// nextInIndex returns the commit position of the first event in an index beyond the commit position after, or after
-// itself if there is no such event. after is -1 for the start of the index.
+// nextInIndex returns the commit position of the index's first event beyond the given commit position. If there is no
+// such event, it returns the given position. Pass -1 to search from the start of the index.
 func (r *request) nextInIndex(ctx context.Context, filter *rpcpb.Filter, after int64) (next int64, err error) {
 	from := Position{Commit: max(after, 0), Prepare: max(after, 0)}
 	next = after

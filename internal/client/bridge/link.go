@@ -38,8 +38,8 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets is how many stream IDs link.reset holds before a new generation starts. Old IDs can be forgotten: a call
-// starts no read after it was canceled, so a late WINDOW_UPDATE closely follows its reset.
+// maxResets is how many stream IDs link.reset holds before it replaces link.resetEarly, whose IDs are dropped. Dropping
+// old IDs is safe: a canceled call starts no new read, so a late WINDOW_UPDATE comes soon after the reset.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {
@@ -54,13 +54,13 @@ func (l *link) Read(b []byte) (int, error) {
 		isNoError := end > 0 && end <= n && b[end-1] == 0 // the last byte of a reset is its code
 		switch {
 		case frameType == frameGoAway && !l.isGone():
-			if l.b.cfg.OwnClient { // a proxy sends its clients away so that they look up its name again
+			if l.b.cfg.OwnClient { // unpin the IP address: with GOAWAY, a proxy wants a new DNS lookup
 				l.b.node.addr.Release()
 			}
 			close(l.gone)
 			l.b.goAways.Add(1)
 			l.b.requestProbe()
-		case frameType == frameReset && !isNoError: // the call itself sees the reset only after all earlier replies
+		case frameType == frameReset && !isNoError: // react now: the call sees the reset only after all earlier replies
 			l.b.requestProbe()
 		}
 	})
@@ -76,7 +76,7 @@ func (l *link) Read(b []byte) (int, error) {
 // frames are never split.
 func (l *link) Write(b []byte) (int, error) {
 	var kept []byte
-	done := 0 // bytes of b that are in kept or left out
+	done := 0 // how many bytes of b were already copied to kept or dropped
 	l.out.scan(b, func(frameType byte, stream uint32, start, end int) {
 		isObsolete := frameType == frameWindowUpdate && (l.reset[stream] || l.resetEarly[stream])
 		switch {
@@ -129,7 +129,7 @@ func (l *link) failed(err error) error {
 	switch {
 	case err == nil || l.closed.Load() || l.isGone():
 	case errors.Is(err, os.ErrDeadlineExceeded): // net/http goes on after a slow write
-	case errors.Is(err, io.EOF): // Serve returns io.EOF only if the client has closed
+	case errors.Is(err, io.EOF): // avoid io.EOF, which Serve returns only if the client has closed
 		l.b.fail(fmt.Errorf("the server closed the connection: %w", io.ErrUnexpectedEOF))
 	default:
 		l.b.fail(err)

@@ -27,8 +27,8 @@ func mayHideError(err error, names ...string) bool {
 	return strings.Map(printable, all) != all
 }
 
-// checkASCII makes a control read with an ASCII stream name, and returns an error unless the node answers it. This
-// tells a status 500 caused by a name from a general failure.
+// checkASCII reads a stream with an ASCII name, and returns an error unless the node answers. If this read works, an
+// earlier status 500 was probably caused by a non-ASCII name and not by a general failure.
 func (r *request) checkASCII(ctx context.Context) error {
 	control := &request{Bridge: r.Bridge, sender: r.sender}
 	_, err := control.readOne(ctx, tcpext.LeaderQuestion, -1, false, nil)
@@ -38,9 +38,9 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain repeats a call that got the HTTP status 500, possibly because name is not ASCII. If a read with an ASCII
-// name works and the call fails in the same way again, it returns hidden as the real error. The caller must close the
-// call.
+// openAgain retries a call that got the HTTP status 500, possibly because the given name is not ASCII. If a read with
+// an ASCII name works but the retry gets status 500 again, it returns the error passed as hidden. The caller must close
+// the call.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
@@ -53,8 +53,8 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 	return c, err
 }
 
-// errDeleted reports a hard-deleted stream. It is the only error of a read for which the node puts the stream's name
-// into a trailer.
+// errDeleted reports a hard-deleted stream. For a read, only this error has the stream's name in a trailer, so it is
+// the error behind a status 500 for a non-ASCII name.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
 // explainDelete works out why a delete with a non-ASCII name got the HTTP status 500, by reading the stream's last
@@ -126,7 +126,7 @@ func (r *request) explainJoin(ctx context.Context, stream, group string, open fu
 		return nil, err
 	}
 
-	hidden := errNoGroup // also the likelier cause if the user may not ask whether the group exists
+	hidden := errNoGroup // we also assume this if the user may not look up the group
 	if exists {
 		hidden = errGroupFull
 	}

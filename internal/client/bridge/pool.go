@@ -16,7 +16,7 @@ type pool struct {
 	model *http.Transport
 
 	mu   sync.Mutex
-	free []*http.Transport // lists each transport once for each further call that it can carry
+	free []*http.Transport // one entry for each free call slot, so a transport can appear many times
 }
 
 // take reserves capacity for one call, and returns the transport that has it. The caller must return it with put.

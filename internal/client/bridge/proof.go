@@ -28,16 +28,17 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 	switch {
 	case !part.Continues:
 		return true
-	// A Pager's caller continues with what it has learned from other calls, such as a subscription.
+	// Always verify the node before a Pager's last page. Its caller goes on to combine the pages with the results of
+	// other calls, such as a subscription.
 	case isOfPager && p.isLastPage:
 		return false
 	}
 	return !p.hasNewCall || p.overlaps
 }
 
-// confirmNode waits, if necessary, until a probe has confirmed that the page comes from the same node as the earlier
-// pages. Each new call of a continued read asks for a probe, whether or not its page waits for it. Once the probe has
-// found the same node, all earlier replies are known to be from that node.
+// confirmNode waits, if necessary, until a health check (probe) has confirmed that the page comes from the same node as
+// the earlier pages. Whenever a read continues on a new call, we ask for a probe, even if this page need not wait for
+// it. A successful probe proves that all replies before it came from the same node.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
 		r.cursor.probe = r.health.askForProbe()
@@ -57,13 +58,13 @@ func (r *request) recordOverlap() {
 // size is the size of its encoded records.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
-	if size >= mark.LargeRecord { // reading it twice could take longer than a probe
+	if size >= mark.LargeRecord { // do not reread a large event, which could take longer than a probe
 		r.lastID = uuid.Nil
 	}
 }
 
-// historyID returns the event ID that is compared to tell whether two servers have the same history. Like the client's
-// own check, it prefers the target of a link, because a link can have the same ID in two histories.
+// historyID returns the event ID that we compare to tell whether two servers have the same log. For a link it prefers
+// the ID of the target event, as the client does, because a link can have the same ID in two different logs.
 func historyID(e *rpc.Event) uuid.UUID {
 	if e.HasEvent {
 		return e.Event.ID

@@ -24,7 +24,7 @@ type queue struct {
 	readAt  time.Time     // when Read last returned requests
 	busy    bool          // some requests are not written to the connection yet
 	idleAt  time.Time     // when busy became false
-	changed chan struct{} // made by a goroutine that waits, and closed when Read has taken requests or is idle
+	changed chan struct{} // created by flush; closed when Read takes requests or becomes idle
 }
 
 func newQueue() *queue { return &queue{more: make(chan struct{}, 1)} }
@@ -57,7 +57,7 @@ func (q *queue) Read(b []byte) (int, error) {
 		q.mu.Lock()
 		q.sending, q.added = q.added, emptied(q.sending, maxKept)
 		q.sent = 0
-		if len(q.sending) == 0 && q.busy { // net/http writes what it has read before it reads again
+		if len(q.sending) == 0 && q.busy { // net/http is asking for more, so it has written all earlier requests
 			q.busy = false
 			q.idleAt = time.Now()
 		}

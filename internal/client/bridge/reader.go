@@ -42,8 +42,8 @@ func (r Reader) Attempt(ctx context.Context, m Meter, isLarge bool, serve func()
 	return err
 }
 
-// awaitReply reads from the call until c.next can return without waiting. Before each read it asks r.meter to admit the
-// memory, and returns the meter's error if it does not.
+// awaitReply reads from the call until c.next can return without waiting. Before each read it asks r.meter whether we
+// may use the memory needed, and returns the meter's error if not.
 func (r *request) awaitReply(c *call) error {
 	for {
 		size := rpc.HeadSize

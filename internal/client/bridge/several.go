@@ -47,9 +47,9 @@ func (r *request) appendStreams(ctx context.Context) error {
 	return r.sendSeveral(ctx)
 }
 
-// sendSeveral makes one attempt at an append to several streams. The rules for when a rejection proves that nothing was
-// stored (provesAbsence) were verified only for BatchAppend. So a rejection is reported as a timeout here, and only the
-// leader check before the next append results in NotHandled.
+// sendSeveral makes one attempt at an append to several streams. If the node turns it away, we report a timeout
+// (outcome unknown), because the rules in provesAbsence were verified only for BatchAppend. The client gets NotHandled
+// only from the leader check before the next append.
 func (r *request) sendSeveral(ctx context.Context) error {
 	r.needsLeader = true
 	if !r.leads.checked.Load() {
@@ -99,14 +99,14 @@ func (r *request) answerFailed(err error) error {
 	}
 
 	var reason rpcpb.ErrorReason
-	_ = proto.Unmarshal(detailOf(s, "ErrorInfo"), &reason) // without a reason, the code decides
+	_ = proto.Unmarshal(detailOf(s, "ErrorInfo"), &reason) // if this fails, we go by the status code alone
 	if failed := sessionConflict(reason.GetReason(), s); failed != nil {
-		encoded, _ := proto.Marshal(failed) // its text was decoded, so it is UTF-8
+		encoded, _ := proto.Marshal(failed) // cannot fail: its strings came from protobuf, so they are valid UTF-8
 		return r.answerSeveral(messages.WrongExpectedVersion, encoded)
 	}
 
 	switch name := reason.GetReason(); {
-	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // its status code would make the client retry
+	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // drop the status code, which would make the client retry
 		return errors.New(s.Message)
 	case name == "APPEND_CONSISTENCY_VIOLATION":
 		return r.answerSeveral(messages.WrongExpectedVersion, detailOf(s, "AppendConsistencyViolationErrorDetails"))

@@ -23,7 +23,7 @@ const (
 )
 
 // maxRecordsBody is the size limit that the server's web framework puts on a call with one request. No option raises
-// it, and the server reports exceeding it like a failure after which the events may be stored.
+// it. We check it before sending, because the server's error would not tell us that nothing was stored.
 const maxRecordsBody = 30_000_000
 
 // severalFeatures says how a node appends to several streams.
@@ -46,8 +46,8 @@ func severalFeaturesOf(features *rpcpb.Features) *severalFeatures {
 	switch {
 	case has(methodRecords) || hasUnlistedRecords:
 		return &severalFeatures{method: methodRecords, unicodeTypes: v.since(26, 1, 0)}
-	// When an append begins a new chunk of the log, 25.1.0 gives each stream its own transaction position, and indexes
-	// only the events of the last one. So its appends are not atomic.
+	// Exclude 25.1.0, whose appends are not always atomic. When an append starts a new chunk of the log, that version
+	// gives each stream its own transaction position, and indexes only the events of the last stream.
 	case has(methodSession) && v != version{25, 1, 0}:
 		return &severalFeatures{method: methodSession}
 	}
@@ -103,7 +103,8 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 		stream := r.GetStream()
 		p := byName[stream]
 		if p == nil {
-			p = &rpcpb.SessionPart{Stream: stream, Expected: proto.Int64(expectAny)} // without it, an error says 0
+			// If unset, errors report version 0.
+			p = &rpcpb.SessionPart{Stream: stream, Expected: proto.Int64(expectAny)}
 			byName[stream], parts = p, append(parts, p)
 		}
 		if p != parts[len(parts)-1] {
@@ -132,7 +133,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 	return body, nil
 }
 
-// hardDeleted is the state of a hard-deleted stream in a failed check.
+// hardDeleted is the version that a failed expected-version check reports for a hard-deleted stream.
 const hardDeleted = -6
 
 // sessionConflict converts a conflict reported by AppendSession, which names at most one stream, into a list of failed
@@ -143,13 +144,13 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 	switch {
 	case reason == "STREAM_REVISION_CONFLICT":
 		err = proto.Unmarshal(detailOf(s, "StreamRevisionConflictErrorDetails"), conflict)
-	case reason == "STREAM_TOMBSTONED": // also for StreamExists and a soft-deleted stream
+	case reason == "STREAM_TOMBSTONED": // also sent if StreamExists is expected of a soft-deleted stream
 		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
 		conflict.Expected = expectAny
 		conflict.Actual = hardDeleted
 	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
-		// The writer has rejected a mix of stored and new events without naming a stream, and the service expects a
-		// name.
+		// This is a conflict too. The server rejected a mix of already stored and new events, but reports a malfunction
+		// because its storage writer named no stream.
 	default:
 		return nil
 	}

@@ -115,12 +115,12 @@ func rejectionOf(err error) messages.Request {
 		})
 	case notReady, busy, undecided:
 		m := &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()}
-		// After NotReady, a client of a cluster looks for another node.
+		// Use NotReady if the node is unavailable, because it makes a cluster client look for another node.
 		isUnavailable := kind == undecided && s.Code == rpc.Unavailable
 		if kind == notReady || isUnavailable {
 			m.Reason = pb.NotHandled_NotReady.Enum()
 		}
-		// Pass on the text of such errors. The field is free, because servers use it only for the leader's address.
+		// Pass the error text to the client in AdditionalInfo. Servers use that field only for the leader's address.
 		if kind == undecided || asHTTPError(err) != nil {
 			m.AdditionalInfo = []byte(s.Message)
 		}
@@ -144,7 +144,7 @@ func leaderInfo(s *rpc.Status) []byte {
 	}
 
 	port := int32(number)
-	info, _ := proto.Marshal(&pb.LeaderInfo{ // the message has no field that can be wrong
+	info, _ := proto.Marshal(&pb.LeaderInfo{ // cannot fail: no field of this message can be invalid
 		ExternalTcpAddress:       &host,
 		ExternalTcpPort:          &port,
 		ExternalSecureTcpAddress: &host,
@@ -155,8 +155,8 @@ func leaderInfo(s *rpc.Status) []byte {
 	return info
 }
 
-// unknownOutcome returns the error for a change that may have been applied, when its TCP reply cannot express that. The
-// gateway's clients would take any reply for a rejection, so they are left to time out.
+// unknownOutcome returns the error for a change that may have been applied, if its TCP reply has no result code for
+// that. Third-party clients get no reply and time out, because they would treat any reply as a rejection.
 func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	if !b.cfg.OwnClient {
 		return ErrNoReply

@@ -45,7 +45,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 	r.goroutines.Go(func() {
 		err := serve(r, ctx)
 		cancel()
-		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that it has removed the consumer
+		if s.joined.Load() && s.leaving.Load() { // give the node time to remove the consumer; it sends no confirmation
 			_ = pause.For(r.ctx, ackTime) //nolint:contextcheck // ctx has ended
 		}
 		close(s.done)
@@ -66,7 +66,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 
 // endSubscription tells the client that its subscription has stopped, with SubscriptionDropped or with an error reply.
 func (r *request) endSubscription(err error) {
-	reason := pb.SubscriptionDropped_Unsubscribed // our client subscribes again
+	reason := pb.SubscriptionDropped_Unsubscribed // this reason makes our client subscribe again
 	kind, status := kindOf(err)
 	isGroupMissing := status != nil && status.Trailer("exception") == exceptionNoGroup
 	switch {
@@ -75,7 +75,7 @@ func (r *request) endSubscription(err error) {
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
 		if kind != unauthenticated {
-			// A plain status could become NotHandled, which clients do not expect after the confirmation.
+			// Wrap the error so that it never becomes NotHandled, which clients do not expect once subscribed.
 			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
 		r.reject(r.id, err)
@@ -94,7 +94,7 @@ func (r *request) endSubscription(err error) {
 	}
 
 	var m pb.SubscriptionDropped
-	if reason != m.GetReason() { // servers leave out the default
+	if reason != m.GetReason() { // like a TCP server, omit the reason if it is the default value
 		m.Reason = &reason
 	}
 	_ = r.answer(messages.SubscriptionDropped, &m)
@@ -122,9 +122,10 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 			defer cancel()
 
 			written, _ := s.consumer.requests().flush(ctx) // if acks are lost, the node delivers the events again
-			// A stall may delay the acks, so start waiting for ackTime only after a later call has had its reply.
+			// A network stall may delay the acks. So make one round trip to the node first, and only then wait for
+			// ackTime.
 			if !written.IsZero() {
-				short, stop := context.WithTimeout(ctx, 10*ackTime) // a client that leaves does not wait long
+				short, stop := context.WithTimeout(ctx, 10*ackTime) // do not keep an unsubscribing client waiting long
 				defer stop()
 				_ = b.unary(short, sender{isProbe: true}, methodFeatures, &rpcpb.Empty{}, &rpcpb.Empty{})
 				_ = pause.For(ctx, ackTime)
@@ -230,8 +231,8 @@ func (r *request) subscribe(ctx context.Context) error {
 	case isNoIndex(status) && r.cfg.OwnClient:
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
-		r.warn(ctx, "subscription refused", "", err) // the reply has no field for the reason
-		return errNoIndex                            // after BadRequest a TCP client may filter, and find nothing
+		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
+		return errNoIndex                            // BadRequest could make the client filter locally, in vain
 	}
 	return err
 }
@@ -267,7 +268,8 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 
 		switch {
 		case r.got.Content != rpc.HasEvent || number <= last:
-		case number > last+1 && number != messages.DeletedNumber: // the client must read the events in between
+		// Events were skipped, so end the call and let the client read them.
+		case number > last+1 && number != messages.DeletedNumber:
 			return false
 		default:
 			last = number
@@ -278,8 +280,8 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	}
 
 	err := r.follow(ctx, f)
-	if last == messages.DeletedNumber { // for a name that is not ASCII, the node resets the call instead of saying so
-		if r.keepsSubscription() { // the client has the tombstone, and only the client ends the subscription
+	if last == messages.DeletedNumber { // ignore err: for a non-ASCII name, the node only resets the call
+		if r.keepsSubscription() { // the client has seen the deletion; wait until it unsubscribes
 			<-ctx.Done()
 		}
 		return errDeleted
@@ -318,7 +320,7 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 		return err
 	}
 
-	next := endOfAll // the client has all events before it
+	next := endOfAll // the client already has all events before this position
 	f := new(feed)
 	if indexName != "" {
 		f.index = filter
@@ -357,7 +359,7 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			}
 
 			next = after
-			isEvent := got.Commit == got.Prepare // otherwise it is (C, 0), which a TCP server never sends
+			isEvent := got.Commit == got.Prepare // otherwise Prepare is 0, a form that TCP servers never send
 			if isEvent {
 				f.end.Store(got.Commit)
 			}
@@ -373,9 +375,10 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns start, the event after which a call subscribes to $all. A replacement call needs the
-// events from next on. For the first call, logEnd is the last event of the log. The client reads the events up to start
-// by itself, so for an index, start must be the last event that the index has.
+// startOfSubscription returns start, the event after which a new call subscribes to $all. A replacement call resumes at
+// the given position. The first call starts after the last event, and logEnd is then the last event of the log. For an
+// index, start is the last event in the index and not in the log, because the client reads the events up to start by
+// itself.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
