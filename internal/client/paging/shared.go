@@ -59,8 +59,8 @@ const (
 	// maxKinds is how many kinds of reads we keep page measurements for. Adding one more clears the whole map.
 	maxKinds = 1000
 
-	// For the limit on bytes in flight, each requested event counts as at least minEventCost bytes. Each lost
-	// connection raises that minimum, up to maxEventCost. The raised minimum expires after lossTime.
+	// For the limit on bytes in flight, each requested event counts as at least minEventCost bytes. Losing a connection
+	// with pages in flight raises that minimum, up to maxEventCost. The raised minimum expires after lossTime.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute

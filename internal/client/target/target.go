@@ -245,7 +245,7 @@ func (t Target) String() string {
 	switch {
 	case t.TLS && t.Scheme == "tcp":
 		u.Scheme = "tls"
-	case t.TLS == t.isGRPC(): // the scheme's default (TLS for gRPC, none for TCP) needs no key
+	case t.TLS == t.isGRPC(): // the scheme's default (TLS for gRPC, otherwise no TLS) needs no key
 	default:
 		query = append(query, "tls="+strconv.FormatBool(t.TLS))
 	}
@@ -254,7 +254,7 @@ func (t Target) String() string {
 		u.User = url.UserPassword(t.User, "xxxxx")
 	}
 	for name, value := range t.Settings {
-		if keyNamed(name) == nil && officialKeyNamed(name) == nil { // mask unknown keys, such as "password"
+		if keyNamed(name) == nil && officialKeyNamed(name) == nil { // mask the value: it may be a password
 			value = "xxxxx"
 		}
 		query = append(query, url.QueryEscape(name)+"="+url.QueryEscape(value))
