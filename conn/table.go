@@ -106,8 +106,8 @@ const (
 const identifyTicket Ticket = 0x0a0d0a0d0a0d0a0d
 
 // table tracks the requests in flight, so that a reply can be matched to its request by correlation ID. The ID consists
-// of the connection's random prefix and the request's ticket (its sequence number). A request is stored at index ticket
-// % len(slots), so finding it needs no hashing.
+// of the connection's random prefix and the request's ticket (its sequence number). A request's index in slots is its
+// ticket modulo len(slots), so finding it needs no hashing.
 type table struct {
 	prefix   [8]byte           // the first half of each correlation ID of this connection
 	last     atomic.Uint64     // the most recently issued request number

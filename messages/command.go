@@ -69,7 +69,7 @@ const (
 	ClientIdentified Command = 0xF6
 )
 
-// These commands are not part of the TCP protocol. They only name gRPC operations when these are reported to hooks.
+// These commands are not part of the TCP protocol. Hooks see them as the names of some gRPC operations.
 const (
 	appendStreams Command = 0xE0 // stands for a call of eventstore.Client.AppendStreams
 	getGroupInfo  Command = 0xE3 // stands for package persistent's request for the settings of a group

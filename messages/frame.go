@@ -296,7 +296,7 @@ func (r *Reader) fill() {
 	switch {
 	case n > 0:
 		r.emptyReads = 0
-		return // ignore an error that came with the bytes: the next read returns it again
+		return // if an error came with the bytes, we leave it for the next read to return
 	case err == nil:
 		r.emptyReads++
 		if r.emptyReads < 100 {
