@@ -33,8 +33,8 @@ type feed struct {
 	// end is the latest point in the stream that the subscription knows of: an event number, or a commit position for
 	// $all. If the stream has moved past it, a silent call may have missed events.
 	end atomic.Int64
-	// silenceTimeout is how long a call may be silent before we check for missed events. It grows while calls deliver
-	// nothing, and an event resets it to silenceTime. Only follow and guard use it, and never at the same time.
+	// silenceTimeout is how long a call may be silent before we check for missed events. It doubles when we replace a
+	// silent call, and an event resets it to silenceTime. Only follow and guard use it, and never at the same time.
 	silenceTimeout time.Duration
 }
 

@@ -126,7 +126,7 @@ func (r *request) explainJoin(ctx context.Context, stream, group string, open fu
 		return nil, err
 	}
 
-	hidden := errNoGroup // we also assume this if the user may not look up the group
+	hidden := errNoGroup // if the user may not look up the group, we assume this likelier cause
 	if exists {
 		hidden = errGroupFull
 	}

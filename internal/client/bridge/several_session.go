@@ -103,7 +103,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 		stream := r.GetStream()
 		p := byName[stream]
 		if p == nil {
-			// If unset, errors report version 0.
+			// Always set Expected. Otherwise the server's errors report it as 0.
 			p = &rpcpb.SessionPart{Stream: stream, Expected: proto.Int64(expectAny)}
 			byName[stream], parts = p, append(parts, p)
 		}

@@ -377,7 +377,7 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 
 // startOfSubscription returns start, the event after which a new call subscribes to $all. A replacement call resumes at
 // the given position. The first call starts after the last event, and logEnd is then the last event of the log. For an
-// index, start is the last event in the index and not in the log, because the client reads the events up to start by
+// index, the first call must start after the index's own last event, because the client reads the events up to start by
 // itself.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
