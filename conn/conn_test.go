@@ -398,6 +398,27 @@ func TestARequestThatCannotBeEncodedIsNotSent(t *testing.T) {
 	})
 }
 
+func TestARequestThatCannotBeEncodedDoesNotShortenTheNextTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := dialer(scripted.Listen(t, scripted.Identified(scripted.Drain)))
+		cfg.HeartbeatInterval = time.Hour // a heartbeat would wake the write loop
+		c, err := conn.Dial(t.Context(), cfg)
+		require.NoError(t, err)
+		defer c.Close()
+
+		time.Sleep(time.Second) // virtual
+		_, _, err = call(c, strings.Repeat("x", messages.MaxFrame))
+		require.ErrorIs(t, err, messages.ErrFrameTooLarge)
+
+		time.Sleep(5 * time.Second) // virtual
+		start := time.Now()
+		w, _, err := call(c, "small")
+		require.NoError(t, err)
+		require.ErrorIs(t, (<-w).err, conn.ErrTimeout)
+		require.Equal(t, cfg.Timeout, time.Since(start))
+	})
+}
+
 func TestDialEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := dialer(scripted.Listen(t, scripted.Drain))

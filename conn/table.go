@@ -390,16 +390,17 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 		return c.cause
 	}
 
-	var deadline time.Duration
-	if m == timed {
-		deadline = c.sendTime() + c.cfg.Timeout
-	}
-
 	size, err := c.out.append(c.table.id(k), credentials, r)
 	if err != nil {
 		return err
 	}
 	c.out.signal()
+
+	// Only a request that was queued may set the send time, because the time is not reset until the next write.
+	var deadline time.Duration
+	if m == timed {
+		deadline = c.sendTime() + c.cfg.Timeout
+	}
 
 	c.table.add(entry{
 		waiter:    w,
