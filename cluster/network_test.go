@@ -121,6 +121,15 @@ func TestASilentNodeDoesNotHideOneThatStartsLate(t *testing.T) {
 	})
 }
 
+func TestANegativeTimeoutIsTheDefault(t *testing.T) {
+	withCluster(t, func(t *testing.T, w *testCluster) {
+		w.silent("a:2113")
+		_, err := w.gossip(Config{Seeds: []string{"a:2113"}, Timeout: -time.Minute}).Resolve(t.Context())
+		require.ErrorIs(t, err, ErrNoGossip)
+		require.Equal(t, time.Second, time.Since(w.begun))
+	})
+}
+
 func TestIsCutOff(t *testing.T) {
 	const healthy, alone = "Slave a:1, Master b:1", "Slave a:1, Master b:1 dead"
 	for name, c := range map[string]struct {
