@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -16,10 +17,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
+// exitAtOnce is a target with which a worker of the test binary exits with status 0.
+const exitAtOnce = "exit-at-once"
+
 // The program starts itself as a worker. In a test that is the test binary, which then runs main.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == workerCommand {
-		main()
+		if !slices.Contains(os.Args, exitAtOnce) {
+			main()
+		}
 		return
 	}
 	goleak.VerifyTestMain(m)
@@ -46,4 +52,11 @@ func TestAWorkerThatEndsTooEarlyIsAnError(t *testing.T) {
 	err := runWorkers(t.Context(), "nonsense://127.0.0.1", "s", b, io.Discard, nil)
 	require.ErrorContains(t, err, "exited before all orders were processed: exit status 1")
 	require.ErrorContains(t, run(t.Context(), []string{"-orders", "99"}, io.Discard), "-orders must be at least 100, got 99")
+}
+
+func TestAWorkerThatEndsTooEarlyWithStatusZeroHasAReadableError(t *testing.T) {
+	b := &orderLog{orders: 1, done: make(map[int64][]entry)}
+	err := runWorkers(t.Context(), exitAtOnce, "s", b, io.Discard, nil)
+	require.Error(t, err)
+	require.Regexp(t, `^worker [12] exited before all orders were processed$`, err.Error())
 }

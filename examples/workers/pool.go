@@ -26,7 +26,7 @@ type message struct {
 	kind    string
 	order   int64
 	retries int
-	err     error // why the worker exited
+	err     error // why the worker exited; nil for status 0
 }
 
 // workerExited is the kind of each worker's last message, which reports that the worker's process has exited.
@@ -85,9 +85,13 @@ func runWorkers(ctx context.Context, target, stream string, b *orderLog, out io.
 			}
 		case workerExited:
 			running--
-			if !m.from.killed && !b.complete() {
-				return fmt.Errorf("worker %d exited before all orders were processed: %w", m.from.name, m.err)
+			if m.from.killed || b.complete() {
+				continue
 			}
+			if m.err == nil {
+				return fmt.Errorf("worker %d exited before all orders were processed", m.from.name)
+			}
+			return fmt.Errorf("worker %d exited before all orders were processed: %w", m.from.name, m.err)
 		}
 	}
 	return nil
