@@ -120,6 +120,37 @@ func TestEndlessPagesEndWithTheContext(t *testing.T) {
 	})
 }
 
+// A page of a stream that is not the end and does not advance fails ReadStream, which would loop forever. ReadPage and
+// Pager return it, because their callers decide whether to read again.
+func TestOnlyReadStreamFailsOnAPageThatDoesNotAdvance(t *testing.T) {
+	play(t, func(p *scripted.Peer) {
+		alive(p, func(f messages.Frame) bool {
+			page := messages.StreamPage{Next: 5, Last: 9}
+			p.SendRequest(f.ID, messages.Raw(messages.ReadStreamEventsForwardCompleted, page.AppendTo(nil)))
+			return true
+		})
+	}, func(t *testing.T, c *eventstore.Client) {
+		from := eventstore.At(5)
+		var err error
+		for _, err = range c.ReadStream(t.Context(), "s", from) {
+			require.Error(t, err)
+		}
+		require.ErrorIs(t, err, eventstore.ErrProtocol)
+
+		page, err := c.ReadPage(t.Context(), "s", from, 10)
+		require.NoError(t, err)
+		require.Equal(t, from, page.Next)
+		require.False(t, page.End)
+
+		pager := c.Pager("s", 0)
+		defer pager.Close()
+		page, err = pager.Read(t.Context(), from)
+		require.NoError(t, err)
+		require.Equal(t, from, page.Next)
+		require.False(t, page.End)
+	})
+}
+
 // FuzzHostileAnswers lets a server reply to an operation with the right command and an arbitrary body. Each operation
 // must return a result or an OpError. The first byte of the input selects the operation, and the rest is the body.
 func FuzzHostileAnswers(f *testing.F) {
