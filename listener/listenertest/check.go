@@ -86,7 +86,7 @@ type checker struct {
 	current *process           // the simulated process that gets the next event
 	sample  []event            // the events to test with, in the order of the log
 
-	// runPlainly sets these fields by handling each event once, in order. All other runs are compared with them.
+	// runPlainly sets these fields by handling each event once, in order. They are the expected results of all tests.
 	events     []event       // in the order of handling, which differs from the log only after a failure
 	want       [][]string    // want[n] has the rows after n events
 	eventTime  time.Duration // the average time per event
@@ -103,9 +103,9 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, skip all schedules but the last, which rebuilds the model a second later. If that fails too,
-		// its error replaces the first. A handler that uses the clock or random numbers fails under any schedule, but
-		// only the last names that cause. It runs last because it has to wait.
+		// After a failure, skip all schedules but the last, which rebuilds the model a second later. If the last one
+		// fails too, we report its error instead. A handler that uses the clock or random numbers fails under any
+		// schedule, but only the last one's error names that cause. It runs last because it has to wait.
 		if first != nil && s.kind != later {
 			continue
 		}
@@ -206,8 +206,8 @@ func (c *checker) startOver(ctx context.Context) error {
 	return c.current.callOnInit(ctx)
 }
 
-// cleanUp empties the model, sets its checkpoint to Config.From, and removes the extra checkpoint of the overlapping
-// transactions if the store can.
+// cleanUp empties the model and sets its checkpoint to Config.From. It also removes the second checkpoint that we use
+// to test concurrent transactions, if the store can remove checkpoints.
 func (c *checker) cleanUp(ctx context.Context) error {
 	err := c.reset(ctx, c.cfg.From)
 	if err != nil {
@@ -248,8 +248,8 @@ func (c *checker) restart(ctx context.Context) (err error) {
 	return c.current.callOnInit(ctx)
 }
 
-// awaitNextSecond waits until a second has passed since the plain run, so that even a timestamp in whole seconds
-// differs between the runs.
+// awaitNextSecond waits until a second has passed since the model was first built. If the handler stores the current
+// time, the next build then gives different rows, even with timestamps in whole seconds.
 func (c *checker) awaitNextSecond(ctx context.Context) error {
 	return pause.For(ctx, time.Second-time.Since(c.finishedAt))
 }
@@ -262,8 +262,8 @@ func (c *checker) dump(ctx context.Context) ([]string, error) {
 	return slices.Clone(rows), nil
 }
 
-// expect compares the current rows with those of the reference run after n events, and reports a difference as a
-// mistake in the handler. The moment argument tells the error message what has just happened.
+// expect checks that the rows are the same as after n events of ordinary delivery. It reports a difference as a mistake
+// in the handler. The last argument describes what has just happened, for the error message.
 func (c *checker) expect(ctx context.Context, n int, moment string) error {
 	rows, err := c.dump(ctx)
 	if err != nil {

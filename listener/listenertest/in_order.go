@@ -8,10 +8,10 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// The schedules in this file keep the order of the events. They save and load real checkpoints, because a store may
-// save a model in memory together with its checkpoint, and OnInit may move the checkpoint.
+// The schedules (ways to deliver events) in this file keep the order of the events. They save and load real checkpoints
+// for two reasons: a store may save an in-memory model with its checkpoint, and OnInit may move the checkpoint.
 
-// step is one stage of a schedule. It takes a model that reflects events[:from], and makes it reflect events[:to].
+// step delivers one group of events. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error
 
 // inSteps returns a function that runs the given step over all events, in groups of the given size. It compares the
@@ -98,7 +98,7 @@ func (c *checker) crashAfter(n int) step {
 	}
 }
 
-// crashOnce returns a schedule's function that simulates a single crash. At that time the process has handled
+// crashOnce returns a test that simulates a single crash. At the time of the crash, the process has handled
 // events[:handled], but its checkpoint covers only events[:saved].
 func (c *checker) crashOnce(saved, handled int) func(context.Context) error {
 	return func(ctx context.Context) error {
@@ -114,8 +114,8 @@ func (c *checker) crashOnce(saved, handled int) func(context.Context) error {
 	}
 }
 
-// alternateInstances returns a schedule's function in which two processes share the events, as after takeovers of the
-// lease. instanceOf selects the process, 0 or 1, for the event at an index.
+// alternateInstances returns a test in which two processes take turns handling the events, as if each took over the
+// lease from the other. instanceOf selects the process, 0 or 1, for the event at an index.
 func (c *checker) alternateInstances(instanceOf func(i int) int) func(context.Context) error {
 	return func(ctx context.Context) error {
 		first := c.current

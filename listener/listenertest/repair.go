@@ -52,8 +52,8 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 	return nil
 }
 
-// isRemoved reports whether Repair has rejected a stream because it was deleted or truncated, as it also does in
-// production.
+// isRemoved reports whether Repair has rejected a stream because the stream was deleted or truncated. Repair rejects
+// such streams in production too.
 func isRemoved(err error) bool {
 	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) ||
 		errors.Is(err, eventstore.ErrEventNotFound)

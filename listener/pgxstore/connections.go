@@ -48,8 +48,8 @@ func canCopy(pool *pgxpool.Pool) bool {
 	return !options.IsValid() || options.IsZero()
 }
 
-// fresh hands out connections without old, possibly outdated prepared statements, and closes them after use. It takes
-// them from the application's pool, and is the fallback when the store cannot create a private pool.
+// fresh hands out connections that have no old prepared statements, because those may be outdated. It takes the
+// connections from the application's pool, and closes them after use. We use it if we cannot create a private pool.
 type fresh struct{ pool *pgxpool.Pool }
 
 // acquire makes the pool open a new connection, and returns it. Another waiting caller may get the new connection
@@ -77,8 +77,8 @@ func (f fresh) release(ctx context.Context, conn *pgxpool.Conn) {
 	release(f.pool, conn)
 }
 
-// holdTime is how long holdIdle may keep the idle connections. The limit prevents a deadlock: another caller may take
-// the pool's free slot and then wait for a second connection, while the store waits for that slot.
+// holdTime is how long holdIdle may keep the idle connections out of the pool. The limit prevents a deadlock: another
+// caller may take the pool's only free slot and then wait for a second connection, while we wait for that slot.
 const holdTime = time.Second
 
 // holdIdle takes all idle connections, so that the pool has to open a new one for the next caller. If the pool is at
@@ -106,8 +106,8 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 
 // isFresh reports whether a connection responds, and has no statement that was prepared before the given time. It asks
 // the server, because pgx exposes neither the age of a connection nor what the application has prepared on it. Any
-// connection to a pooler such as PgBouncer counts as fresh, because withoutPoolersStatements removes the old statements
-// there when they matter.
+// connection to a pooler such as PgBouncer counts as fresh, because withoutPoolersStatements takes care of the old
+// statements on such connections.
 func isFresh(ctx context.Context, conn *pgx.Conn, since time.Time) bool {
 	const query = `SELECT pg_backend_pid(),
 		EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < now() - $1::float8 * interval '1 s')`

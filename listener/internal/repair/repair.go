@@ -72,8 +72,8 @@ type rejection struct{ error }
 
 func (r rejection) Unwrap() error { return r.error }
 
-// isRejection reports whether err concerns only one stream. It returns false if the database has caused the error, even
-// if one of the program's callbacks has returned it.
+// isRejection reports whether err concerns only one stream. It returns false for an error of the database, even if that
+// error reached us through one of the program's callbacks.
 func isRejection(err error) bool { return errors.As(err, new(rejection)) && !errkind.IsStoreError(err) }
 
 // Repair implements listener.Repair.

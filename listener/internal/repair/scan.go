@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// maxUnread is the maximum age of our last read of the log when we lock the checkpoint. If that read is older, we read
-// the new events first, so that little is left to read while we hold the lock.
+// maxUnread is how old our last read of the log may be when we lock the checkpoint. If that read is older, we read the
+// new events first, so that little is left to read while we hold the lock.
 const maxUnread = 20 * time.Millisecond
 
 var (
@@ -46,16 +46,16 @@ type scan struct {
 	searchedTo eventstore.Checkpoint // where findInLog resumes its backward search; Start if nothing is left
 }
 
-// part is the checkpoint of one partition, or of a listener without partitions. A rebuild locks the part that handles
-// its stream.
+// part is the checkpoint of one partition, or the only checkpoint of an unpartitioned listener. To rebuild a stream, we
+// lock the part that covers that stream.
 type part struct {
 	name     string
 	expected states.Expected // the state when the scan was created; a rebuild fails at any earlier position
 	held     *held.Log
 }
 
-// heldEvents returns the held (set-aside) events from the record that ref points to. It returns errNodeLags if the
-// server node does not have that record yet.
+// heldEvents returns the events that the listener has held (set aside) after failures. The server stores their list in
+// a record that ref points to. If the node does not have that record yet, heldEvents returns errNodeLags.
 func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.Set, error) {
 	set, err := p.held.NamedNow(ctx, ref)
 	if errors.Is(err, held.ErrRecordMissing) {
@@ -75,8 +75,9 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
 	}
 
-	// If the listener skips failed events, read the end of the log from the leader. A skip is recorded later in the log
-	// than its event, so a follower may have reached the checkpoint and still lack the record.
+	// If the listener skips failed events, read the end of the log from the leader. The listener writes a record to the
+	// log for each event that it skips. That record comes after the event, so a follower may have reached the
+	// checkpoint and still lack the record.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
 	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
@@ -116,8 +117,8 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Refuse a partition that has not started. Until it starts, a failover can still undo the creation of the
-		// partitions, and we could not detect that from what we read under this partition's lock.
+		// Refuse a partition that has not started. Until it starts, a failover can still undo the split into
+		// partitions. We would not notice that, because this partition's locked checkpoint does not show it.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -140,12 +141,12 @@ func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.
 	p := part{name: cfg.CheckpointName(), expected: own.Expected(), held: held.NewLog(cfg)}
 	s.parts = append(s.parts, p)
 
-	// Read the held events now, so that only later records have to be read under the lock.
+	// Read the held (set-aside) events now, so that we read only later changes while the checkpoint is locked.
 	_, err = p.heldEvents(ctx, own.Held)
 	return err
 }
 
-// checkReached returns an error unless the node has the events before a checkpoint, and they are the same events that
+// checkReached verifies that the server node has the events before a checkpoint. They must also be the same events that
 // the listener has received.
 func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	log := s.cfg.History(eventstore.AllStreams)
@@ -240,7 +241,8 @@ func (s *scan) prepareLock(ctx context.Context) error {
 }
 
 // appliedEvents returns the events of a stream that are before the locked checkpoint. The stream's rows should reflect
-// exactly these events. It rejects a stream with a held (set-aside) or skipped event, which the rows are meant to lack.
+// exactly these events. It rejects a stream with a held (set-aside) or skipped event, because the listener has left
+// that event out of the rows on purpose.
 func (s *scan) appliedEvents(
 	ctx context.Context, events *streamEvents, stored checkpoints.State,
 ) ([]eventstore.ResolvedEvent, error) {
@@ -250,8 +252,9 @@ func (s *scan) appliedEvents(
 		return nil, err
 	}
 
-	// Look for skipped events before we read any rows, because ReplayFailed can run despite our lock. It commits an
-	// event's rows first and removes the skip record second. So if the record is gone, the rows are already there.
+	// Look for skipped events before we read any rows, because ReplayFailed can run despite our lock. ReplayFailed
+	// first commits an event's rows, and then removes the record that marks the event as skipped. So if that record is
+	// gone, the rows are already there.
 	err = s.readNew(ctx)
 	if err != nil {
 		return nil, err

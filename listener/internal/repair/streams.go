@@ -38,7 +38,7 @@ func (l *streamList) add(name string) {
 func (l *streamList) has(name string) bool { return l.newest[name] != nil }
 
 // record remembers an event that a read of $all has returned. It ignores events of streams that are not in the list, so
-// that a search needs no memory for them.
+// that reading through $all uses no memory for other streams.
 func (l *streamList) record(e *eventstore.ResolvedEvent) {
 	o := e.Original()
 	seen := l.newest[o.Stream]

@@ -65,9 +65,9 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
 
-// listStreams reads $all and collects the streams of the category, except those created after Verify was called. It
-// finishes before the first stream is checked. By then we have seen the last event of each stream in $all, so findInLog
-// need not read the log a second time.
+// listStreams reads $all and collects the streams of the category, except those created after Verify was called. We
+// list all streams before we verify any. That way we have already seen the last event of each stream in $all, and
+// findInLog need not read the log again to look for it.
 func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint

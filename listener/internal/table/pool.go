@@ -40,8 +40,8 @@ func (s *Store[T]) isPoolFull() bool {
 	return limit > 0 && inUse >= limit
 }
 
-// slots is a semaphore that limits how many transactions of leases run on one pool at a time. The limit leaves one
-// connection free, so that renewals and the application's queries do not queue behind a rebuild.
+// slots is a semaphore that limits how many transactions the lease holders may run on one pool at a time. The limit
+// leaves one connection free, so that lease renewals and the application's queries need not wait behind a rebuild.
 type slots struct {
 	taken chan struct{} // has a value for each running transaction
 	users int           // counts the transactions that run or wait; guarded by slotsMu
@@ -71,7 +71,7 @@ func (s *Store[T]) takeSlot(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// slotCount returns how many transactions of leases may run on the pool at a time.
+// slotCount returns how many transactions the lease holders may run on the pool at a time.
 func (s *Store[T]) slotCount() int {
 	if s.db.IsSQLite() {
 		return 1 // SQLite allows only one writer

@@ -33,8 +33,8 @@ type statements struct {
 	release          string
 }
 
-// endedByHandler appears in the error of a save if the handler has already committed or rolled back the transaction
-// that locked the row. The save must fail on the server, because our COMMIT may already be on its way. Plain SQL cannot
+// endedByHandler is part of the error that the save statement raises if the handler has already committed or rolled
+// back our transaction. The server must raise that error, because we may have sent COMMIT already. Plain SQL cannot
 // raise an error, so the statement provokes one by casting this text to a number.
 const endedByHandler = "the handler commits or rolls back the transaction"
 

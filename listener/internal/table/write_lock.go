@@ -25,8 +25,9 @@ type writeLock struct {
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock locks the mutex. If past writes have built up at least pauseTime of pause, lock then sleeps for pauseTime while
-// it holds the mutex. If ctx is done while it waits or sleeps, it fails and does not hold the mutex.
+// lock locks the mutex. Each write adds to the time that the store must pause for other writers. Once that reaches
+// pauseTime, lock sleeps for pauseTime while it holds the mutex. If ctx is done while lock waits or sleeps, it fails
+// and does not hold the mutex.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
 	case w.isLocked <- struct{}{}:
@@ -34,7 +35,7 @@ func (w *writeLock) lock(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// The time since the last unlock counts as a pause.
+	// Other writers could write since our last unlock, so subtract that time from the pause that is due.
 	w.owed = max(0, w.owed-time.Since(w.since))
 	if w.owed >= pauseTime {
 		if err := pause.For(ctx, pauseTime); err != nil {
