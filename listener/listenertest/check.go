@@ -86,7 +86,7 @@ type checker struct {
 	current *process           // the simulated process that gets the next event
 	sample  []event            // the events to test with, in the order of the log
 
-	// runPlainly sets these fields by handling each event once, in order. They are the expected results of all tests.
+	// runPlainly sets these fields by handling each event once, in order. All other runs are compared with that run.
 	events     []event       // in the order of handling, which differs from the log only after a failure
 	want       [][]string    // want[n] has the rows after n events
 	eventTime  time.Duration // the average time per event
