@@ -85,7 +85,7 @@ func checkCount(members int) error {
 func (d *gossipDocument) writeGuarantees() guarantees {
 	var nodes, newer, older int
 	for _, m := range d.Members {
-		if !m.IsAlive || m.State == "Manager" { // a seed that has not replied yet is listed as a manager
+		if !m.IsAlive || m.State == "Manager" { // skip managers, which include seeds that have not replied yet
 			continue
 		}
 		nodes++

@@ -14,9 +14,9 @@ var leaderless = []string{"Initializing", "Unknown", "DiscoverLeader", "PreRepli
 func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 	isNode := func(m Member) bool { return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, addr) }
 
-	// We rely only on a view (a node's member list) that has a leader, because a partitioned node reports all other
-	// nodes as dead. The view must also list the node at addr. Otherwise it may come from another cluster that has
-	// taken over a seed's address, and we would move a healthy reader to that other database.
+	// Decide only from a node whose member list has a leader, because a node that is itself cut off reports all others
+	// as dead. The list must also contain the node at addr. Otherwise it may come from another cluster that has taken
+	// over a seed's address, and we would move a healthy reader to that other database.
 	canDecide := func(v view) bool { return hasLeader(v) && slices.ContainsFunc(v.members, isNode) }
 	views, _ := g.collectViews(ctx, canDecide)
 
@@ -27,9 +27,9 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
-	// No view with a leader lists the node. A cluster forgets a dead member after a while, so the node may be dead. We
-	// conclude that only if we got addr from gossip. An address from elsewhere, such as a redirect, may just be another
-	// name for a healthy member.
+	// The node is missing from every member list that has a leader. It may be dead, because a cluster drops dead
+	// members after a while. We assume so only if addr came from gossip. An address from elsewhere, such as a redirect,
+	// may just be another name for a healthy member.
 	_, isFromGossip := g.connectionHealth(addr)
 	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })
 }

@@ -49,10 +49,10 @@ func (g *Gossip) newLongRound() *gossipRound {
 	return g.newRound(max(g.cfg.Timeout, g.cfg.MaxTimeout), new(busyNodes))
 }
 
-// runWithRepeats runs the given discovery round, whose requests have a long timeout, and meanwhile repeats discovery
-// with a short timeout. Without the repeats, a hanging request would keep us from finding a newly started node until
-// Config.MaxTimeout. All rounds stop when a repeat returns views, or when the given round returns, even with an error.
-// The server capabilities in the last view are recorded in g.
+// runWithRepeats runs the given round of gossip requests, which has a long timeout, and concurrently retries with a
+// short timeout. Without the retries, one hanging request could hide a newly started node until Config.MaxTimeout.
+// Everything stops as soon as a retry returns views (member lists), or the given round returns, even with an error. The
+// server capabilities from the last view are stored in g.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -83,8 +83,8 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 // repeatShortRounds starts a gossip round with the short timeout once per Config.Timeout, until a round returns views
 // or ctx is done.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
-	// Delay the first retry a little beyond Config.Timeout. If a node replies just in time, the original round can then
-	// finish before we send more requests.
+	// Start the first retry slightly later than Config.Timeout. If a node answers the original request just in time, we
+	// then send no needless requests.
 	next := time.Now().Add(g.cfg.Timeout + g.cfg.Timeout/10)
 	for len(views) == 0 && pause.For(ctx, time.Until(next)) == nil {
 		next = time.Now().Add(g.cfg.Timeout)
@@ -93,7 +93,7 @@ func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool
 		}
 
 		short := g.newRound(g.cfg.Timeout, busy)
-		views, _ = short.run(ctx, isEnough) // ignore errors: the original, concurrent round reports the failures
+		views, _ = short.run(ctx, isEnough) // ignore errors: the concurrent long-timeout attempt reports its own
 		g.cache.stopExpecting(short)
 	}
 	return views
@@ -109,7 +109,7 @@ type gossipRound struct {
 
 	waiting []seed        // the nodes that are still to be asked
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
-	named   []string      // addresses from the configuration and DNS; their replies skip isSameCluster
+	named   []string      // addresses from the configuration or DNS, trusted to be in our cluster
 
 	busy         *busyNodes // nodes with an unanswered TLS request; shared with concurrent retry rounds
 	hasAskedBusy bool       // this round has asked a busy node, and must not ask a second busy node
@@ -174,9 +174,9 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	return r.views, nil
 }
 
-// timeLeft returns how long a gossip round waits for a better reply after the first reply has arrived. Normally that is
-// the rest of the timeout. If the timeout has already expired, the network is slow, so the other nodes get a whole new
-// timeout. Otherwise, if we happened to ask a partitioned node first, we would always use its outdated reply.
+// timeLeft returns how long discovery waits for a better gossip reply after the first one. Normally that is the rest of
+// the timeout. If the timeout has already expired, the network is slow, so the other nodes get a whole new timeout.
+// Without that extra time, the first node asked would always win, even if it is cut off and its reply is outdated.
 func timeLeft(start time.Time, timeout time.Duration) time.Duration {
 	left := timeout - time.Since(start)
 	if left <= 0 {
@@ -212,12 +212,12 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// Ask to be called again soon, because mustPause can change its answer when a node starts its TLS handshake.
+	// Check again soon whether to pause: a node only starts to count as busy once its TLS handshake begins.
 	return time.After(busyDelay)
 }
 
-// recordReply records the result of a request or a DNS lookup. It reports whether the result is a trusted view of the
-// cluster.
+// recordReply records the result of a gossip request or a DNS lookup. It reports whether the result is a member list
+// that we trust to describe our cluster.
 func (r *gossipRound) recordReply(a *reply) (isView bool) {
 	for _, found := range shuffled(a.seeds) {
 		r.waiting = append(r.waiting, found)
@@ -261,9 +261,9 @@ func (r *gossipRound) failure(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
 }
 
-// requestKey returns the key by which a round avoids asking a node twice. The key contains the dialed address. Over
-// HTTPS without a fixed ServerName, it also contains the host name that is verified, because a certificate that is
-// rejected for one name may be valid for another.
+// requestKey returns the key that identifies a node, so that one discovery attempt does not ask it twice. The key
+// contains the dialed address. Over HTTPS without a fixed ServerName, it also contains the host name to verify, because
+// a certificate that is rejected for one name may be valid for another.
 func (g *Gossip) requestKey(s seed) seed {
 	if g.cfg.TLS == nil || g.cfg.TLS.ServerName != "" {
 		return seed{dial: s.dial}

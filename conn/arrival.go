@@ -16,7 +16,7 @@ const earlyReplyInterval = 500 * time.Millisecond
 // connection dead during a long transfer. Only the read loop uses it.
 type timedReader struct {
 	c          *Conn
-	writes     int64         // Conn.writes as of quietSince, plus one if we queued a heartbeat reply at that time
+	writes     int64         // the last seen Conn.writes, plus one for a heartbeat reply that we then queued
 	quietSince time.Duration // when the client began to receive data without sending any
 }
 

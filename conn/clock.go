@@ -22,7 +22,7 @@ import (
 func (c *Conn) clockLoop() {
 	var queued time.Duration   // when the pending heartbeat was queued; 0 if none is pending
 	var lastBusy time.Duration // when the read loop was last seen working, not waiting for the socket
-	var lastSequence uint64    // c.readSequence as of lastBusy, to detect progress of the read loop
+	var lastSequence uint64    // the previous c.readSequence; a change means the read loop has made progress
 
 	timer := time.NewTimer(c.cfg.Timeout) // this duration is a placeholder: each iteration resets the timer
 	defer timer.Stop()
@@ -113,7 +113,8 @@ func (c *Conn) heartbeatDeadline(now, queued, lastRead, lastBusy time.Duration) 
 	return deadline
 }
 
-// unwritten returns how many bytes of requests, other than heartbeats and reads, are queued but not written yet.
+// unwritten returns how many queued bytes have not been written to the socket yet. Heartbeats and read requests do not
+// count.
 func (c *Conn) unwritten() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,8 +144,8 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 		}
 
 		for _, ticket := range due {
-			// Check whether the request has really been sent. Over gRPC, the socket is a pipe to an in-process protocol
-			// translator (the bridge), which may have read the request without sending it to the server yet.
+			// Over gRPC, we write to an in-process protocol translator (the bridge) rather than to a real socket. Ask
+			// the bridge whether it still has the request, which then has not been sent to the server.
 			bridge, isBridge := c.nc.(interface{ Holds(id messages.ID) bool })
 			isHeld := isBridge && bridge.Holds(c.table.id(ticket))
 

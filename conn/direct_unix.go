@@ -31,7 +31,7 @@ func newDirect(nc net.Conn) *direct {
 	d := &direct{socket: socket}
 	d.attempt = func(fd uintptr) bool {
 		d.n, _ = syscall.Write(int(fd), d.b)
-		return true // do not try again: the write loop writes the rest, and gets the error if there is one
+		return true // never wait and retry: the write loop sends the remaining bytes and handles errors
 	}
 	return d
 }

@@ -125,7 +125,7 @@ type entry struct {
 	received  int64         // value of Conn.received when the request was queued
 	size      int32         // size of the request's frame in bytes
 	mode      mode
-	unsent    bool // the request was not fully written when its timeout last expired
+	unsent    bool // the request was still being sent at its last deadline, so it gets another timeout
 }
 
 const (
@@ -370,8 +370,8 @@ func (c *Conn) Forget(k Ticket) bool {
 	return true
 }
 
-// sendTime returns the time from which the timeout of a newly queued request counts. Reading the clock costs as much as
-// encoding a small request, so requests that will be written in the same batch share one reading. The caller must hold
+// sendTime returns the start time for the timeout of a newly queued request. Requests that will be written in the same
+// batch share one timestamp, because reading the clock costs as much as encoding a small request. The caller must hold
 // c.mu.
 func (c *Conn) sendTime() time.Duration {
 	if c.out.busy || c.out.sendTime == 0 {

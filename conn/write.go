@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	splitInterval   = 256 << 10 // heartbeats and reads can jump the write queue about once per this many bytes
+	splitInterval   = 256 << 10 // rough distance between points where heartbeats and reads can jump the queue
 	writeChunk      = 64 << 10  // maximum bytes per write, so that we see progress even if the server reads slowly
 	maxReusedBuffer = 1 << 20   // write buffers up to this size are reused, and larger buffers are released
 )
@@ -28,14 +28,14 @@ type outbox struct {
 	unflushed       []byte        // bytes that the socket did not accept from Flush; the write loop writes them first
 	spare           []byte        // an empty buffer that takes new requests while Flush writes
 	busy            bool          // the write loop or Flush is writing
-	sendTime        time.Duration // when the queued requests' timeouts start; 0 until the clock is read
+	sendTime        time.Duration // start of the queued requests' timeouts; 0 until first needed
 	total           int64         // bytes of all requests ever queued, except for priority frames
 	wake            chan struct{} // wakes the write loop; its capacity is 1, so that senders never block
 }
 
-// hasPriority reports whether a request may overtake queued requests. Reads may, because they change nothing. That
-// saves them from waiting behind large writes. A Ping must keep its place, because its reply has to prove that the
-// server has received all earlier requests.
+// hasPriority reports whether a request may overtake queued requests. Read requests may, because they change nothing,
+// and so they need not wait behind large writes. A Ping may not, because its reply has to prove that the server has
+// received all earlier requests.
 func hasPriority(c messages.Command) bool {
 	switch c {
 	case messages.ReadEvent, messages.ReadStreamEventsForward, messages.ReadStreamEventsBackward,
@@ -103,8 +103,8 @@ func (c *Conn) writeLoop() {
 			return
 		}
 
-		// Let callers that are about to queue a request run first, so that their requests join this batch. No other
-		// optimization here gains as much throughput.
+		// Yield, so that other goroutines can add their requests to this batch before we write it. This is the
+		// optimization that raises throughput the most here.
 		runtime.Gosched()
 
 		c.mu.Lock()

@@ -18,9 +18,9 @@ const (
 	fanoutSlots = 32 * listenerBuffer
 )
 
-// hasUsedItsShare reports whether c feeds a listener and its buffer is full and may not grow. A buffer may double only
-// within its share of the fan-out's memory: fanoutSlots divided by the number of attached consumers, but at least the
-// default size. Fanout.mu and c.mu must be locked.
+// hasUsedItsShare reports whether c feeds a listener and has a full buffer that may not grow. A buffer may double only
+// if it stays within its share of the fan-out's memory. The share is fanoutSlots divided by the number of attached
+// consumers, but at least the default buffer size. Fanout.mu and c.mu must be locked.
 func (c *Consumer) hasUsedItsShare() bool {
 	slots := len(c.ring)
 	if !c.feedsListener || c.stats.Buffered < slots {

@@ -296,7 +296,7 @@ func (r *Reader) fill() {
 	switch {
 	case n > 0:
 		r.emptyReads = 0
-		return // if an error came with the bytes, we leave it for the next read to return
+		return // ignore an error that came with the bytes: the next read will return it again
 	case err == nil:
 		r.emptyReads++
 		if r.emptyReads < 100 {

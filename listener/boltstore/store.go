@@ -43,7 +43,7 @@ var (
 	_ listener.Remover            = (*Store)(nil)
 )
 
-// idKey returns the bucket key under which the ID of the named checkpoint is stored.
+// idKey returns the bucket key for a checkpoint's ID, which lets a listener detect a restored backup.
 func idKey(name string) []byte { return []byte("$id:" + name) }
 
 // New returns a store that uses the named bucket of db, which must not hold anything else. The bucket is created if it

@@ -64,8 +64,9 @@ func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 			return err
 		}
 
-		// Check whether f has ended tx itself, since its ErrTxDone may come from another transaction. Rollback returns
-		// ErrTxDone only if tx has ended. A canceled context also ends tx, so we do not blame f in that case.
+		// f returned ErrTxDone, but that may be about another transaction. To find out whether f has ended tx, roll tx
+		// back: Rollback returns ErrTxDone only if tx has already ended. If ctx is canceled, that may have ended tx, so
+		// we do not blame f.
 		failure := tx.Rollback()
 		if errors.Is(failure, sql.ErrTxDone) && ctx.Err() == nil {
 			return sqltx.NotBusy{Err: table.ErrEnded}
