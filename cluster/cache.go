@@ -7,13 +7,13 @@ import (
 )
 
 // viewCache caches the gossip replies of overloaded nodes, so that callers reuse them for a while instead of asking
-// again. It also tracks the discovery attempts (rounds) that are waiting for such nodes, so that other callers can
+// again. It also tracks the rounds of gossip requests that are waiting for such nodes, so that other callers can
 // share their result. It is safe for concurrent use.
 type viewCache struct {
 	mu       sync.Mutex
 	views    []view
 	until    time.Time                 // when the cached views expire
-	expected map[*gossipRound]struct{} // the discovery attempts that are waiting for overloaded nodes
+	expected map[*gossipRound]struct{} // the rounds of requests that are waiting for overloaded nodes
 	arrived  chan struct{}             // closed when expected becomes empty; nil while it is empty
 }
 

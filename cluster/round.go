@@ -93,7 +93,7 @@ func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool
 		}
 
 		short := g.newRound(g.cfg.Timeout, busy)
-		views, _ = short.run(ctx, isEnough) // ignore errors: the concurrent long-timeout attempt reports its own
+		views, _ = short.run(ctx, isEnough) // ignore errors: the concurrent long-timeout round reports its own
 		g.cache.stopExpecting(short)
 	}
 	return views
@@ -176,7 +176,7 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 
 // timeLeft returns how long discovery waits for a better gossip reply after the first one. Normally that is the rest of
 // the timeout. If the timeout has already expired, the network is slow, so the other nodes get a whole new timeout.
-// Without that extra time, the first node asked would always win, even if it is cut off and its reply is outdated.
+// Without that extra time, the first reply would always win, even an outdated one from a node that is cut off.
 func timeLeft(start time.Time, timeout time.Duration) time.Duration {
 	left := timeout - time.Since(start)
 	if left <= 0 {
@@ -261,7 +261,7 @@ func (r *gossipRound) failure(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
 }
 
-// requestKey returns the key that identifies a node, so that one discovery attempt does not ask it twice. The key
+// requestKey returns the key that identifies a node, so that one round of requests does not ask it twice. The key
 // contains the dialed address. Over HTTPS without a fixed ServerName, it also contains the host name to verify, because
 // a certificate that is rejected for one name may be valid for another.
 func (g *Gossip) requestKey(s seed) seed {

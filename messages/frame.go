@@ -296,7 +296,7 @@ func (r *Reader) fill() {
 	switch {
 	case n > 0:
 		r.emptyReads = 0
-		return // ignore an error that came with the bytes: the next read will return it again
+		return // ignore an error that came with the bytes: we rely on the next read to return it again
 	case err == nil:
 		r.emptyReads++
 		if r.emptyReads < 100 {
