@@ -40,11 +40,11 @@ const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
 	// gatherLimit is the total size at which we stop delaying appends to form a larger batch. A larger batch would
-	// hardly save the server any work. Also, with several batches, the callers of one can go on while the server stores
-	// the next.
+	// hardly save the server any work. Smaller batches also overlap better: the callers of one batch can continue while
+	// the server stores the next.
 	gatherLimit = 16 << 10
 
-	noStream = -1 // the lowest expected version that is exact; Any and StreamExists are below it
+	noStream = -1 // expects a missing stream; lower values (Any, StreamExists) are not exact versions
 )
 
 // Append is the queue's view of an append. The exported fields must not change while it is in a queue.
@@ -66,7 +66,7 @@ type Append[T any] struct {
 	// The server therefore does not check their order.
 	unchecked bool
 	retries   bool   // an attempt of the append's request has failed, and the request is being retried
-	group     uint64 // 0 until the append is requeued for a resend; only appends with equal values are batched
+	group     uint64 // only appends of one group share a batch; 0 until the append is requeued for a resend
 	link      linked.Link[Append[T]]
 }
 
@@ -107,7 +107,7 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends     linked.List[Append[T]]
-	next        *Append[T] // the next append to send; if draining is set, earlier ones may await a resend
+	next        *Append[T] // the next append to send; while q.draining, earlier ones may need a resend too
 	waitingSize int        // the total Size of the waiting appends
 	groups      uint64     // the last number that was used for Append.group
 
@@ -118,10 +118,11 @@ type Queue[T any] struct {
 	due        bool // the waiting appends have waited long enough for a larger batch
 	pipelined  bool // a request was sent under rule 3 of the package doc; reset when none is in flight
 	draining   bool // some appends must be resent, so we send nothing until all requests in flight have ended
-	lastFailed bool // the last request failed, or ended with draining set; this turns pipelining off
+	lastFailed bool // turns pipelining off: the last request failed, or ended while appends awaited a resend
 
-	// stored records the event numbers that pipelined appends without an exact version received, in call order. We use
-	// it to detect a resent append that was stored out of order. Entries are dropped once no pending append needs them.
+	// stored lists, in call order, the event numbers at which pipelined appends were stored. It covers only appends
+	// without an exact expected version, and lets us detect that a resent one was stored out of order. Entries are
+	// dropped once no pending append needs them.
 	stored []storedAppend
 }
 

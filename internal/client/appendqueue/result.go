@@ -61,8 +61,9 @@ func (q *Queue[T]) IsOvertaken(a *Append[T]) bool {
 // Resolve applies a result to the n appends starting at first, and calls each for them in order. offset is the number
 // of events in the request that precede the events of the append. each may remove the append.
 func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Append[T], offset int, v Verdict)) {
-	// A pipelined request may be rejected because the stream has not reached its expected version yet. Then an earlier
-	// request has failed, or this one has overtaken it. In both cases we requeue its appends.
+	// A pipelined request may be rejected because the stream has not reached its expected version yet. That means that
+	// an earlier request has failed, or that this request has overtaken it. In both cases we requeue this request's
+	// appends.
 	mayBeEarly := !r.HasCurrent || r.Current <= first.Expected
 	if r.Outcome == WrongVersion && first.follows && first.isExact() && mayBeEarly {
 		r.Outcome = Withdrawn
@@ -130,9 +131,9 @@ type storedAppend struct {
 	number   int64
 }
 
-// confirmOrder reports whether a pipelined append was stored in call order relative to the other successful appends,
-// and if so, records it. We check this when the server has not. number is the event number of the append's first event.
-// Only a resent append can be out of order.
+// confirmOrder reports whether a pipelined append was stored in call order relative to the other successful appends. If
+// so, it adds the append to q.stored. We need this for appends without an exact expected version, whose order the
+// server does not check. Only a resent append can be out of order. number is the append's first event number.
 func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int {
 		return cmp.Compare(m.sequence, sequence)
@@ -155,17 +156,18 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 // that it would have got in a request of its own. again means that an earlier append of the batch will be resent.
 func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
-	case r.Outcome == Invalid: // any event may be at fault, or a proxy may have rejected just the batch's size
+	case r.Outcome == Invalid: // resend it unbatched: any event may be at fault, or the batch too large for a proxy
 		return alone
 	case r.Outcome != WrongVersion:
 		return Done
-	case r.Unknown: // an earlier attempt may have stored the first part of the batch
+	case r.Unknown: // resend it unbatched: an earlier attempt may have stored the first part of the batch
 		return alone
 	case !a.isExact():
 		return Done
 	case !r.HasCurrent: // without the stream's current version, we cannot tell which appends conflict
 		return alone
-	case a.IDs != NewIDs && a.Expected < r.Current: // it may duplicate stored events, and then succeeds alone
+	case a.IDs != NewIDs && a.Expected < r.Current:
+		// Its events may already be stored. If so, the server accepts it as a duplicate when it is sent unbatched.
 		return alone
 	case a.Expected == r.Current && offset == 0: // resending the same batch would only be rejected again
 		return alone

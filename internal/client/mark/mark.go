@@ -39,7 +39,8 @@ func (m *Mark[C]) IsZero() bool { return m.ID == uuid.Nil }
 // SetTarget records the ID of a link's target, and sets IsLarge if the target's size is at least LargeRecord. link is
 // the data of the link. It does nothing for a link to a negative event number.
 func (m *Mark[C]) SetTarget(link []byte, id uuid.UUID, size int) {
-	if bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) { // a link to -1 means the last event, so its target changes
+	// A link to event -1 points to whichever event is last in the stream, so we cannot rely on its target's ID.
+	if bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) {
 		return
 	}
 	m.Target = id

@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// async holds the state of a call that was made with Start, so that no goroutine has to wait for it. When such a call
+// async holds the state of an asynchronous call (see Start), which needs no goroutine to wait for it. When such a call
 // completes, it releases its own slots in the in-flight limits. Canceling its context completes it.
 type async struct {
 	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned

@@ -19,9 +19,9 @@ func (Probe) Command() messages.Command { return messages.Ping }
 // AppendTo implements messages.Request.
 func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 
-// waitForEarlierAppends keeps a call that is not an append from overtaking earlier appends. A request that changes a
-// stream waits for their results, because servers can reorder requests. A Ping waits only until they are sent, except
-// over gRPC, where calls have no order.
+// waitForEarlierAppends keeps other kinds of request from overtaking earlier appends. A request that changes a stream
+// waits until the appends have completed, because servers can reorder requests. A Ping waits only until the appends are
+// sent. gRPC does not keep requests in order, so there a Ping also waits until they have completed.
 func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 	switch c.request.(type) {
 	case Probe, *emptyAppend:
@@ -43,9 +43,9 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 	return t.streams.waitFor(ctx, queueName(stream), false)
 }
 
-// waitFor blocks until the appends that are now in the named queue have completed. With sentOnly, it is enough that
-// they are in flight, unless the queue is pipelining or has appends to resend. The name "" stands for all queues.
-// Without a connection, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
+// waitFor blocks until the appends now in the named queue have completed. An empty name means all queues. If sentOnly
+// is set, it waits only until they are sent, unless the queue is pipelining requests or has appends to resend. While
+// the client is disconnected, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
 	t := s.t
 	last := t.sequence.Load()
@@ -82,9 +82,9 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns nil if the named queue has completed all appends up to the given sequence number. With sentOnly,
-// it is enough that they are in flight, unless the queue is pipelining or has appends to resend. Otherwise it returns a
-// channel that is closed when the queue changes, and the error that delays the appends, if known.
+// nextChange returns a channel that is closed when the named queue next changes, and the error that delays its appends,
+// if known. It returns nil instead if all appends up to the given sequence number have completed. If sentOnly is set,
+// sent appends count as completed, unless the queue is pipelining requests or has appends to resend.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

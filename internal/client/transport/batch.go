@@ -60,9 +60,10 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	return b
 }
 
-// drop abandons m, an append in a batch, because its context is done. If the batch is certainly not stored, m fails
-// without MaybeApplied, and the other appends get a new batch. Otherwise retries must carry the same events, so that
-// the server detects the duplicate. We then copy m's data, because its caller may change the data from now on.
+// drop abandons m, an append in a batch, because its context is done. If we know that the batch is not stored, m fails
+// as not applied, and the other appends get a new batch. Otherwise m's events stay in the batch, because the server
+// detects a retry as a duplicate only if it has the same events. We then copy m's data, which its caller may now
+// change.
 //
 // Even if all callers have left, a batch in flight waits for its reply. A caller may append the same events again, and
 // that append must not overtake the batch.
@@ -90,8 +91,8 @@ func (q *streamQueue) drop(m *Write) {
 }
 
 // resolve applies the result of the request w to its appends. Each append either completes or waits to be resent.
-// resolve returns the completed appends, linked by nextCompleted. The newest comes first, so that a caller that waits
-// for all of them in order is woken only once.
+// resolve returns the completed appends as a list, newest first, linked by nextCompleted. A caller that waits for them
+// from oldest to newest is then woken only once, when all are ready.
 func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	w.mu.Lock()
 	result := w.resultOf(err)
@@ -112,7 +113,7 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		again.attempts--
 		again.replied = false
 	}
-	if result.Outcome == appendqueue.Stored { // after a success, we resend only appends that the stream lacks
+	if result.Outcome == appendqueue.Stored { // the request succeeded, so any append to resend is surely not stored
 		again.outcomeUnknown = false
 	}
 

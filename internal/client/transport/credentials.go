@@ -2,8 +2,9 @@ package transport
 
 import "context"
 
-// checkCredentials returns an error if the server cannot read the credentials of a call. ofCall is nil if the call uses
-// the client's credentials. It waits for a connection only if the answer depends on the server's version.
+// checkCredentials returns an error if the server does not support the format of a call's credentials. ofCall is nil if
+// the call uses the client's credentials. Some credentials work only with old servers, and only for these does it wait
+// for a connection.
 func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
 	credentials := t.credentials.Or(ofCall)
 	if !t.dialer.NeedsOldServer(credentials) {

@@ -35,7 +35,8 @@ type waitLimit struct {
 	n   atomic.Int64
 }
 
-// enter counts one more waiting caller, or returns false if too many are waiting. Setting must bypasses the limit.
+// enter counts one more waiting caller, or returns false if too many are waiting. If must is true, it ignores the
+// limit.
 func (w *waitLimit) enter(must bool) bool {
 	n := w.n.Add(1)
 	if must || w.max < 0 || n <= w.max {

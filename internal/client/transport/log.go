@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
-// recordsAMinute is how many records with the same message the default logger passes on in a minute.
+// recordsAMinute is how many log records with the same message the default logger writes per minute.
 const recordsAMinute = 10
 
 // DefaultLogger returns the logger of a client without WithLogger. It forwards warnings and errors to the current

@@ -26,7 +26,7 @@ type streams struct {
 	disconnected bool  // the transport has no connection
 	appends      int64 // the number of appends in all queues, not counting abandoned ones
 	requests     int64 // the number of append requests in flight
-	counted      int64 // how much countWaiting has added to Transport.waiting
+	counted      int64 // how many pending appends we have added to the count in Transport.waiting
 }
 
 // streamQueue has the pending appends to one stream.
@@ -37,7 +37,7 @@ type streamQueue struct {
 
 	submitting uint64        // the sequence number of the request that is being submitted, or 0
 	gathering  bool          // the queue is in streams.gathering
-	watched    bool          // the wait may be long, so each async append completes once its context is done
+	watched    bool          // we watch the contexts of the async appends, to fail each as soon as its own ends
 	scope      orderScope    // the connection and credentials of the last request that was not pipelined
 	failure    error         // why the last attempt has failed, or nil
 	changed    chan struct{} // created for waitFor to block on; closed when the queue next changes
@@ -50,8 +50,8 @@ const gatherTime = time.Millisecond
 // MetadataPrefix is the prefix of the name of the stream that has the metadata of another stream.
 const MetadataPrefix = "$$"
 
-// queueName returns the name of the queue for a stream. A stream and its metadata share a queue, so that a change of
-// the metadata stays behind earlier appends.
+// queueName returns the name of the append queue for a stream. A stream and its metadata share a queue, so that a
+// change of the metadata cannot overtake earlier appends.
 func queueName(stream string) string { return strings.TrimPrefix(stream, MetadataPrefix) }
 
 // add sends a new append, or lets it wait in the queue of its stream.
@@ -169,7 +169,7 @@ func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) 
 	return appends, withdraw
 }
 
-// remove takes an abandoned append out of its queue. The other members of its batch go on.
+// remove takes an append out of its queue after its caller has stopped waiting. Other appends in its batch continue.
 func (s *streams) remove(w *Write) {
 	s.mu.Lock()
 	q, b := w.queue, w.batch
@@ -189,8 +189,8 @@ func (s *streams) remove(w *Write) {
 	}
 }
 
-// abandon removes an append from the queue because its caller has stopped waiting. An append that is part of a batch
-// stays queued, and is handled by drop. abandon is called with streams.mu held.
+// abandon removes an append from the queue because its caller has stopped waiting. If the append is part of a batch, it
+// stays queued, and abandon passes it to q.drop instead. It is called with streams.mu held.
 func (q *streamQueue) abandon(w *Write) {
 	w.queue = nil
 	q.s.appends--
@@ -201,7 +201,7 @@ func (q *streamQueue) abandon(w *Write) {
 		return
 	case w.first != nil:
 		q.s.requests--
-	case q.failure != nil: // so that the append's error says why it had to wait
+	case q.failure != nil: // the append is not in flight, so its error reports the failure that blocked the queue
 		w.mu.Lock()
 		w.lastErr = q.failure
 		w.mu.Unlock()
@@ -319,7 +319,8 @@ func (s *streams) endGathering() {
 	s.mu.Unlock()
 }
 
-// close stops the batching timer and does its work at once, so that Transport.Close does not have to wait for it.
+// close stops the batching timer and at once sends the appends that were waiting for it, so that Transport.Close does
+// not have to wait for the timer.
 func (s *streams) close() {
 	s.mu.Lock()
 	stopped := s.timer != nil && s.timer.Stop()
@@ -348,8 +349,8 @@ func (s *streams) updateServer() {
 	s.t.batches.Store(s.server.Batches)
 }
 
-// setDisconnected records whether the transport has no connection. Without one, appends may wait for long, so they
-// count against Config.MaxWaiting and their contexts are watched.
+// setDisconnected records whether the transport is disconnected. While it is, appends may wait a long time. So they
+// count against Config.MaxWaiting, and each async append fails as soon as its context is done.
 func (s *streams) setDisconnected(disconnected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -363,8 +364,9 @@ func (s *streams) setDisconnected(disconnected bool) {
 	}
 }
 
-// countWaiting updates Transport.waiting, so that each pending append counts against Config.MaxWaiting while there is
-// no connection. Transport.queue already counts each request once, so we add the appends minus the requests.
+// countWaiting makes each pending append count against Config.MaxWaiting while there is no connection. Each request,
+// which may carry several appends, is already counted by Transport.queue. So we add only the number of appends minus
+// the number of requests to Transport.waiting.
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
