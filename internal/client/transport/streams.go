@@ -37,7 +37,7 @@ type streamQueue struct {
 
 	submitting uint64        // the sequence number of the request that is being submitted, or 0
 	gathering  bool          // the queue is in streams.gathering
-	watched    bool          // we watch the contexts of the async appends, to fail each as soon as its own ends
+	watched    bool          // the wait may be long, so each async append fails as soon as its context is done
 	scope      orderScope    // the connection and credentials of the last request that was not pipelined
 	failure    error         // why the last attempt has failed, or nil
 	changed    chan struct{} // created for waitFor to block on; closed when the queue next changes
@@ -319,8 +319,8 @@ func (s *streams) endGathering() {
 	s.mu.Unlock()
 }
 
-// close stops the batching timer and at once sends the appends that were waiting for it, so that Transport.Close does
-// not have to wait for the timer.
+// close stops the batching timer and at once releases the appends that were waiting for it, so that Transport.Close
+// does not have to wait for the timer.
 func (s *streams) close() {
 	s.mu.Lock()
 	stopped := s.timer != nil && s.timer.Stop()
