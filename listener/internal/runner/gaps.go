@@ -14,7 +14,7 @@ import (
 // many of its users start before the oldest remaining event on purpose.
 type gaps struct {
 	cfg      *settings.Settings
-	next     int64             // expected number of the next event; 0 at the stream's start disables the check
+	next     int64             // expected number of the next event; if 0, we do not look for a gap before it
 	reminder throttle.Reminder // limits the warnings: with $maxCount, a slow listener meets a gap in every page
 }
 
@@ -25,7 +25,7 @@ func (g *gaps) check(ctx context.Context, e *eventstore.ResolvedEvent) {
 		return
 	}
 	record := e.Original()
-	if record.Type == "$streamDeleted" { // skip the tombstone, whose maximal number would look like a gap
+	if record.Type == "$streamDeleted" { // skip a deleted stream's tombstone: its huge number would look like a gap
 		return
 	}
 

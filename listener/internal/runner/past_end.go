@@ -45,7 +45,7 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 
 	order, err := pastEnd.checkpoint.Compare(end)
 	if err == nil && order <= 0 {
-		// The checkpoint is within the stream after all. We had subscribed on a node that lags behind this one.
+		// The checkpoint is within the stream after all. The node that we subscribed on was just lagging.
 		watch.since = time.Time{}
 	} else {
 		if watch.since.IsZero() || pastEnd.wasCaughtUp {
@@ -66,8 +66,7 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 }
 
 // checkStored verifies that the server's history still contains the position p, which RunPatch or ReplayFailed has
-// saved under the given name. It returns eventstore.ErrHistoryChanged or a *BeyondEndError if they must not resume
-// there.
+// saved under the given name. If resuming at p is unsafe, it returns eventstore.ErrHistoryChanged or a *BeyondEndError.
 func (r *Runner) checkStored(ctx context.Context, stream, name string, p history.Point) error {
 	checkResult, err := r.cfg.History(stream).Check(ctx, p.Mark)
 	switch checkResult {

@@ -38,12 +38,12 @@ type replay struct {
 	handled        int
 	unsaved        int   // records replayed since point was saved
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
-	hasForeign     bool  // another listener's record was found, so truncation must stop before it
+	hasForeign     bool  // another listener also writes to the failure stream; its records must stay
 }
 
-// run passes the skipped events in the failure stream to the handler again. It ignores records that are added
-// meanwhile. With transactions, it stops at the first event after the listener's checkpoint, because the listener will
-// apply it.
+// run reads the failure stream, which lists the skipped events, and passes them to the handler again. It ignores
+// entries added meanwhile. With transactions, it stops at the first event after the listener's checkpoint, because the
+// listener itself will still handle that event.
 func (r *replay) run(ctx context.Context) (err error) {
 	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
 	if err != nil {
@@ -152,7 +152,7 @@ func (r *replay) passedByListener(ctx context.Context) (func(partition string) e
 				return at
 			}
 		}
-		return stored[0] // the record predates the partitions, so any partition's checkpoint is past it
+		return stored[0] // the event failed before partitions existed, so every partition is past it
 	}, err
 }
 

@@ -25,8 +25,9 @@ func (r *run) split(ctx context.Context) error {
 		return err
 	}
 
-	// Choose an epoch (generation number) two above the highest stored one. Partitions of an earlier split may still be
-	// running, for example after a failover lost their layout, and they accept their stored epoch and the next one.
+	// Choose an epoch (generation number) that older partitions reject. They may still be running, for example if a
+	// failover lost the entry that lists them. They accept their stored epoch and the next one, so we add two to the
+	// highest stored epoch.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
@@ -34,8 +35,8 @@ func (r *run) split(ctx context.Context) error {
 	epoch := slices.Max(epochs) + 2
 
 	// Check that the listener still has no partitions. Without a lease, another instance may have created them before
-	// we read the epochs, and we would overwrite their progress. Any split that finishes after this check has our epoch
-	// or a later one, and the writes below never replace such a state.
+	// we read the epochs (generation numbers), and we would overwrite their progress. Partitions completed after this
+	// check are safe: their epoch is at least ours, and the writes below replace only lower epochs.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -75,8 +76,9 @@ func (r *run) split(ctx context.Context) error {
 	return nil
 }
 
-// storedEpochs returns the stored epoch (generation number) of each partition, or 0 for a partition without a state.
-// It accepts states that this release cannot fully decode, because they are only leftovers until a split finishes.
+// storedEpochs returns the stored epoch (generation number) of each partition, or 0 for a partition without a state. It
+// tolerates states that this release cannot fully decode. Until split has finished, any such state is a leftover of
+// earlier partitions.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
