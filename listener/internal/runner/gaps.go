@@ -14,7 +14,7 @@ import (
 // many of its users start before the oldest remaining event on purpose.
 type gaps struct {
 	cfg      *settings.Settings
-	next     int64             // expected number of the next event; if 0, we do not look for a gap before it
+	next     int64             // expected number of the next event; 0 at the stream's start, where no gap is reported
 	reminder throttle.Reminder // limits the warnings: with $maxCount, a slow listener meets a gap in every page
 }
 

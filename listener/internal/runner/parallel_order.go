@@ -2,9 +2,10 @@ package runner
 
 import "container/heap"
 
-// readyQueues gives the next free worker to the key with the oldest event. That keeps the checkpoint moving, and a
-// restart repeats everything after the checkpoint. If the keys simply took turns, the first key's second event would
-// block the checkpoint until all other keys had their turn, and a deployment would repeat hundreds of events.
+// readyQueues gives the next free worker to the key with the oldest event. The checkpoint cannot move past that event,
+// and a restart repeats everything after the checkpoint. If the keys simply took turns, the first key's second event
+// would block the checkpoint until all other keys in memory had their turn. A deployment would then repeat hundreds of
+// events.
 type readyQueues struct {
 	queues       bySequence
 	lastSequence int64

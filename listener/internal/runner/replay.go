@@ -38,7 +38,7 @@ type replay struct {
 	handled        int
 	unsaved        int   // records replayed since point was saved
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
-	hasForeign     bool  // another listener also writes to the failure stream; its records must stay
+	hasForeign     bool  // another listener's record is in the failure stream; truncation stops before it
 }
 
 // run reads the failure stream, which lists the skipped events, and passes them to the handler again. It ignores

@@ -35,8 +35,8 @@ func (r *run) split(ctx context.Context) error {
 	epoch := slices.Max(epochs) + 2
 
 	// Check that the listener still has no partitions. Without a lease, another instance may have created them before
-	// we read the epochs (generation numbers), and we would overwrite their progress. Partitions completed after this
-	// check are safe: their epoch is at least ours, and the writes below replace only lower epochs.
+	// we read the epochs (generation numbers), and we would overwrite their progress. If another instance finishes
+	// its split after this check, its epoch is at least ours. The writes below replace only lower epochs.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
