@@ -23,8 +23,8 @@ type condition struct {
 	hasCaughtUp    bool      // all our partitions were caught up at some point after startup and after unhealthyAt
 }
 
-// update recomputes how well this instance is doing. It takes the trackers of all runners, and then the trackers of
-// only the partitions that are assigned to this instance.
+// update recomputes whether this instance is disconnected, overloaded or healthy. The first list has the progress
+// trackers of all runners, the second only those of the partitions assigned to this instance.
 func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
@@ -96,9 +96,9 @@ func (b *balancer) shedsPartitions() bool {
 	return true
 }
 
-// canOthersTakeOver reports whether other instances can take over this instance's partitions. That is so if one of them
-// is healthier, or if there are at least as many of them as partitions. Without the second rule, a spare instance would
-// stay idle and could never show that it is healthier. Instances that cannot reach the event store do not count.
+// canOthersTakeOver reports whether other instances can take over this instance's partitions. They can if one of them
+// is healthier. They also can if there are at least as many other instances as partitions, because otherwise a spare
+// instance would stay idle and could never show that it is healthier. Disconnected instances do not count.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {

@@ -152,7 +152,7 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 
 	m.own = *next
 	m.written = start
-	m.all[m.index].stored = m.encode(m.all[m.index].stored, next) // update our copy, as the next step may skip the read
+	m.all[m.index].stored = m.encode(m.all[m.index].stored, next) // rebalancing may not reread our record
 	return hasChanged, nil
 }
 
@@ -195,7 +195,8 @@ func (m *membership) share() []int {
 		return nil
 	}
 
-	// An instance passes the partitions on which it is stuck to the next instance in the list, which claims them first.
+	// An instance offers the partitions on which it is stuck to the next instance in the list. We put those partitions
+	// first among that instance's claims, so that it is most likely to get them.
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// waitReporter keeps the log and Status up to date while an instance waits for the lease. It collects the facts of one
-// call of Acquire, and publishes the result of explainWait. It decides nothing and makes no request.
+// waitReporter keeps the log and Status up to date while an instance waits for the lease. It collects what the store
+// says during one call of Acquire, and leaves it to explainWait to interpret that. It makes no request.
 type waitReporter struct {
 	cfg       *settings.Settings
 	tracker   *progress.Tracker
@@ -53,8 +53,8 @@ func (w *waitReporter) recordOwner(owner string, until time.Time) {
 	}
 }
 
-// recordFree records that the store has found the lease free and is trying to take it. Repeated calls do not reset the
-// age of that state.
+// recordFree notes that the store has found the lease free and is trying to take it. If it is called repeatedly, we
+// keep the time of the first call.
 func (w *waitReporter) recordFree() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -34,7 +34,7 @@ const (
 	// time.
 	outageWait = time.Millisecond
 	// outageMemory is how long after a failure Status still assumes an outage. It is longer than the usual interval at
-	// which a monitor calls Status, so the next call still knows of the failure.
+	// which a monitor calls Status, so that the monitor's next call does not block on the same outage again.
 	outageMemory = 5 * time.Minute
 )
 
@@ -88,9 +88,9 @@ func (v *View) OwnActivity() progress.Activity {
 	return progress.Sum(v.head.Tracker, trackers)
 }
 
-// refresh measures the read model and stores the result in the tracker. It does nothing if the listener is subscribed,
-// another refresh is running, or the last result is still fresh. If mustNotWait returns true, the refresh runs in the
-// background, and the call waits for at most outageWait.
+// refresh reads how far the read model is behind, and stores the result in the tracker. It does nothing if the listener
+// is subscribed, another refresh is running, or the last result is still fresh. If mustNotWait returns true, the
+// refresh runs in the background, and the call waits for at most outageWait.
 func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
@@ -169,8 +169,8 @@ func (v *View) longTimeout() time.Duration {
 	return partitionsTimeout
 }
 
-// publish measures the read model and stores the result in the tracker. If load fails, it uses the last known state of
-// the read model, so that Status.Behind still grows with new events.
+// publish finds out how far the read model is behind, and stores the result in the tracker. If the callback load fails,
+// it uses the last known state of the read model, so that Status.Behind still grows with new events.
 func (v *View) publish(
 	ctx context.Context, limit time.Duration, now *progress.Snapshot, load func(context.Context) (*progress.Model, error),
 ) error {

@@ -38,7 +38,7 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 		return s, err
 	}
 
-	// Do not call Config.Pick, which must not get events that the index excludes.
+	// Apply our own test and not Config.Pick, because Pick must never see events that the index excludes.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil
 	}
@@ -73,9 +73,9 @@ func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, err
 	return indexed, err
 }
 
-// unlinked returns a scan of the part of $all that the followed stream's projection has not processed yet. The scan
-// starts after the event that caused the last link. If the stream is quiet, the projection's own checkpoint can be
-// later than that event, and the scan then starts at that checkpoint.
+// unlinked returns the range of $all that is still unprocessed by the projection that writes the followed stream. The
+// range starts after the event for which the projection wrote its last link, or at the projection's own checkpoint if
+// that is later, as it can be for a quiet stream.
 func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
 	if errors.Is(err, eventstore.ErrAccessDenied) {

@@ -22,12 +22,12 @@ type backlog struct {
 	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
 	oldest time.Time // write time of the oldest unhandled event received, or of the last event if all are handled
 
-	// first is the position of the oldest event that was received but not handled. After a measurement, it is the
-	// position before which all events are handled.
+	// first is the position of the oldest event that was received but not handled. If we have read the progress from
+	// the store instead (see RecordMeasurement), it is the position before which all events are handled.
 	first eventstore.Checkpoint
 	end   eventstore.Checkpoint // end of the stream when it was last read; Start if it was not read
 
-	isEmpty bool // the listener is not subscribed, and the last measurement has found no unhandled event
+	isEmpty bool // the listener is not subscribed, and we found no unhandled event when we last looked
 }
 
 // Model says which events a read model has.
@@ -78,7 +78,7 @@ func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 }
 
 // describeBacklog fills in the fields of s that say how far behind the listener is: Heard, Lag, Behind, Progress and
-// Remaining. If the read model was measured, Held and Checkpoint can come from that measurement. t.mu must be locked.
+// Remaining. Held and Checkpoint can come from the state that we last read from the store. t.mu must be locked.
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1

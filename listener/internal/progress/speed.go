@@ -43,7 +43,7 @@ func (r *rate) perSecond() float64 {
 	return float64(events) / (now.Seconds() - float64(first))
 }
 
-// speedWindow is the minimum period over which we average the catch-up speed, except while the samples span less time.
+// speedWindow is the minimum period over which we average the catch-up speed, once we have sampled for that long.
 const speedWindow = 10 * time.Second
 
 // speed estimates how fast a listener catches up, from how its distance to the end of the stream shrinks. The speed of
@@ -79,9 +79,9 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 	v.last = now
 }
 
-// remaining estimates the time until the listener has caught up, or returns 0 if there is no estimate. The speed comes
-// only from the samples, not from the current checkpoint. The end of the stream is read only once per sample, so
-// between two samples every listener would seem to be catching up.
+// remaining estimates the time until the listener has caught up, or returns 0 if there is no estimate. It computes the
+// speed only from the periodic samples. Between samples, the checkpoint advances but we do not reread the end of the
+// stream, so with the current checkpoint every listener would seem to be catching up.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
 	gained := v.older.left - v.last.left
 	left := offsetOf(end) - offsetOf(at)

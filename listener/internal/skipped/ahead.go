@@ -74,8 +74,9 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter reads the followed stream after the checkpoint, and returns the records whose events it did not find there.
-// It stops early once it has found every event. After a crash that is quick, as they are near the checkpoint.
+// notAfter returns the failure records whose events are not after the checkpoint. To find out, it reads the followed
+// stream from the checkpoint until it has seen all the failed events, or the stream ends. After a crash that is quick,
+// because those events are near the checkpoint.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil

@@ -20,8 +20,8 @@ import (
 // invalidationsKey is the key in a failure stream's metadata under which the list of invalidations is stored.
 const invalidationsKey = "voidFailures"
 
-// invalidation declares records of a listener obsolete, so that ReplayFailed ignores them. It covers the records whose
-// number is below Before and whose event is after the checkpoint After.
+// invalidation marks some failure records of a listener as obsolete, so that ReplayFailed ignores them. A record is
+// obsolete if its number is below the field Before, and the failed event comes after the checkpoint in the field After.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`
@@ -68,9 +68,9 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 	})
 }
 
-// end returns the highest Before value among the invalidations of a listener or partition. It grows whenever an
-// invalidation covers a record that is newer than the previous invalidation. Callers compare two results to detect
-// that.
+// end returns the record number up to which the failure records of a listener or partition were invalidated (the
+// highest Before). Callers compare two results to detect that records added since the previous invalidation may have
+// become obsolete.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -83,8 +83,9 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if a record that we have just added may have been invalidated. It computes
-// invalidationList.end from the current metadata, and compares that with the expected value from before the append.
+// checkNotInvalidated returns ErrObsolete if a failure record that we have just added may have been marked obsolete.
+// The parameter expected is the result of invalidationList.end from before we added the record. The check fails if the
+// stream's current metadata gives another result.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {

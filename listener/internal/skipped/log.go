@@ -54,8 +54,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// If the stored position is already past the event, we need not check our record. The process that moved the
-		// position has either handled the event or stored a valid record of it.
+		// If the stored checkpoint is already past the event, it does not matter whether our failure record is still
+		// valid. The process that moved the checkpoint has either handled the event or stored a valid record of it.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -82,9 +82,9 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	return err
 }
 
-// isRemoved reports whether the server has certainly removed the named event. We must be certain, because we then store
-// a record that is not a link, which the server will never resolve. If the stream ends before the event, the node may
-// just be a follower that lags, so the result is false.
+// isRemoved reports whether the server has certainly removed the named event. We must be certain, because the failure
+// record of a removed event is not stored as a link, so the server will never resolve it. If the stream ends before the
+// event, the node may just be a follower that lags, so the result is false.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1,
 		l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())

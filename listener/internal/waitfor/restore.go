@@ -17,9 +17,9 @@ import (
 // After the restore of a backup, an old checkpoint can be past new events that the listener has never handled. So a
 // checkpoint completes a wait only if it belongs to the history of the server.
 
-// recordPassed notes the runner's checkpoint in each waiter whose target position that checkpoint has passed. A restore
-// may have invalidated the checkpoint, so it returns the waiters whose checkpoint must still be verified. mark is the
-// ID of the last event before the checkpoint, or zero if that ID needs no check.
+// recordPassed saves the runner's checkpoint in each waiting call whose awaited position it has passed. It returns the
+// calls for which we must still verify that no restore has invalidated that checkpoint. mark is the ID of the last
+// event before the checkpoint, or zero if that ID needs no check.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
@@ -43,9 +43,9 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 	return unchecked
 }
 
-// checkWithinStream verifies that no restore has invalidated the checkpoints that passed the waiters' events. Each
-// checkpoint names the last event before it, which the server must still have. Each partition has its own checkpoint,
-// but most need no request, because the search has just read that event (see isMarkRead).
+// checkWithinStream verifies that no restore of a backup has invalidated the checkpoints that passed the awaited
+// events. A checkpoint is valid if the server still has the last event before it. Each partition has its own
+// checkpoint, but most need no request, because findTargets has just read that event (see isMarkRead).
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
@@ -67,9 +67,9 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies the checkpoints of waiters that share one mark: the ID of the last event before the checkpoint.
-// The server must have that event. If the event was removed or the mark is zero, we check instead that the stream
-// extends to the checkpoints. Each waiter's field end is set to how far the stream is known to extend.
+// checkWaiters verifies the checkpoints of the given waiting calls. All have the same last event before the checkpoint,
+// which mark identifies, and the server must still have that event. If it was removed or mark is zero, we check instead
+// that the stream extends to the checkpoints. It stores in waiter.end how far the stream is known to extend.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start

@@ -141,8 +141,8 @@ func (w *Waits) checkFollows(stream string) error {
 	return err
 }
 
-// waitForEvent waits until all runners have passed an event, and confirms that it was handled. Each runner gets its own
-// copy of the waiter template.
+// waitForEvent waits until all runners have passed an event, and confirms that it was handled. The parameter template
+// describes the event, and is copied to track the wait for each runner.
 func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
