@@ -68,8 +68,8 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 	})
 }
 
-// end returns the record number up to which the failure records of a listener or partition were invalidated (the
-// highest Before). Callers compare two results to detect that records added since the previous invalidation may have
+// end returns the highest Before among the invalidations of a listener or partition. No failure record from that number
+// on is obsolete. Callers compare two results to detect that records added since the previous invalidation may have
 // become obsolete.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
