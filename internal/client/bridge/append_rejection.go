@@ -1,7 +1,7 @@
 package bridge
 
-// appendFailure describes an append that failed without a result from the node's storage writer. It has the facts
-// needed to decide whether the append may have been stored.
+// appendFailure describes an append that failed without the node reporting the result of the write itself. We use it to
+// decide whether the append may have been stored anyway.
 type appendFailure struct {
 	err  error
 	seen failureStage

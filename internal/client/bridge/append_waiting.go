@@ -7,9 +7,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends tracks the appends that are not sent yet because their gRPC call waits for an earlier call. We never
-// block the read loop to limit them. They stay bounded because clients limit what they have in flight, and our client
-// does not retry an append that is listed here.
+// waitingAppends tracks the appends that are not sent yet because their gRPC call waits for an earlier call. We keep
+// reading the client's frames however many appends wait. The set stays bounded because clients limit their requests in
+// flight, and our client does not retry an append that is listed here.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}

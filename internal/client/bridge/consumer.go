@@ -12,16 +12,16 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 )
 
-// consumer tracks which messages of a persistent subscription (a group) the client holds, across gRPC calls. When a
-// call stops, the node redelivers the unacknowledged messages. The client still has them, so the bridge drops one copy
-// of each. Nodes match an ack by event ID, whichever call it arrives on. A subscription without a group keeps the zero
-// value.
+// consumer tracks the unacknowledged messages that the client has from a persistent subscription (a group). When we
+// replace the gRPC call, the node redelivers these messages. The client still has them, so the bridge drops one copy of
+// each. Nodes match an ack by event ID, so it also works on the new call. Other kinds of subscription leave this struct
+// at its zero value.
 type consumer struct {
 	mu     sync.Mutex             // guards the fields below
-	acks   *queue                 // the request queue of the current call; nil between two calls
+	acks   *queue                 // sends acks on the current gRPC call; nil while we reconnect
 	limit  int                    // the maximum number of entries in held
-	held   map[uuid.UUID]delivery // the messages that the client has received and not answered
-	copies map[uuid.UUID]delivery // messages held when the last call stopped; one redelivery of each is dropped
+	held   map[uuid.UUID]delivery // the messages that the client has received but not acked or nacked
+	copies map[uuid.UUID]delivery // what was in held when the last gRPC call stopped; we drop one redelivery of each
 }
 
 // delivery identifies a message that the client has received and has not yet acked or nacked.
@@ -58,26 +58,26 @@ func (c *consumer) leave() (acks *queue) {
 	return acks
 }
 
-// requests returns the request queue of the current call, or nil between two calls.
+// requests returns the queue for sending acks and nacks to the node, or nil while no gRPC call is open.
 func (c *consumer) requests() *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.acks
 }
 
-// deliver reports whether a message from the node should be passed to the client, and if so records it as held. It
-// drops a redelivery that was caused by a change of calls.
+// deliver reports whether to pass a message from the node to the client, and if so records it as unacknowledged. It
+// drops a duplicate that the node sent only because we replaced the gRPC call.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.acks == nil { // the call is about to end, and the next one gets the message again
+	if c.acks == nil { // we are closing this gRPC call, and the node will redeliver the message on the next one
 		return false
 	}
 
 	if first, ok := c.copies[e.ID]; ok && first.number == e.Number && first.prepare == e.Prepare {
 		delete(c.copies, e.ID)
-		if _, held := c.held[e.ID]; !held { // ack again: the client's ack came when the node did not expect it
+		if _, held := c.held[e.ID]; !held { // the client has acked it, but the node missed that, so ack again
 			c.ack(e.ID)
 		}
 		return false
@@ -97,8 +97,9 @@ func (c *consumer) ack(ids ...uuid.UUID) {
 	c.acks.announce()
 }
 
-// answer records that the client has acked or nacked messages. It returns the queue on which to send that answer, or
-// nil between two calls. After a nack, the next redelivery is not dropped, because the client expects it.
+// answer records that the client has acked or nacked messages. It returns the queue for forwarding the ack or nack to
+// the node, or nil while no gRPC call is open. The client expects a nacked message again, so we do not drop its next
+// redelivery as a duplicate.
 func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,8 +114,8 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 }
 
 // keepAlive reports whether the client is still processing a message. If so, it sends an empty ack to restart the idle
-// timers of some proxies. A busy consumer's call is expected to be silent and should not be replaced, because a new
-// call would use up one of the message's retries.
+// timers of some proxies. The gRPC call is expected to be silent while the client is busy, and should not be replaced:
+// the node would redeliver the message, which uses up one of its retries.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
 
@@ -127,15 +128,15 @@ func (c *consumer) keepAlive() bool {
 }
 
 const (
-	// finishTime is how long a consumer waits for the client to become idle before it moves to another connection
-	// anyway.
+	// finishTime is how long we wait for the client to have no unacknowledged messages before we move its persistent
+	// subscription to another connection anyway.
 	finishTime = 30 * time.Second
 	finishStep = 250 * time.Millisecond
 )
 
-// finish prepares the current call to be replaced. It waits until the client has acked or nacked all messages, and then
-// gives the node time to read the acks. After finishTime it waits only for the messages that the client already had at
-// the start. That way, no message is interrupted by more than one such replacement.
+// finish prepares the current gRPC call to be replaced. It waits until the client has acked or nacked all messages, and
+// then gives the node time to read the acks. After finishTime it ignores messages that arrived after finish began. It
+// still waits for the older ones, so no message is interrupted by more than one such replacement.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()

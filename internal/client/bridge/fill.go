@@ -18,7 +18,7 @@ type source struct {
 	cancelCall context.CancelCauseFunc
 	next       pageStart // what a request must ask for to continue the previous page
 
-	searches bool     // the call is a subscription, which we use if a filter rarely matches
+	searches bool     // the call is a subscription, used instead of a read because the filter rarely matches
 	drains   bool     // the call has no filter, so the node finishes it right after its last event
 	left     int64    // how many more events the call may deliver
 	previous Position // the last event that the call has read from an index; endOfAll before the first
@@ -74,16 +74,16 @@ type filler struct {
 	timeout sparseTimeout
 }
 
-// sparseTimeout says how long a filtered read may take before the bridge switches to a subscription, which reports its
-// progress.
+// sparseTimeout limits how long a filtered read may take. After that we assume that the filter rarely matches, and
+// switch to a subscription, because a subscription reports its progress even without matches.
 type sparseTimeout struct {
 	usual time.Duration // 0 for no limit
-	// longest is the extended timeout that applies while a large reply is arriving. On a slow network that reply may be
-	// the next matching event, and each attempt would otherwise cancel its download and start again.
+	// longest replaces the usual timeout while a large reply is arriving. That reply may be the next matching event. On
+	// a slow network, the usual timeout would cancel its download on every attempt.
 	longest time.Duration
 }
 
-// cancelWhenSparse cancels a filtered read with errSparse once the timeout p has expired, unless stop is called first.
+// cancelWhenSparse starts a timer that cancels a slow filtered read with errSparse. Calling stop disarms the timer.
 func (b *Bridge) cancelWhenSparse(ctx context.Context, p sparseTimeout, cancelCall context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	latest, window := time.Now().Add(p.longest), p.usual/3
@@ -182,8 +182,8 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	}
 }
 
-// openSource opens a new Read call for the cursor. Its count includes the events that the client allows it to read
-// ahead.
+// openSource opens a new gRPC Read call for the cursor. It asks for the events of this page, plus as many as the client
+// allows us to read ahead.
 func (r *request) openSource(ctx context.Context, f *filler) error {
 	o, count, err := f.options()
 	if err != nil {

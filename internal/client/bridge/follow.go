@@ -31,7 +31,7 @@ type feed struct {
 	push func() bool
 
 	// end is the latest point in the stream that the subscription knows of: an event number, or a commit position for
-	// $all. If the stream has moved past it, a silent call may have missed events.
+	// $all. If the stream has grown beyond it while the gRPC call delivered nothing, the call may have missed events.
 	end atomic.Int64
 	// silenceTimeout is how long a call may be silent before we check for missed events. It doubles when we replace a
 	// silent call, and an event resets it to silenceTime. Only follow and guard use it, and never at the same time.
@@ -48,8 +48,8 @@ const (
 	// exclude all events, or other consumers may get them.
 	silenceTime    = 20 * time.Second
 	maxSilenceTime = 5 * time.Minute
-	// checkShare keeps the checks of silent calls from filling a slow network. Checking the end of $all downloads its
-	// last event, which may be large, so the next check waits checkShare times as long as the previous check took.
+	// checkShare limits the bandwidth used to check whether a silent subscription has missed events. For $all, a check
+	// downloads the last event, which may be large. So we pause checkShare times as long as the last check took.
 	checkShare = 10
 	// deliveryTime is how long we wait for a subscription to deliver an event that a separate read has already found.
 	deliveryTime = 2 * time.Second
@@ -102,7 +102,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	defer cancel(nil)
 
 	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(ErrSilent) })
-	if !r.subscription.confirmed { // no time limit on the first call: the client times out and unsubscribes
+	if !r.subscription.confirmed { // the first attempt needs no timeout, because the client has its own
 		late.Stop()
 	}
 	c, err := f.open(ctx)
@@ -141,7 +141,7 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 			f.silenceTimeout = silenceTime
 		}
 
-		// The jitter spreads the reads of subscriptions that started together.
+		// Add jitter, so that subscriptions that started together do not all check for missed events at once.
 		if wait := max(f.silenceTimeout, rest) - r.since(max(checkedAt, c.lastReceivedAt.Load())); wait > silenceTime/4 {
 			select {
 			case <-time.After(min(wait, silenceTime) - rand.N(silenceTime/4)):
@@ -204,7 +204,7 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 // leaveConnection waits until a subscription can move off a connection that got a GOAWAY, and then returns errMoved. It
 // returns nil if ctx is done first.
 func (r *request) leaveConnection(ctx context.Context) error {
-	// Pause first, because a proxy may send a GOAWAY for each call.
+	// Pause first. A proxy may send a GOAWAY for each gRPC call, and we would then reconnect in a tight loop.
 	if pause.For(ctx, probePause) != nil || r.subscription.consumer.finish(ctx) != nil {
 		return nil //nolint:nilerr // the call has ended
 	}

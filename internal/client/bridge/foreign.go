@@ -43,9 +43,9 @@ func (b *Bridge) HasRoomFor(c messages.Command, limit int) bool {
 	return len(b.subscriptions) < limit
 }
 
-// keepsSubscription reports whether the bridge must keep a confirmed subscription alive for a third-party client. A TCP
-// server never drops a subscription to a stream or $all, so such clients take SubscriptionDropped for the result of
-// their own unsubscribe.
+// keepsSubscription reports whether we must avoid dropping this subscription. That applies to a third-party client's
+// confirmed subscription to a stream or $all. A TCP server never drops those, so the client would mistake
+// SubscriptionDropped for the reply to its own unsubscribe.
 func (r *request) keepsSubscription() bool {
 	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }

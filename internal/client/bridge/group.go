@@ -17,8 +17,8 @@ import (
 // errGroupOnAll is the error with which a TCP server rejects a persistent subscription (a group) on $all.
 var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions to $all are only supported over gRPC through gRPC clients")
 
-// isAll reports whether a group's stream name means $all. That holds only for our own client: for other clients it is
-// an ordinary stream name, as over TCP.
+// isAll reports whether the stream name of a persistent subscription refers to the whole log. Only our own client can
+// use "$all" that way. For other clients it is an ordinary stream name, as on a TCP server.
 func (b *Bridge) isAll(stream string) bool { return b.cfg.OwnClient && stream == "$all" }
 
 // changeGroup creates or updates a persistent subscription (a group).

@@ -47,7 +47,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 		if isAll {
 			end, _ := r.endOf(ctx, f)
 			f.end.Store(end)
-		} else if last, err := r.lastNumber(ctx, stream); err == nil { // the group works without the last number
+		} else if last, err := r.lastNumber(ctx, stream); err == nil { // on an error, join without the number
 			f.end.Store(last)
 			confirmation.LastEventNumber = &last
 		}
@@ -86,11 +86,11 @@ func (r *request) joinGroup(ctx context.Context) error {
 // openGroup joins a group and waits for the confirmation. The caller must close the call.
 func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
 	s := r.subscription
-	if err := r.waitForUnsubscribed(ctx); err != nil { // consumers that are still leaving could fill the group
+	if err := r.waitForUnsubscribed(ctx); err != nil { // old consumers still count toward the group's limit
 		return nil, err
 	}
 	if s.confirmed {
-		// Give the node time to remove the consumer of the previous call. If ctx is done, the next call fails too.
+		// We are rejoining, so give the node time to remove our old consumer. If ctx is done, joining fails below.
 		_ = pause.For(ctx, ackTime)
 	}
 
@@ -147,7 +147,7 @@ func (b *Bridge) waitForUnsubscribed(ctx context.Context) error {
 // ackCount limits the event IDs in one ack or nack message, so that the message stays below the limits of servers.
 const ackCount = 2000
 
-// ack forwards the client's acks to the call of their group.
+// ack forwards the client's acks to the node, on the gRPC call of their persistent subscription.
 func (b *Bridge) ack(f *messages.Frame) error {
 	m := &b.loop.ack
 	if cap(m.IDs) > maxCount {
@@ -168,7 +168,7 @@ func appendAck(out []byte, ids []uuid.UUID) []byte {
 // maxReason is the length in bytes to which the reason of a nack is truncated.
 const maxReason = 8 << 10
 
-// nack forwards the client's nacks to the call of their group.
+// nack forwards the client's nacks to the node, on the gRPC call of their persistent subscription.
 func (b *Bridge) nack(f *messages.Frame) error {
 	var m messages.PersistentNak
 	if err := m.Decode(f.Body, &b.loop.names); err != nil {
@@ -191,8 +191,8 @@ func (b *Bridge) nack(f *messages.Frame) error {
 // maxAnswers is how many bytes of acks and nacks may wait for a node that does not read them.
 const maxAnswers = 16 << 20
 
-// sendToGroup queues an ack or a nack, encoded by encode, on the call of the subscription that f belongs to. Like a
-// server, it drops the answer if the subscription has stopped.
+// sendToGroup encodes an ack or a nack, and queues it on the gRPC call of the frame's persistent subscription. If the
+// subscription has stopped, it drops the ack or nack, as a server does.
 func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte, []uuid.UUID) []byte) {
 	b.mu.Lock()
 	s := b.subscriptions[f.ID]

@@ -10,9 +10,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
-// httpError is the failure of a call that got no gRPC status from the node. The cause is an HTTP status, a gRPC status
-// that a proxy may have made, a reset stream, or an invalid reply. Its status has the code that the gRPC specification
-// assigns to that cause.
+// httpError is the failure of a gRPC call that got no status from the node itself. The cause is an HTTP error, a gRPC
+// status that may come from a proxy, a reset stream, or an invalid reply. The status field holds the code that the gRPC
+// specification assigns to that cause.
 type httpError struct {
 	kind       kind
 	status     rpc.Status

@@ -22,9 +22,9 @@ import (
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// checkIndex returns an error if name is an index and the node's version would silently omit some or all of its events.
-// In 25.1 and 26.0, a lookup takes at most indexPage entries from the index's file, and then skips to the entries in
-// memory.
+// checkIndex returns an error if name is an index and the node is too old to read it reliably. Such a node silently
+// omits some or all events. For example, 25.1 and 26.0 read at most indexPage entries from the index file, and then
+// skip ahead to the entries in memory.
 func (b *Bridge) checkIndex(name string) error {
 	if name == "" || b.Since(26, 1, 0) {
 		return nil
@@ -35,7 +35,7 @@ func (b *Bridge) checkIndex(name string) error {
 	if b.cfg.OwnClient {
 		return err
 	}
-	// After BadRequest, a TCP client may apply the filter itself, and find nothing.
+	// Avoid BadRequest. A TCP client may react to it by filtering events itself, which finds nothing for an index.
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
@@ -48,8 +48,8 @@ func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	// Use (C, C): no earlier event has a higher prepare position, and the node would take (C, 0) for the start of the
-	// index.
+	// Use the commit position as the prepare position too. No earlier event has a higher prepare position, and the node
+	// would treat a prepare position of 0 as the start of the index.
 	case backward || p.Prepare == 0:
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
@@ -85,8 +85,8 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 	return r.firstEvent(ctx, filtered(inAll(from, readFlags{backward: last}), filter), indexPage)
 }
 
-// readIndex fills a page from an index. A node can report the end too early after a scavenge, so readIndex accepts the
-// end only if the read has passed the index's final event in its direction.
+// readIndex fills a page from an index. After a scavenge, a node can report the end of the index too early. So we look
+// up the index's last event (its first, when reading backward), and accept the end only if we have read past it.
 func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
 		return err

@@ -24,7 +24,7 @@ type link struct {
 
 	// Only Write uses these fields. net/http calls it from one goroutine at a time.
 	out               frameScanner
-	reset, resetEarly map[uint32]bool // recently reset stream IDs: the current generation, and the one before
+	reset, resetEarly map[uint32]bool // the IDs of streams that we have reset; older IDs are in resetEarly
 }
 
 // The HTTP/2 constants that link needs. See RFC 9113.
@@ -38,8 +38,9 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets is how many stream IDs link.reset holds before it replaces link.resetEarly, whose IDs are dropped. Dropping
-// old IDs is safe: a canceled call starts no new read, so a late WINDOW_UPDATE comes soon after the reset.
+// maxResets limits how many reset HTTP/2 streams we remember. When link.reset has this many IDs, they replace those in
+// link.resetEarly. Forgetting old IDs is safe: a canceled call starts no new read, so a late WINDOW_UPDATE comes soon
+// after the reset.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {
@@ -60,7 +61,7 @@ func (l *link) Read(b []byte) (int, error) {
 			close(l.gone)
 			l.b.goAways.Add(1)
 			l.b.requestProbe()
-		case frameType == frameReset && !isNoError: // react now: the call sees the reset only after all earlier replies
+		case frameType == frameReset && !isNoError: // the gRPC call would notice only after reading its backlog
 			l.b.requestProbe()
 		}
 	})

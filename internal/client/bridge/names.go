@@ -38,9 +38,9 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain retries a call that got the HTTP status 500, possibly because the given name is not ASCII. If a read with
-// an ASCII name works but the retry gets status 500 again, it returns the error passed as hidden. The caller must close
-// the call.
+// openAgain retries a gRPC call that got the HTTP status 500. A node sends that status in place of the real error if
+// the given name is not ASCII. If a read with an ASCII name works but the retry gets 500 again, openAgain returns the
+// real error, which the caller supplies in the last argument. The caller must close the call.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
@@ -53,8 +53,8 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 	return c, err
 }
 
-// errDeleted reports a hard-deleted stream. For a read, only this error has the stream's name in a trailer, so it is
-// the error behind a status 500 for a non-ASCII name.
+// errDeleted reports a hard-deleted stream. We also use it when a read of a non-ASCII stream name gets the HTTP status
+// 500. The node fails to put such a name into a trailer, and no other read error has the name there.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
 // explainDelete works out why a delete with a non-ASCII name got the HTTP status 500, by reading the stream's last

@@ -10,19 +10,20 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
-// A proxy can replace the node between two calls of a read, and the new node may have a different history. So a new
-// call starts one event early where it can. If that event is the last event of the previous page, the node has the same
-// history up to there. Otherwise the page waits for a probe, which costs a round trip.
+// A long read can span several gRPC calls. Between them, a proxy can switch to a node with a different history. So a
+// new call starts one event early where it can. If that event is the last event of the previous page, the node has the
+// same history up to there. Otherwise the page waits for a health check of the node, which costs a round trip.
 
-// pageProof holds the evidence on whether a page comes from the same server history as the previous page of its read.
+// pageProof holds the facts from which we decide whether a page comes from the same event log as the previous page. A
+// proxy may have switched to another server in between.
 type pageProof struct {
 	hasNewCall bool // a new call was opened for this page
 	overlaps   bool // the latest new call started with the last event of the previous page
 	isLastPage bool // the page reaches the end of the stream or the log
 }
 
-// isEnough reports whether the page can be sent without waiting for a probe to verify the node. This is the only place
-// that decides it.
+// isEnough reports whether the page can be sent without waiting for a health check to confirm that the node was not
+// replaced. This is the only place that decides it.
 func (p pageProof) isEnough(part tcpext.Part) bool {
 	isOfPager := !part.OmitLast // only a Pager asks for the stream's last event number
 	switch {
@@ -36,9 +37,9 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 	return !p.hasNewCall || p.overlaps
 }
 
-// confirmNode waits, if necessary, until a health check (probe) has confirmed that the page comes from the same node as
-// the earlier pages. Whenever a read continues on a new call, we ask for a probe, even if this page need not wait for
-// it. A successful probe proves that all replies before it came from the same node.
+// confirmNode guards against a read whose pages come from different nodes. Whenever a read continues on a new gRPC
+// call, it triggers a health check. It waits for that check unless pageProof.isEnough allows sending the page at once.
+// A successful check proves that all earlier replies came from the same node.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
 		r.cursor.probe = r.health.askForProbe()
@@ -58,7 +59,7 @@ func (r *request) recordOverlap() {
 // size is the size of its encoded records.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
-	if size >= mark.LargeRecord { // do not reread a large event, which could take longer than a probe
+	if size >= mark.LargeRecord { // rereading a large event could be slower than a health check of the node
 		r.lastID = uuid.Nil
 	}
 }

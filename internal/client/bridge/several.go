@@ -29,9 +29,9 @@ type leadership struct {
 // AppendsToStreams reports whether the node has a method for AppendStreams.
 func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method != "" }
 
-// appendStreams serves AppendStreams, the atomic append to several streams. Before it reports a missing feature, it
-// asks again for the node's role and features: during an upgrade the leader may have a feature that this node lacks,
-// and the node behind a proxy may have changed.
+// appendStreams serves AppendStreams, the atomic append to several streams. If the node seems to lack a needed feature,
+// it refreshes the node's cached role and features and tries once more. During an upgrade the leader may have a feature
+// that this node lacks, and the node behind a proxy may have changed.
 func (r *request) appendStreams(ctx context.Context) error {
 	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
 		return err
@@ -48,8 +48,8 @@ func (r *request) appendStreams(ctx context.Context) error {
 }
 
 // sendSeveral makes one attempt at an append to several streams. If the node turns it away, we report a timeout
-// (outcome unknown), because the rules in provesAbsence were verified only for BatchAppend. The client gets NotHandled
-// only from the leader check before the next append.
+// (outcome unknown), because only for BatchAppend have we verified which rejections prove that nothing was stored. The
+// next append first checks that the node is the leader, and only that check can send the client NotHandled.
 func (r *request) sendSeveral(ctx context.Context) error {
 	r.needsLeader = true
 	if !r.leads.checked.Load() {

@@ -71,7 +71,7 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 
 	var m rpcpb.SeveralRequest
-	if !f.unicodeTypes { // every node with methodSession takes this branch, and encodeSession needs m
+	if !f.unicodeTypes { // this includes all nodes that use AppendSession, for which we need m below
 		if err := proto.Unmarshal(request, &m); err != nil {
 			return nil, err
 		}

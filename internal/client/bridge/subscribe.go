@@ -232,7 +232,7 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		return errNoIndex                            // BadRequest could make the client filter locally, in vain
+		return errNoIndex                            // after BadRequest, the client may filter locally and find nothing
 	}
 	return err
 }
@@ -281,7 +281,7 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 
 	err := r.follow(ctx, f)
 	if last == messages.DeletedNumber { // ignore err: for a non-ASCII name, the node only resets the call
-		if r.keepsSubscription() { // the client has seen the deletion; wait until it unsubscribes
+		if r.keepsSubscription() { // a deletion explains err: for a non-ASCII name, it is a bare stream reset
 			<-ctx.Done()
 		}
 		return errDeleted
@@ -375,10 +375,10 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns start, the event after which a new call subscribes to $all. A replacement call resumes at
-// the given position. The first call starts after the last event, and logEnd is then the last event of the log. For an
-// index, the first call must start after the index's own last event, because the client reads the events up to start by
-// itself.
+// startOfSubscription returns the event after which a new gRPC call subscribes to $all. A call that replaces an earlier
+// one resumes at the given position. The first call starts after the log's last event, which is also returned as
+// logEnd. For an index, it must start after the index's last event instead, because the client reads the events up to
+// the start by itself.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
