@@ -12,10 +12,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 )
 
-// consumer tracks the unacknowledged messages that the client has from a persistent subscription (a group). When we
-// replace the gRPC call, the node redelivers these messages. The client still has them, so the bridge drops one copy of
-// each. Nodes match an ack by event ID, so it also works on the new call. Other kinds of subscription leave this struct
-// at its zero value.
+// consumer tracks the unacknowledged messages that the client has from a persistent subscription (a group). When the
+// gRPC call stops for any reason, the node redelivers these messages. The client still has them, so the bridge drops
+// one copy of each. Nodes match an ack by event ID, so an ack also works on the next call. Other kinds of subscription
+// leave this struct at its zero value.
 type consumer struct {
 	mu     sync.Mutex             // guards the fields below
 	acks   *queue                 // sends acks on the current gRPC call; nil while we reconnect

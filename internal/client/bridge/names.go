@@ -38,9 +38,9 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain retries a gRPC call that got the HTTP status 500. A node sends that status in place of the real error if
-// the given name is not ASCII. If a read with an ASCII name works but the retry gets 500 again, openAgain returns the
-// real error, which the caller supplies in the last argument. The caller must close the call.
+// openAgain retries a gRPC call that got the HTTP status 500. That status may hide the real error, because a node
+// cannot put a non-ASCII name into an error's trailer. If a read with an ASCII name works but the retry gets 500 again,
+// openAgain returns the real error, which the caller supplies in the last argument. The caller must close the call.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err

@@ -280,8 +280,8 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	}
 
 	err := r.follow(ctx, f)
-	if last == messages.DeletedNumber { // ignore err: for a non-ASCII name, the node only resets the call
-		if r.keepsSubscription() { // a deletion explains err: for a non-ASCII name, it is a bare stream reset
+	if last == messages.DeletedNumber { // a deletion explains err: for a non-ASCII name, it is a bare stream reset
+		if r.keepsSubscription() { // the client has seen the deletion; wait until it unsubscribes
 			<-ctx.Done()
 		}
 		return errDeleted
@@ -376,9 +376,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 }
 
 // startOfSubscription returns the event after which a new gRPC call subscribes to $all. A call that replaces an earlier
-// one resumes at the given position. The first call starts after the log's last event, which is also returned as
-// logEnd. For an index, it must start after the index's last event instead, because the client reads the events up to
-// the start by itself.
+// one resumes at the given position. The first call starts after the log's last event. For an index, the first call
+// must start after the index's last event instead, because the client reads the events up to the start by itself. For
+// every first call, logEnd is the log's last event.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
