@@ -37,8 +37,8 @@ func (e *EventData) encodedSize() int64 {
 // fieldSize returns the size of a protobuf field with n bytes and a tag of one byte.
 func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 
-// checkStreamsSize returns an error if an AppendStreams request cannot fit into a frame. Encoding the request can make
-// event metadata shorter. So if the first estimate is too large, we estimate again with only the metadata's strings.
+// checkStreamsSize returns an error if an AppendStreams request cannot fit into a frame. Event metadata can shrink when
+// we encode it. So if the request looks too large, we measure it again and count only the strings in the JSON metadata.
 func checkStreamsSize(appends []StreamAppend) error {
 	size := streamsSize(appends, func(metadata []byte) int { return len(metadata) })
 	if size > messages.MaxFrame {

@@ -26,8 +26,9 @@ const (
 // positionChecks limits how often the client reads at a position in $all that may be invalid. Such reads are harmful:
 // after a read inside a record, a server before 25.0 can return a later event with a wrong stream name, to any client.
 //
-// So all checks of one position share an entry that counts the rejections. They take turns to read, until a read
-// succeeds or the count reaches its limit. An entry is removed when a read succeeds, or after rejectionLifetime.
+// So all goroutines that test one position share an entry that counts the server's rejections. They read one at a time,
+// until a read succeeds or the count reaches maxRejections. A successful read removes the entry, as does its expiry
+// after rejectionLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
 	entries map[positionKey]*positionCheck
@@ -46,13 +47,13 @@ type positionCheck struct {
 	// lock is a channel of capacity 1: send to acquire it, receive to release it. Its holder may read at the
 	// position and use the fields below.
 	lock       chan struct{}
-	isAccepted bool // a read has succeeded, so the waiting checks may read concurrently
+	isAccepted bool // a read at the position has succeeded, so the waiting goroutines may read concurrently
 	rejections int
 	rejectedAt time.Time
 	message    string // the server's message in the last rejection
 }
 
-// entry returns the shared state for the checks of a position, creating it if necessary.
+// entry returns the record of how the server has answered reads at a position, creating it if necessary.
 func (s *positionChecks) entry(key positionKey) *positionCheck {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,8 +85,8 @@ func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOpt
 		if rejection == nil {
 			return page, err
 		}
-		// Limit our own attempts too. The count in positionChecks restarts on each connection, so it might never reach
-		// the limit.
+		// Give up after maxRejections attempts of this loop too. The shared count in positionChecks restarts on each
+		// connection, so it might never get that high.
 		if attempt == maxRejections {
 			return page, invalidPositionError(at, rejection.Message)
 		}
@@ -98,8 +99,8 @@ func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// lockPosition waits until no other check is reading at the position, and returns the position's shared state with its
-// lock held. The caller must release the lock by receiving from the channel.
+// lockPosition waits until no other goroutine is reading at the position, and returns the position's shared state with
+// its lock held. The caller must release the lock by receiving from the channel.
 func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {
@@ -117,8 +118,8 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 	}
 }
 
-// readWithLock reads once at a position and records the outcome for other checks of the same position. Only one check
-// reads at a time until a read has succeeded. If the position is already known to be invalid, it fails without a read.
+// readWithLock reads once at a position in $all, and shares the outcome with other goroutines that test that position.
+// They read one at a time until a read succeeds. If the position is known to be invalid, it fails without a read.
 func (h historyCheck) readWithLock(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {

@@ -35,7 +35,7 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 		hasTimeLeft := ctx.Err() == nil && time.Now().Before(deadline)
 		if hasTimeLeft {
 			failures.set(addr, err)
-		} else { // append, so that a final timeout does not overwrite the address's earlier error
+		} else { // time is up: add a separate entry, so that this timeout does not hide the address's earlier error
 			failures = append(failures, failure{addr, err})
 		}
 
@@ -46,8 +46,8 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 	}
 }
 
-// connectOnce makes one attempt at the first connection: it dials a node and probes it. attempt counts from 1. Even
-// with an error, it returns the address that it dialed, if any.
+// connectOnce makes one attempt at the first connection: it dials a node, and may test the credentials on it. attempt
+// counts from 1. Even with an error, it returns the address that it dialed, if any.
 func (d *Dialer) connectOnce(ctx context.Context, attempt int) (*Conn, string, error) {
 	c, addr, err := d.dialNext(ctx)
 	if err != nil {
@@ -81,7 +81,7 @@ func (d *Dialer) Reconnect(ctx context.Context, retryBackoff backoff.BackOff, on
 	}
 }
 
-// reconnectOnce makes one attempt to replace a lost connection: it dials a node and probes it.
+// reconnectOnce makes one attempt to replace a lost connection: it dials a node and tests the credentials on it.
 func (d *Dialer) reconnectOnce(ctx context.Context) (*Conn, error) {
 	c, _, err := d.dialNext(ctx)
 	if err != nil {

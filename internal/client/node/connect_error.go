@@ -14,15 +14,15 @@ import (
 // connectError is the error of Connect when its time is over, or when further attempts are useless. It wraps the last
 // failure of each address.
 type connectError struct {
-	addr         string // Config.Addr; Error removes it from the messages of the failures
+	addr         string // Config.Addr; the Error method strips this address from each failure's message
 	failures     failures
 	ctxErr       error // the context's error, unless one of the failures already wraps it
-	needsTCPHint bool  // the servers may be of a version that accepts TCP only with an option
+	needsTCPHint bool  // the servers may be new enough to have TCP disabled by default
 }
 
 func (d *Dialer) newConnectError(ctx context.Context, all failures) error {
 	failed := &connectError{addr: d.Addr, failures: all, needsTCPHint: !d.GRPC}
-	gossip, knowsVersions := d.Resolver.(interface{ TCPNeedsOption() bool }) // a *cluster.Gossip
+	gossip, knowsVersions := d.Resolver.(interface{ TCPNeedsOption() bool }) // *cluster.Gossip has this method
 	if knowsVersions && !d.GRPC {
 		failed.needsTCPHint = gossip.TCPNeedsOption()
 	}

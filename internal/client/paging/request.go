@@ -35,12 +35,12 @@ type request struct {
 	call   *transport.Call
 	buffer []byte // memory for the reply, kept between pages with Query.Reuse
 
-	stream messages.StreamRead // the message, if a stream is read
-	all    messages.AllRead    // the message, if $all is read
-	paged  tcpext.PageRequest  // wraps the message over gRPC, to add the cursor
+	stream messages.StreamRead // the protocol message, if this request reads a stream
+	all    messages.AllRead    // the protocol message, if this request reads $all
+	paged  tcpext.PageRequest  // over gRPC, wraps the message to add the ID of the read that stays open
 	size   *int32              // points to the event count in the message
 
-	isChosen  bool // the caller has chosen the size
+	isChosen  bool // the caller chose the page size, rather than the Reader
 	hasShrunk bool
 	failures  int // how many attempts were too large, too slow or lost their connection
 }
@@ -141,8 +141,8 @@ func (q *request) Shrink(cause error, connection int64) bool {
 }
 
 // toleratedFailures returns how often a request may fail for an unknown reason before we shrink the page. We allow more
-// failures if the caller chose the size, because a caller that asked for a single page relies on it. We allow the most
-// if such a page is expected to be small, because it is then unlikely to have caused a lost connection.
+// failures if the caller chose the page size, because a caller that reads a single page relies on that size. We allow
+// the most if the connection was lost and that single page should be small, because it is then an unlikely cause.
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:

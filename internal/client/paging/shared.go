@@ -111,8 +111,8 @@ func (s *Shared) recordLoss(connection int64) {
 }
 
 // recordShrunk records that a page was reduced to count events after a lost connection. For a short time, no Reader of
-// the client chooses a larger page. This is only needed for events larger than maxEventCost. So we record the count
-// only if that many events of maxEventCost bytes stay below the limit on bytes in flight.
+// the client chooses a larger page. For events up to maxEventCost bytes, the limit on bytes in flight already keeps
+// pages small enough. So we record only a count that is lower than that limit would allow for such events.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

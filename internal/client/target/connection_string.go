@@ -166,7 +166,8 @@ func parseDotNetFormat(s string) (Target, error) {
 		return Target{}, transport.Argument("connection string: %w", err)
 	}
 
-	if t.Settings["tls"] != "true" && t.Settings["gossip"] != "https" { // .NET allows the keys below without TLS
+	// Without TLS, drop the TLS-only keys instead of rejecting them, because the .NET client allows them.
+	if t.Settings["tls"] != "true" && t.Settings["gossip"] != "https" {
 		delete(t.Settings, "tlsServerName")
 		delete(t.Settings, "tlsInsecureSkipVerify")
 	}
