@@ -99,8 +99,8 @@ func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// lockPosition waits until no other goroutine is reading at the position, and returns the position's shared state with
-// its lock held. The caller must release the lock by receiving from the channel.
+// lockPosition waits until no other goroutine holds the lock of the position, and returns the position's shared state
+// with its lock held. The caller must release the lock by receiving from the channel.
 func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {

@@ -142,7 +142,8 @@ func (q *request) Shrink(cause error, connection int64) bool {
 
 // toleratedFailures returns how often a request may fail for an unknown reason before we shrink the page. We allow more
 // failures if the caller chose the page size, because a caller that reads a single page relies on that size. We allow
-// the most if the connection was lost and that single page should be small, because it is then an unlikely cause.
+// the most if the connection was lost and we expect that single page to be small. Such a page is unlikely to have
+// caused the loss.
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
