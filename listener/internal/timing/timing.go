@@ -29,6 +29,9 @@ const (
 	// does not select. Such a save records no work, but the next run reads fewer events. On $all, each save of a
 	// StreamStore is such an event itself.
 	PassOthers = 30 * time.Second
+	// StableAfter is how long a subscription must last to count as stable. When a stable one fails, the backoff starts
+	// over.
+	StableAfter = 10 * time.Second
 
 	// HandoverPeriod is how long other instances get to try, once one has found that it cannot keep up or handle an event.
 	HandoverPeriod = 10 * time.Minute
