@@ -436,6 +436,36 @@ func TestAStoreThatDropsTheNoteHoldsNothing(t *testing.T) {
 	})
 }
 
+// unreadableSample is a store that cannot load the checkpoint with which a listener tests it.
+type unreadableSample struct {
+	listener.Store
+	err error
+}
+
+func (s unreadableSample) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
+	if strings.HasSuffix(name, "/held") {
+		return eventstore.Checkpoint{}, s.err
+	}
+	return s.Store.Load(ctx, name)
+}
+
+func TestAFailedLoadIsNotBlamedOnTheFormatOfTheStore(t *testing.T) {
+	garbled := new(eventstore.Checkpoint).UnmarshalText([]byte("garbled"))
+	for cause, isFormat := range map[error]bool{errors.New("connection refused"): false, garbled: true} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			writeTypes(t, c, "order-1", "bad")
+			var o orders
+			store := unreadableSample{listener.MemoryStore(), cause}
+			l := newOfKind(t, "plain", c, listener.Config{Name: "l", Stream: "order-1", Store: store, OnFailure: listener.RetryThenHold(1)}, o.handle)
+			keepRunning(t, l)
+			time.Sleep(time.Minute)
+			err := l.Status().LastError
+			require.ErrorIs(t, err, cause)
+			require.Equal(t, isFormat, strings.Contains(err.Error(), "MarshalText"), err)
+		})
+	}
+}
+
 func TestAListenerOfEverythingGetsNoHeldRecords(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		writeTypes(t, c, "order-1", "bad")
