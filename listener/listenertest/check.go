@@ -104,14 +104,14 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 	var first error
 	for _, s := range schedules(c) {
 		// After a failure, skip all schedules but the last, which rebuilds the model a second later. If the last one
-		// fails too, we report its error instead. A handler that uses the clock or random numbers fails under any
+		// finds a mistake too, we report that instead. A handler that uses the clock or random numbers fails under any
 		// schedule, but only the last one's error names that cause. It runs last because it has to wait.
 		if first != nil && s.kind != later {
 			continue
 		}
 
 		err = c.try(ctx, s)
-		if err != nil {
+		if first == nil || errors.As(err, new(*finding)) {
 			first = err
 		}
 	}
