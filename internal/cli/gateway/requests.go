@@ -148,7 +148,7 @@ func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err err
 		return false, s.refuse(id, tcpext.TooLarge.Text(fmt.Sprintf("the gateway allows at most %d events in an append", maxEvents)))
 	case f.Command == messages.TransactionStart: // the bridge refuses it
 		s.logRefusal(tcpext.Unsupported.Text("transactions"))
-	case !s.bridge.HasRoomFor(f.Command, s.g.cfg.MaxSubscriptions):
+	case !s.bridge.HasCapacityFor(f.Command, s.g.cfg.MaxSubscriptions):
 		return false, s.refuse(id, fmt.Sprintf("the gateway allows at most %d subscriptions per connection; raise --max-subscriptions", s.g.cfg.MaxSubscriptions))
 	}
 	return true, nil

@@ -35,8 +35,8 @@ func (b *Bridge) extractToken(f *messages.Frame) error {
 func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 	l, isLogin := &b.loop, f.Command == messages.Authenticate
 	switch {
-	case l.hasToken && b.cfg.RefuseTokens != nil:
-		return "", rpc.NewStatus(rpc.Unauthenticated, b.cfg.RefuseTokens.Error())
+	case l.hasToken && b.cfg.RejectTokens != nil:
+		return "", rpc.NewStatus(rpc.Unauthenticated, b.cfg.RejectTokens.Error())
 	case l.hasToken: // a token applies only to its own frame
 		return l.bearer, nil
 	case !f.HasCredentials && isLogin:

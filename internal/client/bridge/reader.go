@@ -20,8 +20,8 @@ type Meter interface {
 	// Admit is called before the reply to the client and the next one of the node take so many bytes. An error ends the
 	// call.
 	Admit(bytes int) error
-	// Heard is called after each wait for data from the node.
-	Heard()
+	// Received is called after each wait for data from the node.
+	Received()
 }
 
 // Attempt calls serve, and then drops all that it has read. The calls of a large attempt have a larger buffer.
@@ -58,7 +58,7 @@ func (r *request) awaitReply(c *call) error {
 			return nil //nolint:nilerr // next returns the error
 		}
 		c.fill(size)
-		r.meter.Heard()
+		r.meter.Received()
 	}
 }
 
@@ -68,8 +68,8 @@ func (r Reader) Command() messages.Command { return r.r.command }
 // Got returns the last reply of the node.
 func (r Reader) Got() *rpc.ReadReply { return &r.r.got }
 
-// Refuse replies to a request that has failed.
-func (r Reader) Refuse(err error) { r.r.reject(r.r.id, err) }
+// Reject replies to a request that has failed.
+func (r Reader) Reject(err error) { r.r.reject(r.r.id, err) }
 
 // FindEvent reads the event that a request for one event names.
 func (r Reader) FindEvent(ctx context.Context) (EventReply, error) { return r.r.findEvent(ctx) }
@@ -121,8 +121,8 @@ func (r Reader) LastOfAll(ctx context.Context) (Position, error) { return r.r.la
 type Whole interface {
 	// Takes is called for each event of a part, and reports whether the reply gets it.
 	Takes(e *rpc.Record, at Position) bool
-	// HasRoom reports whether the part goes on.
-	HasRoom() bool
+	// HasCapacity reports whether the part goes on.
+	HasCapacity() bool
 }
 
 // Part says where a part of a page has ended.

@@ -87,8 +87,8 @@ func hasKind(err error, want kind) bool {
 	return kind == want
 }
 
-// RefusalText returns why the node has rejected a request, if the error has no more specific meaning.
-func RefusalText(err error) (text string, isRejected bool) {
+// RejectionText returns why the node has rejected a request, if the error has no more specific meaning.
+func RejectionText(err error) (text string, isRejected bool) {
 	kind, status := kindOf(err)
 	if kind != failed {
 		return "", false

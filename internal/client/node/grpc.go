@@ -32,7 +32,7 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 			cfg.Token = d.token
 		}
 		if config == nil {
-			cfg.RefuseTokens = secure.CheckPlainToken(to)
+			cfg.RejectTokens = secure.CheckPlainToken(to)
 		}
 
 		b, err := bridge.Dial(ctx, cfg)

@@ -57,7 +57,7 @@ func TestEachLostConnectionNarrowsTheWindowOnce(t *testing.T) {
 
 // The first events of a category can be small, and later ones so large that the server closes the connection before the reply.
 func TestASinglePageKeepsItsSizeThroughSomeLosses(t *testing.T) {
-	q := &request{plan: plan{count: 500}, at: Place{Count: 500}, isChosen: true}
+	q := &request{plan: plan{count: 500}, at: Location{Count: 500}, isChosen: true}
 	q.encode(&Query{Stream: "s"})
 	for range 7 {
 		require.False(t, q.Shrink(conn.ErrLost, 1))

@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Place says where a page begins and which events it includes.
-type Place struct {
+// Location says where a page begins and which events it includes.
+type Location struct {
 	Commit, Prepare int64      // a position in $all. For a stream, Commit is an event number. -1 is the end
 	Backward        bool       // the direction
 	Filter          *pb.Filter // for the server; nil for all events
@@ -31,7 +31,7 @@ type plan struct{ count, memory, window int64 }
 type request struct {
 	plan
 	shared *Shared
-	at     Place
+	at     Location
 	call   *transport.Call
 	buffer []byte // memory for the reply, kept between pages with Query.Reuse
 

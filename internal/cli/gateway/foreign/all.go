@@ -104,7 +104,7 @@ func (r *read) serveAll(ctx context.Context) error {
 	r.BeginPage()
 	var page messages.AllPage
 	err = r.fillWhole(ctx, m, w)
-	refusal, isRefused := bridge.RefusalText(err)
+	refusal, isRefused := bridge.RejectionText(err)
 	switch {
 	case bridge.IsDenied(err):
 		r.BeginPage()
@@ -146,7 +146,7 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 		}
 	}
 	from := exactStart(tcpext.Position{Commit: request.Commit, Prepare: request.Prepare}, request.Backward)
-	for w.HasRoom() && w.window > 0 && !w.end {
+	for w.HasCapacity() && w.window > 0 && !w.end {
 		m := request
 		m.Commit, m.Prepare, m.Count = from.Commit, from.Prepare, w.room
 		if w.picks != nil {
@@ -170,7 +170,7 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 	return nil
 }
 
-func (w *wholePage) HasRoom() bool { return w.room > 0 && !w.reader.ExceedsFrame() }
+func (w *wholePage) HasCapacity() bool { return w.room > 0 && !w.reader.ExceedsFrame() }
 
 // Takes also counts the event in the window.
 func (w *wholePage) Takes(e *rpc.Record, at tcpext.Position) bool {
