@@ -118,8 +118,9 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 	}
 }
 
-// readWithLock reads once at a position in $all, and shares the outcome with other goroutines that test that position.
-// They read one at a time until a read succeeds. If the position is known to be invalid, it fails without a read.
+// readWithLock makes one attempt to read at a position in $all, and records whether the server accepted the position.
+// Goroutines that read at the same position share that result. Until the server has accepted the position, a lock makes
+// them take turns. If the position is already known to be invalid, readWithLock fails without a request.
 func (h historyCheck) readWithLock(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {

@@ -52,8 +52,8 @@ func (c *viewCache) await(ctx context.Context) []view {
 	return c.current()
 }
 
-// arrival returns a channel that is closed once no gossip round is waiting for overloaded nodes. It returns nil if no
-// round is waiting now.
+// arrival lets a caller wait for the gossip requests that are already pending at overloaded nodes. It returns a channel
+// that is closed when all rounds of such requests have stopped waiting. It returns nil if there is nothing to wait for.
 func (c *viewCache) arrival() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

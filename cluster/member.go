@@ -85,7 +85,9 @@ func checkCount(members int) error {
 func (d *gossipDocument) writeGuarantees() guarantees {
 	var nodes, newer, older int
 	for _, m := range d.Members {
-		if !m.IsAlive || m.State == "Manager" { // skip managers, which include seeds that have not replied yet
+		// Skip dead members and those in the state "Manager". A manager is not a database node. Gossip also uses that
+		// state as a placeholder for a seed address that has not replied yet.
+		if !m.IsAlive || m.State == "Manager" {
 			continue
 		}
 		nodes++

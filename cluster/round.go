@@ -49,10 +49,12 @@ func (g *Gossip) newLongRound() *gossipRound {
 	return g.newRound(max(g.cfg.Timeout, g.cfg.MaxTimeout), new(busyNodes))
 }
 
-// runWithRepeats runs the given round of gossip requests, which has a long timeout, and concurrently retries with a
-// short timeout. Without the retries, one hanging request could hide a newly started node until Config.MaxTimeout.
-// Everything stops as soon as a retry returns views (member lists), or the given round returns, even with an error. The
-// server capabilities from the last view are stored in g.
+// runWithRepeats asks the nodes for their views of the cluster (member lists). It runs the given round of requests,
+// which has a long timeout. Meanwhile it keeps asking again with a short timeout. Otherwise one hanging request could
+// hide a newly started node until Config.MaxTimeout.
+//
+// It returns as soon as a retry gets views, or the given round ends, even with an error. It stores the server
+// capabilities from the last view in g.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -80,8 +82,9 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 	return views, nil
 }
 
-// repeatShortRounds starts a gossip round with the short timeout once per Config.Timeout, until a round returns views
-// or ctx is done.
+// repeatShortRounds asks the nodes for their member lists (views) again and again, until it gets some or ctx is done.
+// It starts one attempt per Config.Timeout. Each request also times out after Config.Timeout, rather than after the
+// longer Config.MaxTimeout.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
 	// Start the first retry slightly later than Config.Timeout. If a node answers the original request just in time, we
 	// then send no needless requests.
@@ -111,8 +114,11 @@ type gossipRound struct {
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
 	named   []string      // addresses from the configuration or DNS, trusted to be in our cluster
 
-	busy         *busyNodes // nodes with an unanswered TLS request; shared with concurrent retry rounds
-	hasAskedBusy bool       // this round has asked a busy node, and must not ask a second busy node
+	// busy holds the nodes that have not answered an earlier TLS request yet. Concurrent retries share this set.
+	busy *busyNodes
+	// hasAskedBusy is set once we have asked one of the nodes in busy. We ask no second one, so as not to add load to
+	// nodes that may be overloaded.
+	hasAskedBusy bool
 
 	views               []view
 	failures            []error
@@ -212,7 +218,8 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// Check again soon whether to pause: a node only starts to count as busy once its TLS handshake begins.
+	// We asked no node this time. Have the caller try again soon, because the result of mustPause can change without
+	// any reply arriving: a node that we asked earlier counts as overloaded only once its TLS handshake has begun.
 	return time.After(busyDelay)
 }
 

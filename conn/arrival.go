@@ -15,8 +15,10 @@ const earlyReplyInterval = 500 * time.Millisecond
 // timedReader reads the socket and records when bytes arrive, so that neither the client nor the server considers the
 // connection dead during a long transfer. Only the read loop uses it.
 type timedReader struct {
-	c          *Conn
-	writes     int64         // the last seen Conn.writes, plus one for a heartbeat reply that we then queued
+	c *Conn
+	// writes is the value of Conn.writes when we last looked. A higher value shows that the client has sent something
+	// since. When we queue a heartbeat reply ourselves, we add one in advance, so that its write does not count.
+	writes     int64
 	quietSince time.Duration // when the client began to receive data without sending any
 }
 

@@ -95,9 +95,9 @@ type Ticket uint64
 type mode uint8
 
 const (
-	timed    mode = iota // stays until its first reply, or until Config.Timeout expires
-	untimed              // stays until its first reply, however long that takes
-	exchange             // stays for any number of replies, until Forget is called
+	timed    mode = iota // the request is registered until its first reply, or until Config.Timeout expires
+	untimed              // the request is registered until its first reply, however long that takes
+	exchange             // the request is registered for any number of replies, until Forget is called
 )
 
 // identifyTicket is the request number of IdentifyClient, and becomes part of its correlation ID. Its bytes are CR LF
@@ -246,15 +246,16 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
-// expire handles a request whose deadline has passed. Normally it removes the request, and returns its Waiter and an
-// ErrTimeout. It returns nil if the request has completed in the meantime.
+// expire handles a request whose deadline has passed. Normally it removes the request, and returns its Waiter (reply
+// handler) and an ErrTimeout. It returns nil if the request has completed in the meantime.
 //
-// A Waiter that implements Patient gets more time while its request is not fully written. expire then keeps the
-// request, sets its deadline to now+more, and returns an UnsentError, which the caller must pass to Patient.Unsent.
-// Once the request is written, expire extends the deadline one last time and returns nil, so that the server has the
-// whole timeout to reply.
+// A Waiter can implement Patient to get more time for sending. expire then moves the deadline to now+more in two cases:
+//   - The request is not fully written yet. expire returns an UnsentError, which the caller must pass to
+//     Patient.Unsent.
+//   - The request was unwritten at its previous deadline, but is written now. expire returns nil. This last extension
+//     gives the server the whole timeout to reply.
 //
-// isHeld means that our gRPC translation layer has read the request but not sent it, which counts as not written.
+// Set isHeld if the request still waits in our TCP-to-gRPC adapter. Such a request counts as not written.
 func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
 	e := t.find(k)
 	if e == nil {
@@ -396,7 +397,8 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 	c.out.signal()
 
-	// Only a request that was queued may set the send time, because the time is not reset until the next write.
+	// Compute the deadline only now that the request is queued. sendTime caches the current time until the next socket
+	// write. If queuing had failed, no write might follow, and a later request would get an outdated time.
 	var deadline time.Duration
 	if m == timed {
 		deadline = c.sendTime() + c.cfg.Timeout

@@ -21,16 +21,18 @@ var ErrStuck = errors.New("the server stopped reading")
 // outbox buffers the frames that wait to be written to the socket. Callers append frames while they hold Conn.mu. The
 // write loop swaps the whole buffer for an empty buffer, so that many requests share one write.
 type outbox struct {
-	frames          []byte        // encoded requests without priority, in the order in which they were queued
-	splits          []int         // frame boundaries, about splitInterval apart, where priority frames may be inserted
-	priority        []byte        // encoded heartbeats and reads, which overtake the other requests
-	heartbeatQueued bool          // the priority buffer contains a HeartbeatRequest
-	unflushed       []byte        // bytes that the socket did not accept from Flush; the write loop writes them first
-	spare           []byte        // an empty buffer that takes new requests while Flush writes
-	busy            bool          // the write loop or Flush is writing
-	sendTime        time.Duration // start of the queued requests' timeouts; 0 until first needed
-	total           int64         // bytes of all requests ever queued, except for priority frames
-	wake            chan struct{} // wakes the write loop; its capacity is 1, so that senders never block
+	frames          []byte // encoded requests without priority, in the order in which they were queued
+	splits          []int  // frame boundaries, about splitInterval apart, where priority frames may be inserted
+	priority        []byte // encoded heartbeats and reads, which overtake the other requests
+	heartbeatQueued bool   // the priority buffer contains a HeartbeatRequest
+	unflushed       []byte // bytes that the socket did not accept from Flush; the write loop writes them first
+	spare           []byte // an empty buffer that takes new requests while Flush writes
+	busy            bool   // the write loop or Flush is writing
+	// sendTime is a cached clock reading from which we compute the deadlines of queued requests. It is reset to 0 when
+	// a write starts, and set when the next request needs a deadline.
+	sendTime time.Duration
+	total    int64         // bytes of all requests ever queued, except for priority frames
+	wake     chan struct{} // wakes the write loop; its capacity is 1, so that senders never block
 }
 
 // hasPriority reports whether a request may overtake queued requests. Read requests may, because they change nothing,

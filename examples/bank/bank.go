@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// The event types. The data of every event is a movement.
+// The event types. All of them carry the same data, an account and an amount (see the type movement).
 const (
 	opened    = "opened"
 	deposited = "deposited"

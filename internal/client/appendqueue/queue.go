@@ -60,14 +60,19 @@ type Append[T any] struct {
 	Async         bool // the append must be stored before later appends
 	IDs           IDs
 
-	sent    bool // the append is in flight
+	// follows means that the append was pipelined: it must be stored after the previous append, but we sent it without
+	// waiting for that append's reply (rule 3 of the package doc).
+	sent    bool
 	follows bool // the append was sent before the previous one had its reply (rule 3 of the package doc)
 	// unchecked means that the append was pipelined with a neighboring append, and neither expects an exact version.
 	// The server therefore does not check their order.
 	unchecked bool
-	retries   bool   // an attempt of the append's request has failed, and the request is being retried
-	group     uint64 // only appends of one group share a batch; 0 until the append is requeued for a resend
-	link      linked.Link[Append[T]]
+	retries   bool // an attempt of the append's request has failed, and the request is being retried
+	// group limits batching when appends are resent: only appends with the same number may share a request. It is 0 for
+	// a new append. Appends that are requeued from one request get a common new number, and an append that must be
+	// resent alone gets a number of its own.
+	group uint64
+	link  linked.Link[Append[T]]
 }
 
 // Next returns the next append of the queue, or nil.
@@ -106,19 +111,25 @@ func (a *Append[T]) mayShare() bool {
 type Queue[T any] struct {
 	Server *Server
 
-	appends     linked.List[Append[T]]
-	next        *Append[T] // the next append to send; while q.draining, earlier ones may need a resend too
-	waitingSize int        // the total Size of the waiting appends
-	groups      uint64     // the last number that was used for Append.group
+	appends linked.List[Append[T]]
+	next    *Append[T] // the next append to send; while q.draining, earlier ones may need a resend too
+	// next is the next append to send. While q.draining is set, appends before it may be waiting too, because they were
+	// sent and then requeued. Once nothing is in flight, next moves back to the oldest append.
+	waitingSize int
+	groups      uint64 // the last number that was used for Append.group
 
 	sent      int // the number of appends in flight
 	async     int // how many appends in flight have Async set
 	unordered int // how many of the Async appends in flight may be stored in any order (isUnordered)
 
-	due        bool // the waiting appends have waited long enough for a larger batch
-	pipelined  bool // a request was sent under rule 3 of the package doc; reset when none is in flight
-	draining   bool // some appends must be resent, so we send nothing until all requests in flight have ended
-	lastFailed bool // turns pipelining off: the last request failed, or ended while appends awaited a resend
+	due bool // the waiting appends have waited long enough for a larger batch
+	// pipelined means that we sent a request without waiting for the reply to one that must be stored before it (rule 3
+	// of the package doc). It is reset when no request is in flight.
+	pipelined bool
+	draining  bool // some appends must be resent, so we send nothing until all requests in flight have ended
+	// lastFailed turns pipelining off. It is set if the most recently finished request failed. It is also set if that
+	// request succeeded while other appends were waiting to be resent.
+	lastFailed bool
 
 	// stored lists, in call order, the event numbers at which pipelined appends were stored. It covers only appends
 	// without an exact expected version, and lets us detect that a resent one was stored out of order. Entries are
@@ -212,7 +223,9 @@ func (q *Queue[T]) Send(n int) (follows bool) {
 	return follows
 }
 
-// maySend reports whether the waiting append a, which may be nil, can be sent now under the rules of the package.
+// maySend reports whether the waiting append a, which may be nil, can be sent now. It always can if nothing is in
+// flight. Otherwise its order must not matter, or it must be unable to overtake the previous append. A metadata write
+// never starts while appends are in flight, and neither does any append while others wait to be resent.
 func (q *Queue[T]) maySend(a *Append[T]) bool {
 	switch {
 	case a == nil:

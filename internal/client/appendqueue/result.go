@@ -152,15 +152,18 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	return true
 }
 
-// classifyRejected decides what the failure of a batch means for one of its appends, so that the append gets the result
-// that it would have got in a request of its own. again means that an earlier append of the batch will be resent.
+// classifyRejected decides what to do with one append of a batch that has failed. The aim is that the append gets the
+// same result as if it had been sent alone. The parameter "again" is true if an earlier append of the batch will be
+// resent.
 func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
 	case r.Outcome == Invalid: // resend it unbatched: any event may be at fault, or the batch too large for a proxy
 		return alone
 	case r.Outcome != WrongVersion:
 		return Done
-	case r.Unknown: // resend it unbatched: an earlier attempt may have stored the first part of the batch
+	case r.Unknown:
+		// An earlier attempt may have stored the first appends of the batch. The server detects duplicates only at the
+		// start of a request, so resend each append in a request of its own.
 		return alone
 	case !a.isExact():
 		return Done

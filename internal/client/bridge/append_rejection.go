@@ -6,7 +6,9 @@ type appendFailure struct {
 	err  error
 	seen failureStage
 
-	isDirect   bool // no proxy seems to reroute or repeat calls; see Bridge.talksToOneNode
+	// isDirect means that we seem to be connected straight to a cluster member, and have seen no sign of a proxy. A
+	// proxy could have sent the append to another node, or sent it twice. See Bridge.talksToOneNode.
+	isDirect   bool
 	isOnlyOpen bool // this is the last append of its call, and all earlier appends have their replies
 	isInChain  bool
 }

@@ -7,9 +7,11 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends tracks the appends that are not sent yet because their gRPC call waits for an earlier call. We keep
-// reading the client's frames however many appends wait. The set stays bounded because clients limit their requests in
-// flight, and our client does not retry an append that is listed here.
+// waitingAppends tracks the appends that we have accepted from the client but not sent yet. They wait because their
+// gRPC call is queued behind an earlier call.
+//
+// We apply no backpressure: we keep reading the client's requests however many appends wait. The set still stays small,
+// for two reasons. Clients limit their requests in flight, and our client does not retry an append that is in this set.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}
