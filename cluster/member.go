@@ -85,7 +85,7 @@ func checkCount(members int) error {
 func (d *gossipDocument) writeGuarantees() guarantees {
 	var nodes, newer, older int
 	for _, m := range d.Members {
-		// Skip dead members and those in the state "Manager". A manager is not a database node. Gossip also uses that
+		// Skip dead members and those in the state "Manager". A manager serves no clients. Gossip also uses that
 		// state as a placeholder for a seed address that has not replied yet.
 		if !m.IsAlive || m.State == "Manager" {
 			continue

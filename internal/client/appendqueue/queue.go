@@ -60,10 +60,10 @@ type Append[T any] struct {
 	Async         bool // the append must be stored before later appends
 	IDs           IDs
 
+	sent bool // the append is in flight
 	// follows means that the append was pipelined: it must be stored after the previous append, but we sent it without
 	// waiting for that append's reply (rule 3 of the package doc).
-	sent    bool
-	follows bool // the append was sent before the previous one had its reply (rule 3 of the package doc)
+	follows bool
 	// unchecked means that the append was pipelined with a neighboring append, and neither expects an exact version.
 	// The server therefore does not check their order.
 	unchecked bool
@@ -112,10 +112,10 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends linked.List[Append[T]]
-	next    *Append[T] // the next append to send; while q.draining, earlier ones may need a resend too
 	// next is the next append to send. While q.draining is set, appends before it may be waiting too, because they were
 	// sent and then requeued. Once nothing is in flight, next moves back to the oldest append.
-	waitingSize int
+	next        *Append[T]
+	waitingSize int    // the total Size of the waiting appends
 	groups      uint64 // the last number that was used for Append.group
 
 	sent      int // the number of appends in flight
@@ -224,8 +224,8 @@ func (q *Queue[T]) Send(n int) (follows bool) {
 }
 
 // maySend reports whether the waiting append a, which may be nil, can be sent now. It always can if nothing is in
-// flight. Otherwise its order must not matter, or it must be unable to overtake the previous append. A metadata write
-// never starts while appends are in flight, and neither does any append while others wait to be resent.
+// flight. Otherwise its order must not matter, or there must be no risk that it is stored before the previous append.
+// While appends are in flight, we send no metadata write, and we send nothing at all if some appends must be resent.
 func (q *Queue[T]) maySend(a *Append[T]) bool {
 	switch {
 	case a == nil:

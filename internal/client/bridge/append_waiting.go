@@ -10,7 +10,7 @@ import (
 // waitingAppends tracks the appends that we have accepted from the client but not sent yet. They wait because their
 // gRPC call is queued behind an earlier call.
 //
-// We apply no backpressure: we keep reading the client's requests however many appends wait. The set still stays small,
+// We apply no backpressure: we keep reading the client's requests however many appends wait. The set is still bounded,
 // for two reasons. Clients limit their requests in flight, and our client does not retry an append that is in this set.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
