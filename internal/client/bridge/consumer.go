@@ -17,11 +17,13 @@ import (
 // one copy of each. Nodes match an ack by event ID, so an ack also works on the next call. Other kinds of subscription
 // leave this struct at its zero value.
 type consumer struct {
-	mu     sync.Mutex             // guards the fields below
-	acks   *queue                 // sends acks on the current gRPC call; nil while we reconnect
-	limit  int                    // the maximum number of entries in held
-	held   map[uuid.UUID]delivery // the messages that the client has received but not acked or nacked
-	copies map[uuid.UUID]delivery // what was in held when the last gRPC call stopped; we drop one redelivery of each
+	mu    sync.Mutex             // guards the fields below
+	acks  *queue                 // sends acks on the current gRPC call; nil while we reconnect
+	limit int                    // the maximum number of entries in held
+	held  map[uuid.UUID]delivery // the messages that the client has received but not acked or nacked
+	// copies is a snapshot of held from when the last gRPC call stopped. The node sends these messages again on the
+	// next call. The client has already received them, so we drop the first redelivery of each.
+	copies map[uuid.UUID]delivery
 }
 
 // delivery identifies a message that the client has received and has not yet acked or nacked.
@@ -134,9 +136,12 @@ const (
 	finishStep = 250 * time.Millisecond
 )
 
-// finish prepares the current gRPC call to be replaced. It waits until the client has acked or nacked all messages, and
-// then gives the node time to read the acks. After finishTime it ignores messages that arrived after finish began. It
-// still waits for the older ones, so no message is interrupted by more than one such replacement.
+// finish waits for a good moment to replace the current gRPC call, because the node redelivers every message that is
+// unacknowledged at that moment. It waits until the client has acked or nacked all messages, and then gives the node
+// time to read the acks.
+//
+// A busy client may never be without messages. So after finishTime, we wait only for the messages that the client
+// already had when finish began. Thus a message that this replacement interrupts is safe from the next one.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()

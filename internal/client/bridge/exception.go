@@ -11,7 +11,8 @@ import (
 // that call's request. See docs/maintainers/grpc.md, "The exception after a refused append".
 type expectedExceptions struct{ count atomic.Int64 }
 
-// errAfterRejection replaces a spurious exception from the node. The request may have been carried out.
+// After a node has rejected an append with "not leader", it fails the next gRPC call with an unrelated exception. We
+// report errAfterRejection for that call instead, because its outcome is unknown: the node may have carried it out.
 var errAfterRejection = rpc.NewStatus(rpc.Aborted, "the node has failed the call after it had refused an append")
 
 func (e *expectedExceptions) add() { e.count.Add(1) }

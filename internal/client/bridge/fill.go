@@ -18,8 +18,10 @@ type source struct {
 	cancelCall context.CancelCauseFunc
 	next       pageStart // what a request must ask for to continue the previous page
 
-	searches bool     // the call is a subscription, used instead of a read because the filter rarely matches
-	drains   bool     // the call has no filter, so the node finishes it right after its last event
+	searches bool // the call is a subscription, used instead of a read because the filter rarely matches
+	// drains is true if, after the last requested event, we wait for the node to end the call instead of canceling it.
+	// We do so only for reads without a filter, because the node ends those right after that event.
+	drains   bool
 	left     int64    // how many more events the call may deliver
 	previous Position // the last event that the call has read from an index; endOfAll before the first
 	isAtEnd  bool     // the call reached the end of $all; the next page is empty to signal that
@@ -46,8 +48,8 @@ func (s *source) reset() {
 	*s = source{}
 }
 
-// beginPage closes the cursor's call, unless the requested page continues the previous page and the call's connection
-// has had no GOAWAY.
+// beginPage decides whether the requested page can reuse the gRPC call that the previous page left open. It can if it
+// starts where that page ended and the connection has received no GOAWAY. Otherwise beginPage closes the call.
 func (r *request) beginPage(index string, from Position) {
 	c := r.cursor
 	isGone := c.call != nil && c.call.link.isGone()

@@ -13,18 +13,20 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A subscription outlives its gRPC calls. When a proxy ends the call, the bridge opens another one that continues after
-// the last event, and the client notices nothing. The bridge replaces the call itself after a GOAWAY, and when it is
-// silent although the stream has new events. If the new calls fail, the client gets SubscriptionDropped, and subscribes
-// again with its own pauses. foreign.go has what differs for the clients of the gateway.
+// One subscription of the client may use several gRPC calls in turn. When a proxy ends the current call, the bridge
+// opens another one that continues after the last event, and the client notices nothing. The bridge also replaces a
+// call after a GOAWAY, or if the call delivers nothing although the stream has new events.
+//
+// If the replacement calls fail too, the bridge sends SubscriptionDropped. The client then resubscribes with backoff.
+// Third-party clients, which connect through the gateway, are treated differently; see foreign.go.
 
 // feed holds the callbacks and the state with which follow serves one kind of subscription.
 type feed struct {
 	stream string        // "" for $all
 	index  *rpcpb.Filter // selects an index of $all, or nil
 
-	// open starts a call and waits for the node's confirmation. The first time, it also sends the client its
-	// confirmation.
+	// open starts a gRPC call and waits until the node has accepted the subscription. After the first such call, it
+	// also tells the client that the subscription has started.
 	open func(context.Context) (*call, error)
 	// push adds the frame for the reply in request.got to request.out, if that reply needs a frame. It returns false to
 	// stop the call with ErrEndedEarly.
@@ -102,7 +104,9 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	defer cancel(nil)
 
 	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(ErrSilent) })
-	if !r.subscription.confirmed { // the first attempt needs no timeout, because the client has its own
+	// Apply the timeout only when we reopen an established subscription. While a subscription is first being opened,
+	// the client is waiting for our confirmation, and applies a timeout itself.
+	if !r.subscription.confirmed {
 		late.Stop()
 	}
 	c, err := f.open(ctx)
@@ -164,7 +168,8 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 	}
 }
 
-// hasMissedEvents reports whether the stream has new events that a silent call has not delivered.
+// hasMissedEvents checks whether a subscription's gRPC call, which has received nothing for a while, is stuck. It
+// returns true if a separate read finds new events in the stream and the call still receives nothing.
 func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	if r.subscription.consumer.keepAlive() {
 		return false
@@ -180,8 +185,12 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	return true
 }
 
-// endOf asks the node where the subscribed stream ends now, for comparison with feed.end. For an index, it returns the
-// first event after feed.end instead, or feed.end if there is none. It can be called while another goroutine serves r.
+// endOf asks the node where the subscribed stream ends now: at which event number, or at which commit position for
+// $all. A result that differs from f.end, the last point that the subscription knows of, means that there are new
+// events.
+//
+// Finding the end of a secondary index is expensive. So for an index, endOf returns the commit position of the first
+// new event, or f.end if there is none. endOf can be called while another goroutine serves r.
 func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()

@@ -50,9 +50,11 @@ func (r *request) keepsSubscription() bool {
 	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
 
-// closeGap asks Config.Foreign to send the client the events that a subscription skipped between the two given event
-// numbers. It returns the event number reached. It uses a separate request, because r.got still holds the event after
-// the gap.
+// closeGap has the gateway send a third-party client the events that its subscription skipped between the two given
+// event numbers. It returns the event number up to which the gap was filled.
+//
+// The missing events are read with a separate request struct. Reading them with r would overwrite the event after the
+// gap, which we have received but not yet sent.
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]

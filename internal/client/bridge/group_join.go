@@ -47,7 +47,8 @@ func (r *request) joinGroup(ctx context.Context) error {
 		if isAll {
 			end, _ := r.endOf(ctx, f)
 			f.end.Store(end)
-		} else if last, err := r.lastNumber(ctx, stream); err == nil { // on an error, join without the number
+		} else if last, err := r.lastNumber(ctx, stream); err == nil {
+			// The stream's last event number is optional in the confirmation, so we leave it out if we cannot read it.
 			f.end.Store(last)
 			confirmation.LastEventNumber = &last
 		}
@@ -209,7 +210,9 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 	for part := range slices.Chunk(ids, ackCount) {
 		waiting := acks.add(func(out []byte) []byte { return encode(out, part) })
 		if waiting > maxAnswers {
-			s.cancel() // the client joins again, and the node delivers the messages again
+			// The node is not reading our acks and nacks, so drop the subscription to keep the queue from growing.
+			// Nothing is lost: the client resubscribes, and the node redelivers the unacknowledged messages.
+			s.cancel()
 		}
 	}
 	b.announce(acks)

@@ -118,7 +118,9 @@ func errorOfProxy(s *rpc.Status) *httpError {
 		e.status.Message += adviceRoute
 	case s.Code == rpc.Unknown && s.Message == "Payload Too Large":
 		e.kind = tooLarge
-	case s.Code == rpc.Unknown && kind == failed: // like the HTTP status 500
+	// Unknown is gRPC's equivalent of the HTTP status 500, and a proxy may have sent it. So we treat it the same way:
+	// the request has failed, but it may have reached the node.
+	case s.Code == rpc.Unknown && kind == failed:
 		e.kind = failed
 	default:
 		return nil
@@ -137,7 +139,9 @@ func errorOfTransport(err error) *httpError {
 	text := err.Error()
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)
 	switch {
-	case strings.Contains(text, "REFUSED_STREAM"): // HAProxy also sends it when it has lost the reply to a request
+	// In HTTP/2, REFUSED_STREAM means "not processed". But HAProxy also sends it when it has lost the reply to a
+	// request, so we must still assume that the node may have carried out the request.
+	case strings.Contains(text, "REFUSED_STREAM"):
 		e.status.Code = rpc.Unavailable
 		e.status.Message = "the server or a proxy reset the call with REFUSED_STREAM"
 	// The GOAWAY came before the request was written.

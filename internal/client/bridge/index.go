@@ -10,13 +10,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
-// An index is read like $all with a filter, but real nodes differ in these ways:
+// We read a secondary index with the same gRPC call as a filtered $all. But real nodes treat an index differently:
 //
-//   - Only the prepare position says where a read begins, and a backward read includes the event there.
-//   - The node writes the index after the log, so it can be far behind.
-//   - The node looks up as many entries as the count, at most indexPage. If a scavenge has removed all their events,
-//     it reports the end.
-//   - Events are sorted by their prepare positions, so those of a transaction can come too early.
+//   - A node ignores the commit position at which a read starts, and uses only the prepare position.
+//   - A backward read includes the event at its start position.
+//   - A node updates the index after it has written the log, so the index can lag far behind.
+//   - A node looks up index entries in batches. A batch has as many entries as the read asks for, at most indexPage.
+//     If a scavenge has removed all events of a batch, the node wrongly reports the end of the index.
+//   - An index is sorted by prepare position, not in commit order. So a transaction's events can come too early.
 //   - A backward read makes the node sort all earlier entries, so its cost grows with the database.
 
 // indexPage is how many entries of an index a node looks up at a time.
@@ -42,22 +43,23 @@ func (b *Bridge) checkIndex(name string) error {
 // isNoIndex reports whether a status says that an index does not exist.
 func isNoIndex(s *rpc.Status) bool { return s != nil && s.Trailer("exception") == "index-not-found" }
 
-// indexStart converts p into the start position for reading an index. The read may first return some events from before
-// the page, which the caller must skip.
+// indexStart converts the position from which the client wants to read an index into the position that we send to the
+// node. The node may then first return some events that lie outside the requested range. The caller must skip them.
 func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	// Use the commit position as the prepare position too. No earlier event has a higher prepare position, and the node
-	// would treat a prepare position of 0 as the start of the index.
+	// A node finds the start of an index read by the prepare position alone, so we put the commit position there in two
+	// cases. A backward read then misses nothing, because no earlier event has a prepare position above that commit
+	// position. And a prepare position of 0 would send the node to the start of the index.
 	case backward || p.Prepare == 0:
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
 	return forServer(p)
 }
 
-// lastOf returns the position of the last event in an index, or in $all if filter is nil. For an empty one it is
-// endOfAll.
+// lastOf returns the position of the last event in the index that the filter selects, or in $all if filter is nil. If
+// there are no events, it returns the special position endOfAll (-1, -1).
 func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, error) {
 	if filter != nil {
 		return r.edgeOf(ctx, filter, true)

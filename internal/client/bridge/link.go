@@ -38,9 +38,11 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets limits how many reset HTTP/2 streams we remember. When link.reset has this many IDs, they replace those in
-// link.resetEarly. Forgetting old IDs is safe: a canceled call starts no new read, so a late WINDOW_UPDATE comes soon
-// after the reset.
+// maxResets limits how many IDs of reset HTTP/2 streams we remember in order to drop late WINDOW_UPDATE frames for
+// them. When link.reset has this many IDs, they replace the older ones in link.resetEarly.
+//
+// Forgetting old IDs is safe. net/http sends a WINDOW_UPDATE when we read from a response body, and we start no such
+// read after canceling a call. So a late WINDOW_UPDATE can only come soon after the reset.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {
@@ -61,7 +63,9 @@ func (l *link) Read(b []byte) (int, error) {
 			close(l.gone)
 			l.b.goAways.Add(1)
 			l.b.requestProbe()
-		case frameType == frameReset && !isNoError: // the gRPC call would notice only after reading its backlog
+		// The peer has reset an HTTP/2 stream with an error, so check the node's health now. The affected gRPC call
+		// would see the error only after it has consumed all its buffered replies.
+		case frameType == frameReset && !isNoError:
 			l.b.requestProbe()
 		}
 	})

@@ -38,9 +38,11 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain retries a gRPC call that got the HTTP status 500. That status may hide the real error, because a node
-// cannot put a non-ASCII name into an error's trailer. If a read with an ASCII name works but the retry gets 500 again,
-// openAgain returns the real error, which the caller supplies in the last argument. The caller must close the call.
+// openAgain retries a gRPC call that involves a non-ASCII name and got the HTTP status 500. There are two possible
+// causes: a general failure, or an error that the node could not send because trailers allow only ASCII.
+//
+// To rule out a general failure, openAgain first reads a stream with an ASCII name. If that works and the retry still
+// gets 500, it returns hidden, the error that the node presumably tried to send. The caller must close the call.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
@@ -53,8 +55,10 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 	return c, err
 }
 
-// errDeleted reports a hard-deleted stream. We also use it when a read of a non-ASCII stream name gets the HTTP status
-// 500. The node fails to put such a name into a trailer, and no other read error has the name there.
+// errDeleted reports a hard-deleted stream.
+//
+// A node puts the stream's name into a trailer of this error. If the name is not ASCII, that fails, and the node sends
+// the HTTP status 500 instead. No other read error has the name in a trailer, so we translate that 500 to errDeleted.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
 // explainDelete works out why a delete with a non-ASCII name got the HTTP status 500, by reading the stream's last
@@ -80,8 +84,9 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 	return err
 }
 
-// groupExists reports whether a group exists, after a call for it got the HTTP status 500. It first checks that the
-// node answers other calls.
+// groupExists reports whether a persistent subscription (group) exists. We use it to work out which error is behind an
+// HTTP status 500 for a non-ASCII name. It first makes an unrelated read, and returns an error if that fails too,
+// because the 500 may then have been a general failure.
 func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return false, err
@@ -118,15 +123,19 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 		err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
 }
 
-// explainJoin retries joining a group with a non-ASCII name after the HTTP status 500. It returns the new call, which
-// the caller must close. If the status 500 repeats, it returns the error behind it: the group is missing or full.
+// explainJoin finds out why joining a group with a non-ASCII name got the HTTP status 500. A node sends that status
+// when it cannot encode the name in an error, but a proxy may also send it for a passing failure. So explainJoin tries
+// to join again. If that works, it returns the new call, which the caller must close. If it gets 500 again, it returns
+// the error that the node could not send: the group is missing or full.
 func (r *request) explainJoin(ctx context.Context, stream, group string, open func() (*call, error)) (*call, error) {
 	exists, err := r.groupExists(ctx, stream, group)
 	if kind, _ := kindOf(err); err != nil && kind != denied {
 		return nil, err
 	}
 
-	hidden := errNoGroup // if the user may not look up the group, we assume this likelier cause
+	// A repeated status 500 means that the group is either missing or full. If the user may not look up the group, we
+	// cannot tell which, and report it as missing because that is more likely.
+	hidden := errNoGroup
 	if exists {
 		hidden = errGroupFull
 	}

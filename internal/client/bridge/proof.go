@@ -17,7 +17,7 @@ import (
 // pageProof holds the facts from which we decide whether a page comes from the same event log as the previous page. A
 // proxy may have switched to another server in between.
 type pageProof struct {
-	hasNewCall bool // a new call was opened for this page
+	hasNewCall bool // we opened a gRPC Read call for this page, which may have reached another server
 	overlaps   bool // the latest new call started with the last event of the previous page
 	isLastPage bool // the page reaches the end of the stream or the log
 }
@@ -25,21 +25,25 @@ type pageProof struct {
 // isEnough reports whether the page can be sent without waiting for a health check to confirm that the node was not
 // replaced. This is the only place that decides it.
 func (p pageProof) isEnough(part tcpext.Part) bool {
-	isOfPager := !part.OmitLast // only a Pager asks for the stream's last event number
+	// Work out whether the request comes from the client's Pager type. All other long reads set OmitLast, because only
+	// a Pager needs the stream's last event number.
+	isOfPager := !part.OmitLast
 	switch {
 	case !part.Continues:
 		return true
-	// Always verify the node before a Pager's last page. Its caller goes on to combine the pages with the results of
-	// other calls, such as a subscription.
+	// Always wait for the health check before a Pager's last page. The application may go on to combine the pages with
+	// the results of other calls, such as a subscription. That is only correct if the node was not replaced in between.
 	case isOfPager && p.isLastPage:
 		return false
 	}
 	return !p.hasNewCall || p.overlaps
 }
 
-// confirmNode guards against a read whose pages come from different nodes. Whenever a read continues on a new gRPC
-// call, it triggers a health check. It waits for that check unless pageProof.isEnough allows sending the page at once.
-// A successful check proves that all earlier replies came from the same node.
+// confirmNode runs before a page is sent, and keeps a long read from mixing pages of different nodes.
+//
+// If the read had to continue on a new gRPC call, a proxy may have routed that call to another node. So confirmNode
+// starts a health check, whose success proves that all replies so far came from the same node. It then waits for the
+// result, unless pageProof.isEnough says that the page is safe to send without it.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
 		r.cursor.probe = r.health.askForProbe()
@@ -59,7 +63,9 @@ func (r *request) recordOverlap() {
 // size is the size of its encoded records.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
-	if size >= mark.LargeRecord { // rereading a large event could be slower than a health check of the node
+	// Given this ID, a new gRPC call for the next page rereads the event to verify that the node has the same log. For
+	// a large event that could be slow, so we clear the ID. The next page then waits for a health check instead.
+	if size >= mark.LargeRecord {
 		r.lastID = uuid.Nil
 	}
 }

@@ -92,8 +92,8 @@ func (q *queue) lastRead() time.Time {
 	return q.readAt
 }
 
-// end marks the end of the requests. Unlike Close, it lets the call finish with a status, which proxies and nodes do
-// not log as an error.
+// end closes the request body gracefully: Read returns io.EOF once the queued requests are sent. The gRPC call then
+// finishes normally, with a status. Close cancels the call instead, which proxies and nodes log as an error.
 func (q *queue) end() {
 	q.mu.Lock()
 	q.ended = true
