@@ -49,7 +49,8 @@ func (s *source) reset() {
 }
 
 // beginPage decides whether the requested page can reuse the gRPC call that the previous page left open. It can if it
-// starts where that page ended and the connection has received no GOAWAY. Otherwise beginPage closes the call.
+// continues the same read where that page ended, and the connection has received no GOAWAY. Otherwise beginPage closes
+// the call.
 func (r *request) beginPage(index string, from Position) {
 	c := r.cursor
 	isGone := c.call != nil && c.call.link.isGone()

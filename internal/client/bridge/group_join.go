@@ -211,7 +211,7 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 		waiting := acks.add(func(out []byte) []byte { return encode(out, part) })
 		if waiting > maxAnswers {
 			// The node is not reading our acks and nacks, so drop the subscription to keep the queue from growing.
-			// Nothing is lost: the client resubscribes, and the node redelivers the unacknowledged messages.
+			// No message is lost: the client resubscribes, and the node redelivers the unacknowledged messages.
 			s.cancel()
 		}
 	}

@@ -31,8 +31,8 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 	switch {
 	case !part.Continues:
 		return true
-	// Always wait for the health check before a Pager's last page. The application may go on to combine the pages with
-	// the results of other calls, such as a subscription. That is only correct if the node was not replaced in between.
+	// Always wait for the health check before a Pager's last page. The Pager's caller goes on to combine the pages with
+	// the results of other calls, such as a subscription.
 	case isOfPager && p.isLastPage:
 		return false
 	}
@@ -63,8 +63,9 @@ func (r *request) recordOverlap() {
 // size is the size of its encoded records.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
-	// Given this ID, a new gRPC call for the next page rereads the event to verify that the node has the same log. For
-	// a large event that could be slow, so we clear the ID. The next page then waits for a health check instead.
+	// Given this ID, a new gRPC call for the next page can reread the event to verify that the node has the same log.
+	// Rereading a large event could be slower than a health check, so we clear the ID. If the next page needs a new
+	// call, it then waits for a health check.
 	if size >= mark.LargeRecord {
 		r.lastID = uuid.Nil
 	}
