@@ -30,8 +30,9 @@ type leadership struct {
 func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method != "" }
 
 // appendStreams serves AppendStreams, the atomic append to several streams. If the node seems to lack a needed feature,
-// it refreshes the node's cached role and features and tries once more. During an upgrade the leader may have a feature
-// that this node lacks, and the node behind a proxy may have changed.
+// we refresh what we have cached about it (its features and whether it leads), and try once more. The cache may be
+// outdated, because a proxy may now route to another node. And during an upgrade, this node may redirect us to a leader
+// that has the feature.
 func (r *request) appendStreams(ctx context.Context) error {
 	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
 		return err
@@ -47,9 +48,12 @@ func (r *request) appendStreams(ctx context.Context) error {
 	return r.sendSeveral(ctx)
 }
 
-// sendSeveral makes one attempt at an append to several streams. If the node turns it away, we report a timeout
-// (outcome unknown), because only for BatchAppend have we verified which rejections prove that nothing was stored. The
-// next append first checks that the node is the leader, and only that check can send the client NotHandled.
+// sendSeveral makes one attempt at an append to several streams.
+//
+// If the node turns the append away, for example with "not leader", we report a timeout, which means "outcome unknown".
+// We cannot reply NotHandled, because that promises that nothing was stored, and we have verified this only for the
+// rejections of another gRPC method, BatchAppend. Instead, the next append first asks the node whether it leads. That
+// request writes nothing, so its rejection can safely become NotHandled.
 func (r *request) sendSeveral(ctx context.Context) error {
 	r.needsLeader = true
 	if !r.leads.checked.Load() {

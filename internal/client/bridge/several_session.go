@@ -14,8 +14,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
-// The methods for an append to several streams. Servers from 25.1 to 26.0.2 have only AppendSession. It takes one
-// request for each stream, and each request needs events.
+// These are the two gRPC methods that append to several streams atomically. We prefer AppendRecords, but servers from
+// 25.1 to 26.0.2 have only AppendSession. That method takes one message per stream, and each message must contain
+// events. So it cannot check the version of a stream without also writing to it.
 const (
 	serviceSeveral = "kurrentdb.protocol.v2.streams.StreamsService"
 	methodRecords  = "/" + serviceSeveral + "/AppendRecords"
@@ -71,7 +72,9 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 
 	var m rpcpb.SeveralRequest
-	if !f.unicodeTypes { // this includes all nodes that use AppendSession, for which we need m below
+	// Decode the request if the node accepts only ASCII event types, so that we can check them. Nodes that use the
+	// older gRPC method (methodSession) are all of that kind, so m is also filled when encodeSession needs it below.
+	if !f.unicodeTypes {
 		if err := proto.Unmarshal(request, &m); err != nil {
 			return nil, err
 		}
@@ -149,8 +152,8 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 		conflict.Expected = expectAny
 		conflict.Actual = hardDeleted
 	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
-		// This is a conflict too. The server rejected a mix of already stored and new events, but reports a malfunction
-		// because its storage writer named no stream.
+		// This is a conflict too: the append mixed already stored events with new ones. The server calls it a
+		// malfunction only because its internal error does not say which stream had the conflict.
 	default:
 		return nil
 	}

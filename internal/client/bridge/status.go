@@ -155,8 +155,9 @@ func leaderInfo(s *rpc.Status) []byte {
 	return info
 }
 
-// unknownOutcome returns the error for a change that may have been applied, if its TCP reply has no result code for
-// that. Third-party clients get no reply and time out, because they would treat any reply as a rejection.
+// unknownOutcome returns the error for a request that the server may or may not have applied. It is for commands whose
+// TCP reply cannot express "outcome unknown". Our own client gets an error that says so. A third-party client would
+// treat any reply as a rejection, so it gets no reply and times out.
 func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	if !b.cfg.OwnClient {
 		return ErrNoReply

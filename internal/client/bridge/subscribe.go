@@ -165,8 +165,9 @@ func (r *request) confirm(c messages.Command, m proto.Message) {
 // idleKept is the size of the largest buffer that a subscription keeps while it waits.
 const idleKept = 64 << 10
 
-// forward calls push for each reply of a subscription's call, until the call stops or push returns false. The reply is
-// in r.got, and push adds frames to r.out, which forward sends before it waits for the node.
+// forward relays a gRPC subscription to the client, until the gRPC call ends or push returns false. It decodes each
+// message from the node into r.got and calls push. push converts the message to TCP frames and appends them to the
+// buffer r.out. forward sends that buffer to the client whenever it has to wait for the node.
 func (r *request) forward(c *call, push func() bool) error {
 	flush := func() {
 		r.send(r.out)
@@ -232,13 +233,15 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		return errNoIndex                            // after BadRequest, the client may filter locally and find nothing
+		// Reply NotFound rather than BadRequest. After BadRequest, the client might fall back to filtering $all
+		// by itself, where the index's filter would match nothing.
+		return errNoIndex
 	}
 	return err
 }
 
-// subscribeToStream pushes the new events of a stream to the client. Each replacement call resumes after the last event
-// that was pushed.
+// subscribeToStream pushes the new events of a stream to the client. If the gRPC call is interrupted and we open a new
+// one, the new call resumes after the last event that was pushed.
 func (r *request) subscribeToStream(ctx context.Context, stream string, resolve bool) error {
 	var last int64
 	f := &feed{stream: stream}
@@ -280,7 +283,9 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	}
 
 	err := r.follow(ctx, f)
-	if last == messages.DeletedNumber { // a deletion explains err: for a non-ASCII name, it is a bare stream reset
+	// If the stream was deleted, report that instead of err, which may not mention the deletion. When the stream's name
+	// is not ASCII, the node just aborts the gRPC call (an HTTP/2 reset) without giving a reason.
+	if last == messages.DeletedNumber {
 		if r.keepsSubscription() { // the client has seen the deletion; wait until it unsubscribes
 			<-ctx.Done()
 		}
@@ -359,7 +364,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			}
 
 			next = after
-			isEvent := got.Commit == got.Prepare // otherwise Prepare is 0, a form that TCP servers never send
+			// A checkpoint is either an event's position (Commit equals Prepare) or has a Prepare of 0. TCP servers
+			// never send a Prepare of 0 like that, so we pass such a checkpoint only to our own client.
+			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
 			}
@@ -375,10 +382,13 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns the event after which a new gRPC call subscribes to $all. A call that replaces an earlier
-// one resumes at the given position. The first call starts after the log's last event. For an index, the first call
-// must start after the index's last event instead, because the client reads the events up to the start by itself. For
-// every first call, logEnd is the log's last event.
+// startOfSubscription returns the position after which a gRPC subscription to $all starts.
+//
+// When we resubscribe after an interruption, it resumes at the given position.
+//
+// A new subscription starts after the last event in the log, which is also returned as logEnd. If it subscribes to a
+// secondary index, logEnd is the same, but it starts after the last event in the index. The client reads everything up
+// to the start by itself, and could not read events that the index does not contain yet.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()

@@ -52,10 +52,12 @@ func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
 	c.postHint(hint{})
 }
 
-// leaveIfDeposed makes the client leave a partitioned former leader. It is for users who lack the permission to ask the
-// node whether it leads. Their subscriptions would otherwise stay there, and get neither events nor an error. We leave
-// only if gossip lists the node, but not as the leader. If the node is missing from the list, the gossip may come from
-// another cluster that now has a seed's address, and we would append to the wrong database.
+// leaveIfDeposed makes the client leave a former leader that is cut off from its cluster. Subscriptions on such a node
+// get neither events nor an error. Normally we ask the node whether it leads, but the client's credentials may not
+// permit that. leaveIfDeposed covers that case by fetching the cluster's member list through gossip.
+//
+// We leave only if the member list has our node, but not as the leader. A list without our node may come from another
+// cluster that has taken over a seed's address. Following it would make us append to the wrong database.
 func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
 	gossip, canDetect := d.members.(partitionDetector)
 	if !canDetect {

@@ -37,7 +37,7 @@ type request struct {
 
 	stream messages.StreamRead // the protocol message, if this request reads a stream
 	all    messages.AllRead    // the protocol message, if this request reads $all
-	paged  tcpext.PageRequest  // over gRPC, wraps the message to add the ID of the read that stays open
+	paged  tcpext.PageRequest  // over gRPC, wraps the message to say which open streaming call serves the page
 	size   *int32              // points to the event count in the message
 
 	isChosen  bool // the caller chose the page size, rather than the Reader
@@ -140,15 +140,16 @@ func (q *request) Shrink(cause error, connection int64) bool {
 	return true
 }
 
-// toleratedFailures returns how often a request may fail for an unknown reason before we shrink the page. We allow more
-// failures if the caller chose the page size, because a caller that reads a single page relies on that size. We allow
-// the most if the connection was lost and we expect that single page to be small. Such a page is unlikely to have
-// caused the loss.
+// toleratedFailures returns how many failures of unknown cause we retry at the same page size, before we request fewer
+// events. Normally we shrink the page at the first failure.
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
+		// The connection was lost during a single-page read that we expect to be small. Such a page is unlikely to be
+		// the cause, so keep its size for much longer.
 		return 7
 	case q.isChosen:
+		// The caller chose the page size, and relies on it if it reads a single page. So try that size once more.
 		return 1
 	}
 	return 0

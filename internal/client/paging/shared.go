@@ -50,11 +50,13 @@ type pageStats struct {
 type loss struct {
 	connection int64
 	at         time.Time
-	eventCost  int64 // since this loss, each requested event counts as at least this many bytes in flight
+	// eventCost is the minimum size in bytes that we assume per event, for lossTime after the connection was lost.
+	// Assuming larger events lets fewer of them fit under the client's limit on bytes in flight.
+	eventCost int64
 }
 
 const (
-	// memoryBudget is how many bytes a client may hold in pages that have grown or are read ahead.
+	// memoryBudget is how many bytes a client may hold in prefetched pages and in pages above the default size.
 	memoryBudget = 32 << 20
 	// maxKinds is how many kinds of reads we keep page measurements for. Adding one more clears the whole map.
 	maxKinds = 1000
@@ -100,8 +102,9 @@ func (l *loss) currentCost() int64 {
 }
 
 // recordLoss reduces the data in flight after a lost connection, because the server may have closed it when too much
-// data was pending. It quadruples the minimum number of bytes that each requested event counts as, up to maxEventCost.
-// Every page in flight reports the same loss, so we count each connection only once.
+// data was pending. The client limits its bytes in flight by assuming a minimum size per requested event. recordLoss
+// quadruples that size, up to maxEventCost, so that fewer events are requested at once. Every page in flight reports
+// the same lost connection, so we count each connection only once.
 func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,9 +113,11 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk records that a page was reduced to count events after a lost connection. For a short time, no Reader of
-// the client chooses a larger page. For events up to maxEventCost bytes, the limit on bytes in flight already keeps
-// pages small enough. So we record only a count that is lower than that limit would allow for such events.
+// recordShrunk records that a page was reduced to count events after a lost connection. For shrunkTime, no Reader of
+// the client then chooses a larger page.
+//
+// This cap is meant only for huge events, above maxEventCost bytes. For smaller ones, the limit on bytes in flight
+// already keeps pages small enough. So we ignore the count if that many events of maxEventCost bytes reach that limit.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -23,11 +23,13 @@ type sample struct {
 	count      int64         // how many events were requested
 	eventBytes int64         // the average size of an event; 0 if no page has had one
 	eventTime  time.Duration // the time per event to fetch the page or to handle it, whichever was longer
-	mayGrow    bool          // the page arrived without shrinking, and long before the timeout
+	mayGrow    bool          // the page came long before the timeout, and needed no retry with fewer events
 }
 
-// nextCount returns how many events the next page should have, at most limit. Up to the usual size, pages grow even if
-// they take longer than pageTime, because the cause may be latency and not their size.
+// nextCount returns how many events the next page should have, at most limit. usual is the default page size.
+//
+// Pages normally grow only as far as they can be fetched and handled within pageTime. Below the default size, they may
+// double even if they are slower than that, because the cause may be network latency and not their size.
 func (s *sample) nextCount(usual, limit int64) int64 {
 	n := min(s.count, usual)
 	if s.mayGrow {

@@ -43,9 +43,12 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 	return t.streams.waitFor(ctx, queueName(stream), false)
 }
 
-// waitFor blocks until the appends now in the named queue have completed. An empty name means all queues. If sentOnly
-// is set, it waits only until they are sent, unless the queue is pipelining requests or has appends to resend. While
-// the client is disconnected, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
+// waitFor blocks until the appends now in the named queue have completed. An empty name means all queues.
+//
+// With sentOnly, it is enough that the appends have been sent. sentOnly has no effect on a queue that is pipelining
+// (sending several requests at once) or has appends to resend, because its sent appends may have to be sent again.
+//
+// While the client is disconnected, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
 	t := s.t
 	last := t.sequence.Load()
@@ -82,9 +85,11 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns a channel that is closed when the named queue next changes, and the error that delays its appends,
-// if known. It returns nil instead if all appends up to the given sequence number have completed. If sentOnly is set,
-// sent appends count as completed, unless the queue is pipelining requests or has appends to resend.
+// nextChange checks whether the named queue has completed all appends up to the given sequence number, and returns nil
+// if so. sentOnly relaxes "completed" to "sent", with the exceptions described at waitFor.
+//
+// Otherwise, changed is closed at the queue's next change, and the caller should then check again. cause is the error
+// that delays the appends, if known.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -60,13 +60,8 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	return b
 }
 
-// drop abandons m, an append in a batch, because its context is done. If we know that the batch is not stored, m fails
-// as not applied, and the other appends get a new batch. Otherwise m's events stay in the batch, because the server
-// detects a retry as a duplicate only if it has the same events. We then copy m's data, which its caller may now
-// change.
-//
-// Even if all callers have left, a batch in flight waits for its reply. A caller may append the same events again, and
-// that append must not overtake the batch.
+// drop abandons the append m because its context is done. m is part of a batch: several callers' appends that are sent
+// as one request. What happens to the batch depends on whether the server may have stored it.
 func (q *streamQueue) drop(m *Write) {
 	b := m.batch
 	b.mu.Lock()
@@ -78,10 +73,15 @@ func (q *streamQueue) drop(m *Write) {
 
 	switch {
 	case b.callers == 0 && !b.awaitsReply && !b.replied:
+		// No caller is left, so abandon the batch. A batch in flight must still wait for its reply: a caller may append
+		// the same events again, and that new append must not overtake the batch.
 		b.abandoned = true
 	case !b.outcomeUnknown && !b.awaitsReply && !b.replied:
+		// The batch is surely not stored. So m fails as not applied, and the other appends get a new batch.
 		b.unsendable = errWithdrawn
 	default:
+		// The batch may be stored, so m's events stay in it: the server detects a retry as a duplicate only if it has
+		// the same events. Copy m's data, which its caller may now change.
 		for i := range m.Append.Events {
 			e := &b.Append.Events[m.offset+i]
 			e.Data = slices.Clone(e.Data)
@@ -108,12 +108,16 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	}
 	q.s.requests--
 
-	again := history   // the attempt history that resent appends inherit
-	if again.replied { // do not count a rejected attempt, because another append may have caused the rejection
+	again := history // the attempt history that resent appends inherit
+	// If the server replied, this attempt does not count against the appends that we resend. They may not be at fault:
+	// one bad append gets a whole batch rejected, and a failed request also fails those pipelined behind it.
+	if again.replied {
 		again.attempts--
 		again.replied = false
 	}
-	if result.Outcome == appendqueue.Stored { // the request succeeded, so any append to resend is surely not stored
+	// A successful reply says how many of the request's events are stored, which may be only the first few. We resend
+	// only the appends after those, so we know that they are not stored.
+	if result.Outcome == appendqueue.Stored {
 		again.outcomeUnknown = false
 	}
 
