@@ -45,8 +45,9 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 
 // waitFor blocks until the appends now in the named queue have completed. An empty name means all queues.
 //
-// With sentOnly, it is enough that the appends have been sent. sentOnly has no effect on a queue that is pipelining
-// (sending several requests at once) or has appends to resend, because its sent appends may have to be sent again.
+// With sentOnly, it is enough that the appends have been sent. sentOnly has no effect on a queue that has appends to
+// resend or is pipelining, because its sent appends may have to be sent again. Pipelining means that the queue has sent
+// an append that must follow an earlier one, without waiting for the earlier one's reply.
 //
 // While the client is disconnected, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {

@@ -110,7 +110,7 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 
 	again := history // the attempt history that resent appends inherit
 	// If the server replied, this attempt does not count against the appends that we resend. They may not be at fault:
-	// one bad append gets a whole batch rejected, and a failed request also fails those pipelined behind it.
+	// one bad append can get a whole batch rejected, and a failed request can also fail those pipelined behind it.
 	if again.replied {
 		again.attempts--
 		again.replied = false
