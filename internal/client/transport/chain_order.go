@@ -11,7 +11,9 @@ import (
 // KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
 func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	if !s.needsLeader || s.t.Protocol().Chains { // a Chain sends its appends only to the leader
+	// A Chain (a pipeline of appends) works only with the leader, so report false if the session does not require the
+	// leader. Otherwise, if the protocol itself supports such pipelines, the order is kept and we need no test.
+	if !s.needsLeader || s.t.Protocol().Chains {
 		return s.needsLeader, nil
 	}
 

@@ -3,8 +3,8 @@ package transport
 import "context"
 
 // checkCredentials returns an error if the server does not support the format of a call's credentials. ofCall is nil if
-// the call uses the client's credentials. Some credentials work only with old servers, and only for these does it wait
-// for a connection.
+// the call uses the client's credentials. Some formats work only with old servers. For such a format, we wait for a
+// connection to find out whether the server is old enough. For any other format, we return at once.
 func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
 	credentials := t.credentials.Or(ofCall)
 	if !t.dialer.NeedsOldServer(credentials) {

@@ -26,7 +26,9 @@ type streams struct {
 	disconnected bool  // the transport has no connection
 	appends      int64 // the number of appends in all queues, not counting abandoned ones
 	requests     int64 // the number of append requests in flight
-	counted      int64 // how many pending appends we have added to the count in Transport.waiting
+	// counted is how much we have added to Transport.waiting, so that pending appends count against Config.MaxWaiting
+	// while there is no connection. We keep it so that we can subtract it later.
+	counted int64
 }
 
 // streamQueue has the pending appends to one stream.
@@ -35,12 +37,16 @@ type streamQueue struct {
 	s    *streams
 	name string
 
-	submitting uint64        // the sequence number of the request that is being submitted, or 0
-	gathering  bool          // the queue is in streams.gathering
-	watched    bool          // the wait may be long, so each async append fails as soon as its context is done
-	scope      orderScope    // the connection and credentials of the last request that was not pipelined
-	failure    error         // why the last attempt has failed, or nil
-	changed    chan struct{} // created for waitFor to block on; closed when the queue next changes
+	// submitting is the sequence number of the request that a goroutine is now passing to the transport, or 0.
+	submitting uint64
+	// gathering is true while the queue is listed in streams.gathering, where it waits briefly to form a larger batch.
+	gathering bool
+	// watched is true if we watch the context of each async append in the queue, to fail the append as soon as its
+	// context is done. We start that after a failed attempt or a disconnect, because appends may then wait a long time.
+	watched bool
+	scope   orderScope    // the connection and credentials of the last request that was not pipelined
+	failure error         // why the last attempt has failed, or nil
+	changed chan struct{} // created for waitFor to block on; closed when the queue next changes
 }
 
 // gatherTime is the longest time that an append which could be sent is delayed, so that later appends can join its
@@ -364,9 +370,9 @@ func (s *streams) setDisconnected(disconnected bool) {
 	}
 }
 
-// countWaiting makes each pending append count against Config.MaxWaiting while there is no connection. Each request,
-// which may carry several appends, is already counted by Transport.queue. So we add only the number of appends minus
-// the number of requests to Transport.waiting.
+// countWaiting makes each pending append count against Config.MaxWaiting while there is no connection. Transport.queue
+// already counts each request once, but a request may carry several appends. So we add the difference to
+// Transport.waiting. For example, with 5 pending appends and 2 requests, we add 3.
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {

@@ -11,9 +11,11 @@ import (
 )
 
 // An instance that cannot keep up, or cannot reach the event store, leaves all its partitions to the other instances.
-// Otherwise a slow release could block the deployment of a faster one, whose first pod becomes ready only when all
-// partitions have caught up. But leaving removes capacity when it is needed most. So an instance leaves only if
-// canOthersTakeOver agrees, typically because another instance has shown that it is healthier.
+// This matters in a rolling deployment that replaces a slow version of the program with a faster one. The first new pod
+// becomes ready only when all partitions have caught up. If the old pods kept theirs, that might never happen.
+//
+// But leaving removes capacity when it is needed most. So an instance leaves only if canOthersTakeOver agrees,
+// typically because another instance has shown that it is healthier.
 
 // condition is how well this instance is doing.
 type condition struct {
@@ -96,9 +98,11 @@ func (b *balancer) shedsPartitions() bool {
 	return true
 }
 
-// canOthersTakeOver reports whether other instances can take over this instance's partitions. They can if one of them
-// is healthier. They also can if there are at least as many other instances as partitions, because otherwise a spare
-// instance would stay idle and could never show that it is healthier. Disconnected instances do not count.
+// canOthersTakeOver reports whether other instances can take over this instance's partitions. It ignores disconnected
+// instances, and returns true in two cases:
+//   - Another instance is healthier than this one.
+//   - There are at least as many other instances as partitions, so one of them is idle. An idle instance cannot show
+//     that it is healthier until it gets a partition, so we let it try.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {

@@ -20,10 +20,13 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// Each running instance stores a membership record in the first vacant one of the checkpoints NAME/instance-0,
-// NAME/instance-1 and so on. It rewrites its record as a heartbeat, instead of renewing a lease, and reads the other
-// records. A record that stops changing becomes vacant. The records only decide who asks for a partition's lease. So it
-// is harmless if two instances take the same record: one of them picks another after its next read.
+// Instances find each other through membership records, which they keep in the checkpoint store under the names
+// NAME/instance-0, NAME/instance-1 and so on. Each instance takes the first name that is vacant, and reads the other
+// records. It holds no lease on its record, but rewrites it regularly as a heartbeat. If a record stops changing, its
+// name becomes vacant again.
+//
+// It is harmless if two instances take the same name: one of them picks another after its next read. The records only
+// decide who asks for a partition's lease. It is the lease that keeps two instances from running the same partition.
 
 // member is the membership record of one instance, in which it tells the others which partitions it claims.
 type member checkpoints.Seat
@@ -152,7 +155,9 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 
 	m.own = *next
 	m.written = start
-	m.all[m.index].stored = m.encode(m.all[m.index].stored, next) // rebalancing may not reread our record
+	// Update our cached copy of the record, because the next write builds on it. We cannot rely on a read to refresh
+	// the copy: rebalancing skips that read when nothing has changed.
+	m.all[m.index].stored = m.encode(m.all[m.index].stored, next)
 	return hasChanged, nil
 }
 
@@ -195,8 +200,9 @@ func (m *membership) share() []int {
 		return nil
 	}
 
-	// An instance offers the partitions on which it is stuck to the next instance in the list. We put those partitions
-	// first among that instance's claims, so that it is most likely to get them.
+	// Build each instance's list of preferred partitions, from which shares.Plan assigns them. Normally an instance
+	// prefers those that it already has. But if it is stuck on a partition, it publishes that in Offers, so that the
+	// next active instance tries it. We put such partitions first for that next instance, so it most likely gets them.
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers

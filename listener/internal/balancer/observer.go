@@ -16,8 +16,9 @@ import (
 // checksum of what it has read in its own record. Another instance reads all records only if its own checksum differs,
 // or if the observer's record has stopped changing.
 
-// observer returns the index of the instance that reads all membership records for the others. We look at the records
-// before our own, and pick the first that has a checksum. If none has, it returns -1: we are the observer.
+// observer returns the index of the instance that reads all membership records for the others. That instance publishes
+// a checksum of the records in its View field. So we pick the first record before our own that has a View. If there is
+// none, this instance is the observer, and the result is -1.
 func (m *membership) observer() int {
 	return slices.IndexFunc(m.all[:m.index], func(other seenMember) bool { return other.ID != "" && other.View != "" })
 }

@@ -65,9 +65,11 @@ func (m *Manager) Borrow(ctx context.Context, lost func()) (done func(), err err
 	}, nil
 }
 
-// awaitLease acquires a lease for Borrow, or shares the lease of Run if Run gets it first. Acquire blocks both when the
-// lease is taken and when the store is down. So we check the store before and after the wait, and report a timeout as
-// ErrTaken only if it answered both times.
+// awaitLease waits until this process has the lease, on behalf of Borrow. It asks the store for the lease itself. If
+// the running listener (Manager.Run) gets the lease first, awaitLease shares that one instead.
+//
+// A timeout can mean that another instance has the lease, or that the store is down: Acquire blocks in both cases. So
+// we return ErrTaken only if the store answers both before and after the wait.
 func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop func(), _ error) {
 	err := m.checkStore(ctx)
 	if err != nil {
@@ -97,8 +99,9 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 	return nil, nil, errkind.FromStore(fmt.Errorf("acquire the lease: %w", err))
 }
 
-// joinRun registers a borrower of the lease that Run has. It returns the context of the lease, and a function that
-// unregisters the borrower. If Run has no lease, it returns nil, and onAcquired is called once Run gets one.
+// joinRun lets the caller share the lease that the running listener (Manager.Run) has acquired. The listener does not
+// release the lease until the caller has called unregister. leased is the context of the lease. If the listener has no
+// lease at present, joinRun returns nil, and onAcquired is called once the listener gets one.
 func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
