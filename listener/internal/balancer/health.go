@@ -101,8 +101,8 @@ func (b *balancer) shedsPartitions() bool {
 // canOthersTakeOver reports whether other instances can take over this instance's partitions. It ignores disconnected
 // instances, and returns true in two cases:
 //   - Another instance is healthier than this one.
-//   - There are at least as many other instances as partitions, so one of them is idle. An idle instance cannot show
-//     that it is healthier until it gets a partition, so we let it try.
+//   - There are at least as many other instances as partitions. If we kept a partition, one of them would stay idle.
+//     An idle instance cannot show that it is healthier until it gets a partition, so we let it try.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {

@@ -26,7 +26,7 @@ import (
 // name becomes vacant again.
 //
 // It is harmless if two instances take the same name: one of them picks another after its next read. The records only
-// decide who asks for a partition's lease. It is the lease that keeps two instances from running the same partition.
+// decide who asks for a partition's lease. The lease decides which instance handles the partition's events.
 
 // member is the membership record of one instance, in which it tells the others which partitions it claims.
 type member checkpoints.Seat
