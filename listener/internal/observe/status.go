@@ -30,8 +30,8 @@ const (
 	refreshPauseFactor = 5
 	maxRefreshPause    = 5 * time.Second
 
-	// outageWait is how long Status waits for a refresh during an outage. A store that still works can answer in that
-	// time.
+	// outageWait is how long Status waits for the listener's progress to be reread while the store or the server seems
+	// to be down. It is short so that Status does not block, but a fast read that succeeds can still finish in time.
 	outageWait = time.Millisecond
 	// outageMemory is how long after a failure Status still assumes an outage. It is longer than the usual interval at
 	// which a monitor calls Status, so that the monitor's next call does not block on the same outage again.
@@ -112,7 +112,8 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		return
 	}
 
-	// We may return before the refresh finishes, so record a failed measurement now. The refresh replaces it.
+	// Status may return before the goroutine below has read the progress, and must not present the old figures as
+	// current. So record the read as failed for now. The goroutine overwrites that with its result.
 	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
 	waiting, cancel := context.WithTimeout(ctx, outageWait)
@@ -120,7 +121,8 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		defer cancel()
 		defer v.refreshing.Unlock()
 
-		// The server may work although the store does not, so first measure without asking the store.
+		// The checkpoint store may be down while the event store server still works. So first compute the lag from the
+		// last known checkpoint, which needs only the server. Then try again with the stored checkpoint.
 		_ = timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
 			_ = v.publish(ctx, limit, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded })
 			v.refreshNow(ctx, v.longTimeout(), &now)
@@ -161,7 +163,8 @@ func (v *View) storeShare(limit time.Duration) time.Duration {
 	return limit * 3 / 4
 }
 
-// longTimeout returns the time limit for a refresh that Status does not wait for: in the background, or for a report.
+// longTimeout returns the time limit for reading the listener's progress when no call of Status is blocked by it. That
+// applies to a read in the background, and to one for the monitoring reports of Config.Report.
 func (v *View) longTimeout() time.Duration {
 	if len(v.parts) == 0 {
 		return refreshTimeout

@@ -29,16 +29,17 @@ func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan,
 	return f.unlinked(ctx)
 }
 
-// unindexed returns a scan of the part of $all that a user-defined index has not processed yet. The server does not
-// report an index's progress, and the log does not show which events belong in the index. So we assume that it has got
-// as far as the built-in index $idx-all.
+// unindexed returns a scan of the part of $all that a user-defined index has not processed yet. We have to estimate
+// where that part starts: the server does not report an index's progress, and $all does not show which events belong in
+// the index. We assume that the user-defined index is as far along as the built-in index $idx-all.
 func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	s, err := f.scanOfLog(ctx, f.cfg.Index())
 	if err != nil {
 		return s, err
 	}
 
-	// Apply our own test and not Config.Pick, because Pick must never see events that the index excludes.
+	// Select events by the listener's filter alone, and do not call the user's predicate Config.Pick. This scan reads
+	// $all, so it can return events outside the index, and Pick must never be called with those.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil
 	}
@@ -91,7 +92,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		return s, err
 	}
 
-	// Do not call Config.Pick, which may need the link that does not exist yet.
+	// Select the events that the projection will link into the followed stream, and that pass the listener's filter. Do
+	// not call the user's predicate Config.Pick: it may inspect an event's link, and these events have none yet.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil

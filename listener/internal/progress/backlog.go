@@ -77,8 +77,9 @@ func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 	t.speed.addSample(m.Model.At.Checkpoint, m.End)
 }
 
-// describeBacklog fills in the fields of s that say how far behind the listener is: Heard, Lag, Behind, Progress and
-// Remaining. Held and Checkpoint can come from the state that we last read from the store. t.mu must be locked.
+// describeBacklog fills in the fields of s that say how far behind the listener is, such as Lag, Behind and Progress.
+// If this instance is not handling the events itself, its own s.Checkpoint and s.Held may be out of date. So they can
+// be overwritten with the values that we last read from the store. t.mu must be locked.
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
@@ -187,9 +188,10 @@ func (t *Tracker) RecordNoBacklog() {
 	}
 }
 
-// useSource sets the tracker's subscription; nil means that the runner has unsubscribed. It resets the backlog, but
-// keeps the end of the stream that the previous subscription knew. If the listener was still behind, it also keeps the
-// time of the oldest unhandled event. t.mu must be locked.
+// useSource sets the tracker's subscription; nil means that the runner has unsubscribed. It resets the backlog, except
+// for two values that Status needs to keep showing the lag. One is the end of the stream, as last seen by the old
+// subscription. The other is the time of the oldest unhandled event, if the listener was still behind. t.mu must be
+// locked.
 func (t *Tracker) useSource(sub settings.Source) {
 	next := backlog{oldest: t.backlog.oldest}
 	hasCaughtUp := t.backlog.isEmpty
@@ -222,8 +224,9 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// Read the end of the stream only while the listener is behind. Status.Behind is briefly 0 between two live
-		// events, so ask IsBehind too. Otherwise we would sample an outdated end, and the lag would seem to shrink.
+		// Read the end of the stream only while the listener is behind. Status.Behind alone cannot tell us that: it
+		// drops to 0 for a moment between two live events, even if more are waiting. IsBehind covers that moment. If we
+		// skipped the read then, we would measure the lag against an old end of the stream, and get too small a value.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // the client's hooks can panic
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)

@@ -18,8 +18,10 @@ type lagSample struct {
 	age      time.Duration // age of the oldest unhandled event
 }
 
-// recordTrend samples the speed and the lag of a subscribed runner. It appends the lag to t.trend if an event has been
-// waiting for at least endInterval, and clears t.trend otherwise. t.mu must be locked.
+// recordTrend takes one sample of the listener's speed and lag, if it is subscribed. The lag samples in t.trend let
+// IsUnhealthy see whether the listener keeps falling behind. We append a sample if an event has been waiting for at
+// least one sampling period (endInterval). Otherwise the listener is keeping up, and we clear t.trend. t.mu must be
+// locked.
 func (t *Tracker) recordTrend() {
 	if t.sub == nil {
 		return

@@ -79,9 +79,12 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 	v.last = now
 }
 
-// remaining estimates the time until the listener has caught up, or returns 0 if there is no estimate. It computes the
-// speed only from the periodic samples. Between samples, the checkpoint advances but we do not reread the end of the
-// stream, so with the current checkpoint every listener would seem to be catching up.
+// remaining estimates the time until the listener has caught up, or returns 0 if there is no estimate. It divides the
+// distance to the end of the stream by the rate at which that distance shrinks.
+//
+// The rate comes only from the periodic samples, not from the arguments. The checkpoint argument is current, but the
+// end of the stream is only reread for each sample. So between samples, the distance seems to shrink even for a
+// listener that is falling behind.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
 	gained := v.older.left - v.last.left
 	left := offsetOf(end) - offsetOf(at)

@@ -114,8 +114,9 @@ func (t *Tracker) status() Status {
 }
 
 // disconnectedFor returns for how long the listener has been unable to reach the event store, or 0. We count that time
-// as lag. A listener that reads from a fan-out, as partitions do, learns of a lost connection only after the reconnect,
-// and would otherwise seem caught up during the outage.
+// as lag, because the listener could otherwise seem caught up during an outage. That happens if it shares a
+// subscription with others, as partitions do: a shared subscription tells its readers of a lost connection only after
+// the reconnect.
 func (s *Status) disconnectedFor() time.Duration {
 	if s.Problem != problems.ServerFails.String() {
 		return 0

@@ -170,7 +170,9 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 // matcher returns a function that reports whether an entry is the named event. The time argument is when that event was
 // created, or zero if that is not known.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
-	if name.Stream == r.stream { // match by position, because the named event may be a link and entries name its target
+	// If the name refers to the followed stream, compare positions in that stream. Comparing stream names would fail
+	// for a link: its entry stores the stream and number of the event that the link points to.
+	if name.Stream == r.stream {
 		position := eventstore.At(name.Number)
 		return func(e *entry) bool { return e.position == position }
 	}

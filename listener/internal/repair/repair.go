@@ -72,8 +72,9 @@ type rejection struct{ error }
 
 func (r rejection) Unwrap() error { return r.error }
 
-// isRejection reports whether err concerns only one stream. It returns false for an error of the database, even if that
-// error reached us through one of the program's callbacks.
+// isRejection reports whether err fails only the current stream, so that Repair or Verify can go on with the next one.
+// A failure of the database never qualifies, because it affects all streams. That is so even if a user's callback
+// returned it and we wrapped it in a rejection.
 func isRejection(err error) bool { return errors.As(err, new(rejection)) && !errkind.IsStoreError(err) }
 
 // Repair implements listener.Repair.

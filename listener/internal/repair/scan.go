@@ -28,9 +28,11 @@ var (
 		"read from the leader, or try again later")
 )
 
-// scan caches what all transactions of a job need to know: where the checkpoints were when it was created, which
-// events follow them, and which streams have skipped events. It is valid for one connection only, because the next
-// connection may lead to another node or a restored backup.
+// scan caches what one call of Repair or Verify has read, so that its transactions need not read it again. It holds the
+// listener's checkpoints as first loaded, and the positions of the events after them. It also lists the streams in
+// which the listener has skipped a failed event.
+//
+// A scan is valid for one connection only, because the next connection may lead to another node or a restored backup.
 type scan struct {
 	cfg        *settings.Settings
 	stateStore *states.StateStore
@@ -41,16 +43,21 @@ type scan struct {
 	skipped    *skippedStreams
 
 	endOptions []eventstore.ReadOption
-	end        eventstore.Checkpoint // the last known end of the log; tail and skipped are complete up to it
+
+	// end is the end of $all when readNew last read it. The fields tail and skipped cover all events up to there.
+	end        eventstore.Checkpoint
 	endReadAt  time.Time
-	searchedTo eventstore.Checkpoint // where findInLog resumes its backward search; Start if nothing is left
+	searchedTo eventstore.Checkpoint // where findInLog resumes reading $all backward; Start once it has read all of it
 }
 
 // part is the checkpoint of one partition, or the only checkpoint of an unpartitioned listener. To rebuild a stream, we
 // lock the part that covers that stream.
 type part struct {
-	name     string
-	expected states.Expected // the state when the scan was created; a rebuild fails at any earlier position
+	name string
+
+	// expected is this checkpoint's stored state when we first loaded it. If the checkpoint later moves back before
+	// that position, as in a reset, the rebuild of a stream fails.
+	expected states.Expected
 	held     *held.Log
 }
 
@@ -75,9 +82,9 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
 	}
 
-	// If the listener skips failed events, read the end of the log from the leader. The listener writes a record to the
-	// log for each event that it skips. That record comes after the event, so a follower may have reached the
-	// checkpoint and still lack the record.
+	// If the listener skips failed events, ask the leader for the end of $all. We must know of every skipped event, and
+	// the listener records each skip by appending another event. That record is later in $all than the skipped event.
+	// So a follower may have replicated everything up to the checkpoint, and still lack the record.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
 	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
@@ -117,8 +124,9 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Refuse a partition that has not started. Until it starts, a failover can still undo the split into
-		// partitions. We would not notice that, because this partition's locked checkpoint does not show it.
+		// Refuse a partition that has not started. Until it starts, a database failover can still lose the write that
+		// split the listener into partitions. A rebuild would not notice that: its transaction locks and reads only
+		// this partition's checkpoint, which would look the same as before.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -186,7 +194,8 @@ func (s *scan) checkConnection() error {
 	return nil
 }
 
-// partOf returns the checkpoint under which the events of a stream are handled.
+// partOf returns the element of s.parts for the partition that handles a stream, or the only element if the listener
+// has no partitions.
 func (s *scan) partOf(stream string) *part {
 	if !s.layout.IsSplit() {
 		return &s.parts[0]
@@ -231,8 +240,9 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	if !s.layout.IsSplit() {
 		return nil
 	}
-	// Check that the partitions still exist. Store.Save or a failover can remove them but leave their checkpoints in
-	// the store, and those checkpoints then no longer match the rows.
+	// Check that the listener is still split into the same partitions. The split is recorded in its top-level
+	// checkpoint, which Store.Save can overwrite and a failover can roll back. The partitions' own checkpoints then
+	// stay in the store, but no longer say which events the read model's rows contain.
 	whole, err := s.stateStore.LoadWhole(ctx)
 	if err == nil && whole.Layout != s.layout {
 		return errkind.ErrCheckpointMoved

@@ -72,7 +72,9 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
 	for {
-		var first *scan // the scan that is current when this read starts
+		// Get the cached server state before we read. It gives us the end of $all, and lets us detect a reconnect
+		// below.
+		var first *scan
 		err := v.withScan(ctx, func(s *scan) error {
 			first = s
 			return nil
