@@ -16,7 +16,7 @@ type waitReporter struct {
 	cfg       *settings.Settings
 	tracker   *progress.Tracker
 	startedAt time.Time
-	checked   chan error    // result of each test of whether the store answers (nil if so); never closed
+	checked   chan error    // gets each result of checkStore, an error if the store does not answer; never closed
 	changed   chan struct{} // wakes the run method after a call of recordOwner; never closed
 
 	mu         sync.Mutex // guards the fields below

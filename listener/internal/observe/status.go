@@ -112,8 +112,8 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		return
 	}
 
-	// Status may return before the goroutine below has read the progress, and must not present the old figures as
-	// current. So record the read as failed for now. The goroutine overwrites that with its result.
+	// Status may return before the goroutine below has read the progress. So record the read as failed for now, which
+	// keeps an old result from showing the listener as caught up. The goroutine then records the real result.
 	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
 	waiting, cancel := context.WithTimeout(ctx, outageWait)

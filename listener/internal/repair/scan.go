@@ -29,8 +29,8 @@ var (
 )
 
 // scan caches what one call of Repair or Verify has read, so that its transactions need not read it again. It holds the
-// listener's checkpoints as first loaded, and the positions of the events after them. It also lists the streams in
-// which the listener has skipped a failed event.
+// listener's checkpoints from when the scan was created, and the positions of the events after them. It also lists the
+// streams in which the listener has skipped a failed event.
 //
 // A scan is valid for one connection only, because the next connection may lead to another node or a restored backup.
 type scan struct {
@@ -47,7 +47,7 @@ type scan struct {
 	// end is the end of $all when readNew last read it. The fields tail and skipped cover all events up to there.
 	end        eventstore.Checkpoint
 	endReadAt  time.Time
-	searchedTo eventstore.Checkpoint // where findInLog resumes reading $all backward; Start once it has read all of it
+	searchedTo eventstore.Checkpoint // where findInLog resumes reading $all backward; Start if nothing is left
 }
 
 // part is the checkpoint of one partition, or the only checkpoint of an unpartitioned listener. To rebuild a stream, we
@@ -55,8 +55,8 @@ type scan struct {
 type part struct {
 	name string
 
-	// expected is this checkpoint's stored state when we first loaded it. If the checkpoint later moves back before
-	// that position, as in a reset, the rebuild of a stream fails.
+	// expected is this checkpoint's stored state when the scan was created. If the checkpoint later moves back before
+	// that position, as in a reset, an attempt to rebuild a stream with this scan fails.
 	expected states.Expected
 	held     *held.Log
 }

@@ -72,8 +72,8 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
 	for {
-		// Get the cached server state before we read. It gives us the end of $all, and lets us detect a reconnect
-		// below.
+		// Get the current scan (the cached checkpoints and reads of $all) before we read. It gives us the end of $all,
+		// and lets us detect a reconnect below.
 		var first *scan
 		err := v.withScan(ctx, func(s *scan) error {
 			first = s
