@@ -38,7 +38,9 @@ type replay struct {
 	handled        int
 	unsaved        int   // records replayed since point was saved
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
-	hasForeign     bool  // another listener's record is in the failure stream; truncation stops before it
+	// hasForeign means that the stream of skipped events also has an entry from another listener. We must not delete
+	// that entry, so we truncate the stream only up to it.
+	hasForeign bool
 }
 
 // run reads the failure stream, which lists the skipped events, and passes them to the handler again. It ignores
@@ -242,7 +244,9 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// Another listener's record blocks truncation, so mark the replayed records as invalid instead.
+		// We normally delete replayed records by truncating their stream. We cannot truncate past a record of another
+		// listener, which still needs it. So mark our replayed records as invalid, which makes later replays ignore
+		// them.
 		if r.hasForeign {
 			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {

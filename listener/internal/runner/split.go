@@ -25,18 +25,20 @@ func (r *run) split(ctx context.Context) error {
 		return err
 	}
 
-	// Choose an epoch (generation number) that older partitions reject. They may still be running, for example if a
-	// failover lost the entry that lists them. They accept their stored epoch and the next one, so we add two to the
-	// highest stored epoch.
+	// Choose an epoch (generation number) for the new partitions that shuts out any earlier ones. Earlier partitions
+	// may still be running, for example if a failover made the store forget that the listener was partitioned. A
+	// running partition accepts its stored epoch, and also that epoch plus one. So we take the highest stored epoch
+	// plus two.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
 	}
 	epoch := slices.Max(epochs) + 2
 
-	// Check that the listener still has no partitions. Without a lease, another instance may have created them before
-	// we read the epochs (generation numbers), and we would overwrite their progress. If another instance finishes
-	// its split after this check, its epoch is at least ours. The writes below replace only lower epochs.
+	// Check that the listener still has no partitions. Without a lease, another instance may be creating them too. If
+	// it finished before we read the epochs (generation numbers) above, ours is higher, and we would overwrite the
+	// progress of its partitions. This check catches that case. If it finishes after this check, its epoch is at least
+	// ours. That is safe, because the writes below replace only lower epochs.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -54,8 +56,8 @@ func (r *run) split(ctx context.Context) error {
 		}
 	}
 
-	// Check that every partition has the new epoch. A failover of the store in the middle of the loop above may have
-	// lost the partitions that were created before it.
+	// Read the partitions back, and check that each has the new epoch (generation number). If the store failed over
+	// during the loop above, it may have lost the partitions that we had already written.
 	epochs, err = r.storedEpochs(ctx)
 	if err != nil {
 		return err
@@ -77,8 +79,8 @@ func (r *run) split(ctx context.Context) error {
 }
 
 // storedEpochs returns the stored epoch (generation number) of each partition, or 0 for a partition without a state. It
-// tolerates states that this release cannot fully decode. Until split has finished, any such state is a leftover of
-// earlier partitions.
+// tolerates states that this release cannot fully decode. We are still creating the partitions, so such a state can
+// only be left over from an earlier partitioning, and will be overwritten.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
@@ -107,13 +109,14 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch increments the epoch (generation number) of a new partition, which it must do before it can commit events.
-// It then loads the state and the partition layout again.
+// raiseEpoch increments the stored epoch (generation number) of a new partition. It then reloads the partition's state
+// and the layout, the entry that says that the listener is partitioned. A new partition must do this before it can
+// commit events.
 //
-// This guards against a failover that loses the layout after the partition has read it. The partitions would be created
-// again at the old position, and events that they had committed would be applied twice. If the failover comes before
-// the second load, that load notices it. If it comes later, the raised epoch is lost with the layout, and the
-// partition's commits are rejected.
+// The danger is a store failover that loses the layout after the partition has read it. The partitions would then be
+// created again at the old position, and events that they had committed would be applied twice. There are two cases. If
+// the failover comes before the reload, the reload finds the layout missing. If it comes later, it also loses the
+// raised epoch, which was written after the layout. The partition's commits then fail their epoch check.
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
