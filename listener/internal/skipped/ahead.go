@@ -74,9 +74,10 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter returns the failure records whose events are not after the checkpoint. To find out, it reads the followed
-// stream from the checkpoint until it has seen all the failed events, or the stream ends. After a crash that is quick,
-// because those events are near the checkpoint.
+// notAfter returns those of the failure records whose events lie before the checkpoint. It reads the listener's stream
+// forward from the checkpoint, and drops each record whose event it finds. It stops when no record is left or the
+// stream ends. Typically the listener crashed between recording a failure and saving its checkpoint. The failed events
+// then closely follow the checkpoint, so the read is short.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil

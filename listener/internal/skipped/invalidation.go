@@ -13,15 +13,18 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// A listener that starts from a position before a skipped event receives that event again, so ReplayFailed must not
-// apply it too. The listener therefore marks the event's failure record as obsolete before it handles anything. It does
-// so in the metadata of the failure stream. If the event fails again, it gets a new record.
+// When a listener skips an event, it writes a failure record to its failure stream, so that ReplayFailed can apply the
+// event later. Suppose that the listener then restarts from a checkpoint before that event. It receives the event
+// again, and ReplayFailed would apply it a second time. To prevent that, the listener marks the record as obsolete
+// before it handles anything. The mark is stored in the metadata of the failure stream. If the event fails again, it
+// gets a new record.
 
 // invalidationsKey is the key in a failure stream's metadata under which the list of invalidations is stored.
 const invalidationsKey = "voidFailures"
 
-// invalidation marks some failure records of a listener as obsolete, so that ReplayFailed ignores them. A record is
-// obsolete if its number is below the field Before, and the failed event comes after the checkpoint in the field After.
+// invalidation marks some of a listener's failure records as obsolete, so that ReplayFailed ignores them. For example,
+// {Before: 7, After: c} applies to records 0 to 6 of the failure stream. Of these, it marks the ones whose failed event
+// comes after checkpoint c.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`
@@ -36,7 +39,8 @@ func (v *invalidation) concerns(listener, partition string) bool {
 
 type invalidationList []invalidation
 
-// invalidationsOf returns the invalidations in the metadata of a failure stream.
+// invalidationsOf decodes the list that says which records of skipped events are obsolete. m is the metadata of the
+// stream that holds those records. The result is empty if m has no such list.
 func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
 	_ = json.Unmarshal(m.Custom[invalidationsKey], &list) // ignore the error, because the key is usually missing
 	return list
@@ -68,9 +72,9 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 	})
 }
 
-// end returns the highest Before among the invalidations of a listener or partition. No failure record from that number
-// on is obsolete. Callers compare two results to detect that records added since the previous invalidation may have
-// become obsolete.
+// end returns the record number at which the obsolete failure records of a listener or partition end: no record with
+// this or a higher number is obsolete. Callers compare the result from two points in time. If it has changed, records
+// that were added since the previous invalidation may now be obsolete too.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -83,9 +87,9 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if a failure record that we have just added may have been marked obsolete.
-// The parameter expected is the result of invalidationList.end from before we added the record. The check fails if the
-// stream's current metadata gives another result.
+// checkNotInvalidated returns ErrObsolete if another instance may have marked the failure record that we just added as
+// obsolete, in which case ReplayFailed would ignore it. The stream's metadata tells at which record number the obsolete
+// records end. expected is that number from before we added our record, and any change fails the check.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {

@@ -54,8 +54,9 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// If the stored checkpoint is already past the event, it does not matter whether our failure record is still
-		// valid. The process that moved the checkpoint has either handled the event or stored a valid record of it.
+		// Another process may have marked our failure record as obsolete, so that ReplayFailed ignores it. That is
+		// harmless if the stored checkpoint is already past the event. The process that moved the checkpoint has then
+		// either handled the event or written its own record of the failure.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -82,9 +83,11 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	return err
 }
 
-// isRemoved reports whether the server has certainly removed the named event. We must be certain, because the failure
-// record of a removed event is not stored as a link, so the server will never resolve it. If the stream ends before the
-// event, the node may just be a follower that lags, so the result is false.
+// isRemoved reports whether the server has certainly removed the named event.
+//
+// A failure record is normally a link, which the server resolves to the failed event. If we return true, the caller
+// writes a plain event instead, which the server never resolves. So we return false when in doubt. For example, if the
+// stream ends before the event, we may just be reading from a follower that lags.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1,
 		l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
@@ -118,12 +121,14 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 	return m
 }
 
-// idOf derives a deterministic ID for the failure record of an event.
+// idOf derives a deterministic event ID for the record that says that e has failed.
 //
-// If a run stops before it saves its checkpoint, the next run stores the same record again. Both have the same ID, so
-// the server keeps only one. But an event can also fail again after ReplayFailed, for example because the listener has
-// restarted from the beginning. That failure needs a new record, and thus a new ID. So the ID also depends on the
-// checkpoint of ReplayFailed, on where ReplayFailed has truncated the stream, and on which records are obsolete.
+// The server drops an append that repeats an ID. We want that if the listener stops before it saves its checkpoint, and
+// writes the same record again after the restart.
+//
+// We do not want it if the old record was already replayed or marked obsolete, and e then fails again, for example
+// because the listener has started over. That failure needs a new record. So the ID also depends on the checkpoint of
+// ReplayFailed, on where ReplayFailed has truncated the stream, and on where the obsolete records end.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())

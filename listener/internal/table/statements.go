@@ -19,8 +19,10 @@ type statements struct {
 	lock          string // reads and locks a row, and sets the transaction's idle timeout
 
 	// Only for PostgreSQL:
-	server           string // reads a string that changes whenever the database may have lost commits
-	startTime        string // reads only the server's start time, so it misses the crash of a single process
+	server string // reads a string that changes whenever the database may have lost commits
+	// startTime reads the server's start time, and serves to detect lost commits if the role may not run the statement
+	// above. It detects a restart or a failover, but not the server's recovery from the crash of one of its processes.
+	startTime        string
 	mayIdentify      string // reads whether the role has permission to run the server statement above
 	mayDelete        string // reads whether the role may delete rows
 	isLocked         string // reads whether another transaction has locked a row, and sets the idle timeout
@@ -34,8 +36,10 @@ type statements struct {
 }
 
 // endedByHandler is part of the error that the save statement raises if the handler has already committed or rolled
-// back our transaction. The server must raise that error, because we may have sent COMMIT already. Plain SQL cannot
-// raise an error, so the statement provokes one by casting this text to a number.
+// back our transaction.
+//
+// A check in Go would be too late, because we may send COMMIT without waiting for the statement's result. So the
+// statement itself must fail. Plain SQL cannot raise an error, so it provokes one by casting this text to a number.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
 // These lists pair each placeholder in the statements with its SQL in one dialect.

@@ -20,14 +20,16 @@ const (
 type writeLock struct {
 	isLocked chan struct{} // holds a value while the mutex is locked, and guards the other fields
 	since    time.Time     // when the mutex was last locked or unlocked
-	owed     time.Duration // pause time that past writes have built up, and that is not yet taken
+	// owed is how long we still have to leave SQLite's write lock free for the application. Each of our writes adds a
+	// fraction of its duration, and time without writes reduces it.
+	owed time.Duration
 }
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock locks the mutex. Each write adds to the time that the store must pause for other writers. Once that reaches
-// pauseTime, lock sleeps for pauseTime while it holds the mutex. If ctx is done while lock waits or sleeps, it fails
-// and does not hold the mutex.
+// lock locks the mutex. After much writing, it then sleeps for pauseTime while it holds the mutex. None of our writers
+// can run during that sleep, so the application gets a turn at SQLite's write lock. If ctx is done while lock waits or
+// sleeps, it fails and does not hold the mutex.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
 	case w.isLocked <- struct{}{}:
@@ -35,7 +37,8 @@ func (w *writeLock) lock(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// Other writers could write since our last unlock, so subtract that time from the pause that is due.
+	// w.owed is how long we must pause so that the application can write. We have not written since the last unlock, so
+	// the time since then already counts as a pause. We sleep only once the remainder reaches pauseTime.
 	w.owed = max(0, w.owed-time.Since(w.since))
 	if w.owed >= pauseTime {
 		if err := pause.For(ctx, pauseTime); err != nil {

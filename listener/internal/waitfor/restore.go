@@ -14,20 +14,23 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// After the restore of a backup, an old checkpoint can be past new events that the listener has never handled. So a
-// checkpoint completes a wait only if it belongs to the history of the server.
+// Restoring the server from a backup shortens its log, and new events then reuse old positions. A checkpoint from
+// before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
+// checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed saves the runner's checkpoint in each waiting call whose awaited position it has passed. It returns the
-// calls for which we must still verify that no restore has invalidated that checkpoint. mark is the ID of the last
-// event before the checkpoint, or zero if that ID needs no check.
+// recordPassed finds the WaitFor calls in list for which the listener's checkpoint has moved past the awaited position,
+// and stores that checkpoint in them. Restoring the server from a backup can make a checkpoint invalid, so it returns
+// those calls whose checkpoint must still be verified on the server. mark identifies the last event before the
+// checkpoint, which the server must still have. It is zero if that event needs no check.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// Keep the earliest checkpoint that passed the target. We must verify it on the server, and a lagging follower
-		// may never reach the newest checkpoint.
+		// Remember the earliest checkpoint that we have seen beyond the awaited position. We will check that the
+		// server's log reaches that checkpoint. If we always took the newest one, a lagging follower might never reach
+		// it.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
 			w.mark = mark
@@ -43,9 +46,11 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 	return unchecked
 }
 
-// checkWithinStream verifies that no restore of a backup has invalidated the checkpoints that passed the awaited
-// events. A checkpoint is valid if the server still has the last event before it. Each partition has its own
-// checkpoint, but most need no request, because findTargets has just read that event (see isMarkRead).
+// checkWithinStream verifies that the checkpoints stored in the given WaitFor calls were not invalidated by restoring
+// the server from a backup. A checkpoint is valid if the server still has the last event before it.
+//
+// Each partition has its own checkpoint, so there can be many events to look up. isMarkRead tells which of them
+// findTargets has just read. That is usually most of them, and they need no further request.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
@@ -67,9 +72,11 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies the checkpoints of the given waiting calls. All have the same last event before the checkpoint,
-// which mark identifies, and the server must still have that event. If it was removed or mark is zero, we check instead
-// that the stream extends to the checkpoints. It stores in waiter.end how far the stream is known to extend.
+// checkWaiters verifies that the checkpoints of the given WaitFor calls still match the server's log. The same event
+// precedes all these checkpoints, and mark identifies it. They are valid if the server still has that event.
+//
+// If the event was removed or mark is zero, we check only that no checkpoint is beyond the end of the stream. In either
+// case, we set each waiter.end to a position that the stream is known to reach.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
