@@ -74,10 +74,9 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter returns those of the failure records whose events lie before the checkpoint. It reads the listener's stream
+// notAfter returns the failure records whose events do not follow the checkpoint. It reads the listener's stream
 // forward from the checkpoint, and drops each record whose event it finds. It stops when no record is left or the
-// stream ends. Typically the listener crashed between recording a failure and saving its checkpoint. The failed events
-// then closely follow the checkpoint, so the read is short.
+// stream ends. After a crash the read is short, because the failed events are then near the checkpoint.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil

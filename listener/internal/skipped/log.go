@@ -56,7 +56,7 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
 		// Another process may have marked our failure record as obsolete, so that ReplayFailed ignores it. That is
 		// harmless if the stored checkpoint is already past the event. The process that moved the checkpoint has then
-		// either handled the event or written its own record of the failure.
+		// either handled the event or stored a valid record of the failure.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
