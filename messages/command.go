@@ -72,7 +72,8 @@ const (
 // These commands are not part of the TCP protocol. Hooks see them as the names of some gRPC operations.
 const (
 	appendStreams Command = 0xE0 // stands for a call of eventstore.Client.AppendStreams
-	getGroupInfo  Command = 0xE3 // stands for package persistent's request for the settings of a group
+	// getGroupInfo names the operation that reads the settings of a persistent subscription group.
+	getGroupInfo Command = 0xE3
 )
 
 var commandNames = [256]string{

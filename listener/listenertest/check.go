@@ -103,9 +103,11 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, skip all schedules but the last, which rebuilds the model a second later. If the last one
-		// finds a mistake too, we report that instead. A handler that uses the clock or random numbers fails under any
-		// schedule, but only the last one's error names that cause. It runs last because it has to wait.
+		// Once one schedule (a way to deliver the events) has failed, we run only the schedule that rebuilds the model
+		// a second later. It comes last because it has to wait for that second.
+		//
+		// If it finds a mistake too, we report its error instead. The reason is that a handler that uses the clock or
+		// random numbers fails under every schedule, and only this error names that cause.
 		if first != nil && s.kind != later {
 			continue
 		}
@@ -118,9 +120,9 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 	return first
 }
 
-// runPlainly handles each event once, in order, and records the rows after each event as the reference for all
-// schedules. It returns ErrArgument if the check would be meaningless: no event changes the rows, or Model.Empty does
-// not restore the rows from before the first event.
+// runPlainly handles each event once, in order, and records the model's rows after each event. These are the expected
+// rows for the later runs, which add crashes, reordering and so on. It returns ErrArgument if comparing rows would be
+// meaningless: no event changes the rows, or Model.Empty does not restore the rows from before the first event.
 func (c *checker) runPlainly(ctx context.Context) error {
 	recordRows := func() error {
 		rows, err := c.dump(ctx)
@@ -197,7 +199,8 @@ func (c *checker) try(ctx context.Context, s schedule) error {
 	return nil
 }
 
-// startOver empties the model, and starts a process that has handled no event.
+// startOver simulates the very first start of the application. It empties the read model, creates a new listener with
+// its checkpoint at the start, and calls the listener's OnInit.
 func (c *checker) startOver(ctx context.Context) error {
 	err := c.reset(ctx, eventstore.Start)
 	if err != nil {
@@ -221,7 +224,8 @@ func (c *checker) cleanUp(ctx context.Context) error {
 	return nil
 }
 
-// reset empties the model, starts a new process without calling OnInit, and saves the given checkpoint.
+// reset empties the read model, replaces the listener with a new one from Model.New, and saves the given checkpoint. It
+// does not call the new listener's OnInit.
 func (c *checker) reset(ctx context.Context, to eventstore.Checkpoint) error {
 	if ctx.Err() != nil {
 		return ctx.Err()

@@ -40,8 +40,8 @@ func (f *finding) Is(target error) bool {
 
 func (f *finding) As(target any) bool { return errors.As(f.cause, target) }
 
-// isRetried reports whether we treat err as a failure of the handler that may be temporary. That is true of every error
-// of type finding, unless it reports a panic.
+// isRetried reports whether we treat err as a failure that may go away on a retry. That is true of every error that we
+// blame on the handler under test (a *finding), except for a panic.
 func isRetried(err error) bool {
 	return errors.As(err, new(*finding)) && !errors.As(err, new(*eventstore.PanicError))
 }

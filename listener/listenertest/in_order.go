@@ -8,8 +8,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// The schedules (ways to deliver events) in this file keep the order of the events. They save and load real checkpoints
-// for two reasons: a store may save an in-memory model with its checkpoint, and OnInit may move the checkpoint.
+// This file has the test scenarios that deliver the events in their original order. They really save and load
+// checkpoints in the store, instead of just counting events. Saving matters because a store may persist an in-memory
+// read model along with the checkpoint. Loading matters because OnInit may change the stored checkpoint.
 
 // step delivers one group of events. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error
@@ -127,7 +128,9 @@ func (c *checker) alternateInstances(instanceOf func(i int) int) func(context.Co
 		instances := [2]*process{first, c.current}
 		return c.inSteps(1, func(ctx context.Context, from, to int) error {
 			next := instances[instanceOf(from)]
-			acquiresLease := next != c.current && c.cfg.Partitions == 0 // a partition moves without OnInit
+			// A real listener calls OnInit when it takes over the lease from another instance. A partitioned listener
+			// does not call it when it takes over a partition, so we do not either.
+			acquiresLease := next != c.current && c.cfg.Partitions == 0
 			c.current = next
 			if acquiresLease {
 				err := next.callOnInit(ctx)

@@ -105,9 +105,11 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 }
 
 // isFresh reports whether a connection responds, and has no statement that was prepared before the given time. It asks
-// the server, because pgx exposes neither the age of a connection nor what the application has prepared on it. Any
-// connection to a pooler such as PgBouncer counts as fresh, because withoutPoolersStatements deallocates the old
-// statements there before the transaction uses them.
+// the server, because pgx exposes neither the age of a connection nor what the application has prepared on it.
+//
+// A responding connection to a pooler such as PgBouncer always counts as fresh. We recognize one by a backend process
+// ID that differs from the one announced at connect time. Its old statements do no harm, because the transaction begins
+// by deallocating them (see withoutPoolersStatements).
 func isFresh(ctx context.Context, conn *pgx.Conn, since time.Time) bool {
 	const query = `SELECT pg_backend_pid(),
 		EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < now() - $1::float8 * interval '1 s')`

@@ -87,9 +87,11 @@ func (s *suite) verify(ctx context.Context, c check) (err error) {
 type trial struct {
 	*suite
 	*require.Assertions
-	ctx        context.Context //nolint:containedctx // a trial lasts no longer than this context
-	cancel     context.CancelCauseFunc
-	name       string         // a new checkpoint name; also a stream that has one event on each server
+	ctx    context.Context //nolint:containedctx // a trial lasts no longer than this context
+	cancel context.CancelCauseFunc
+	// name is the checkpoint name, unique to this trial. The trial's listeners also follow a stream of this name, to
+	// which try has appended one event on each of the two test servers.
+	name       string
 	ttl        time.Duration  // the TTL of the leases that may expire during the check
 	ruleText   atomic.Value   // a string with the rule that is being tested
 	goroutines sync.WaitGroup // tracks background goroutines, which return when ctx is done

@@ -43,8 +43,9 @@ func (e Effects[T]) checks(s listener.Store) []check {
 	)
 }
 
-// put runs a transaction that writes the given checkpoint both to the store and, through Put, to the read model. It
-// calls the last argument before the commit, and an error from that callback fails the transaction.
+// put runs a transaction that saves the given checkpoint. In the same transaction it calls e.Put to write the
+// checkpoint's text as application data, as a handler would write a row. Before the commit it calls then(tx), and an
+// error from that callback fails the transaction.
 func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next eventstore.Checkpoint, then func(T) error) error {
 	f.True(is[listener.TxStore[T]](s), "the lease of a TxStore[T] must be a TxStore[T] too, but %T is not", s)
 	return s.(listener.TxStore[T]).InTx(ctx, f.name, func(tx T, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -163,7 +164,8 @@ func (s retrying) Acquire(ctx context.Context, name, owner string, ttl time.Dura
 	}, backoff.WithContext(retries, ctx))
 }
 
-// outlast checks that an open transaction protects its lease, even for longer than the TTL.
+// outlast checks that no other instance can acquire a lease while the lease's holder has a transaction open, even if
+// the transaction lasts longer than the lease's TTL.
 func (e Effects[T]) outlast(f *trial) {
 	f.rule("Renew extends the lease again once a transaction has been rolled back.")
 	l := f.acquire(f.store, f.ttl)

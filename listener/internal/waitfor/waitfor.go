@@ -123,7 +123,9 @@ func (w *Waits) checkFollows(stream string) error {
 	category, isCategory := strings.CutPrefix(followed, "$ce-")
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
-		return nil // Config.Where applies to the targets of the stream's links, not to this stream's name
+		// A system stream such as $ce-order consists of links to events in other streams. The filter in Config.Where
+		// applies to those events, so do not test the system stream's own name against it.
+		return nil
 	case stream == followed || followed == eventstore.AllStreams || strings.HasPrefix(followed, "$et-"):
 	case isCategory && strings.HasPrefix(stream, category+"-"):
 	default:
@@ -148,7 +150,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
-		// The runner may have received the event before it was removed, so allow time to handle it.
+		// The awaited event is gone from the server (deleted, truncated or expired). A listener or partition that is
+		// subscribed may have received it before that, so extend the deadline to give it time to handle the event.
 		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed {
 			w.giveUpAt = w.giveUpAt.Add(missingTimeout)
 		}
@@ -170,8 +173,9 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	return err
 }
 
-// newWaiter reads the named event, checks that the listener follows it, and returns a waiter for it that has no runner
-// yet.
+// newWaiter reads the event with the given stream and number, and checks that the listener follows it. It returns the
+// initial state of a wait for that event. waitForEvent later copies it for each runner (the listener or a partition),
+// and fills in the field runner.
 func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
 	w := &waiter{event: name}
 	if name.Stream == g.cfg.Stream && !g.cfg.SelectsEvents() && g.cfg.Partitions == 0 {
