@@ -123,8 +123,8 @@ func (w *Waits) checkFollows(stream string) error {
 	category, isCategory := strings.CutPrefix(followed, "$ce-")
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
-		// A system stream such as $ce-order consists of links to events in other streams. The filter in Config.Where
-		// applies to those events, so do not test the system stream's own name against it.
+		// If a system stream consists of links, as $ce-order does, the filter in Config.Where applies to the linked
+		// events. So do not test the system stream's own name against it.
 		return nil
 	case stream == followed || followed == eventstore.AllStreams || strings.HasPrefix(followed, "$et-"):
 	case isCategory && strings.HasPrefix(stream, category+"-"):
@@ -150,8 +150,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
-		// The awaited event is gone from the server (deleted, truncated or expired). A listener or partition that is
-		// subscribed may have received it before that, so extend the deadline to give it time to handle the event.
+		// If the awaited event was deleted, truncated or has expired, a subscribed listener or partition may have
+		// received it before that. So extend the deadline to give it time to handle the event.
 		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed {
 			w.giveUpAt = w.giveUpAt.Add(missingTimeout)
 		}
