@@ -13,7 +13,7 @@ type viewCache struct {
 	mu       sync.Mutex
 	views    []view
 	until    time.Time                 // when the cached views expire
-	expected map[*gossipRound]struct{} // the rounds of requests that are waiting for overloaded nodes
+	expected map[*gossipRound]struct{} // discovery attempts that still expect replies from overloaded nodes
 	arrived  chan struct{}             // closed when expected becomes empty; nil while it is empty
 }
 
@@ -39,8 +39,8 @@ func (c *viewCache) current() []view {
 	return nil
 }
 
-// await blocks until no gossip round is waiting for overloaded nodes, or until ctx is done. It then returns the cached
-// views, or nil if there are none.
+// await returns the cached member lists, or nil. If other goroutines are waiting for gossip from overloaded nodes, it
+// first blocks until they stop or ctx is done, so that the caller can reuse their result instead of adding load.
 func (c *viewCache) await(ctx context.Context) []view {
 	arrived := c.arrival()
 	if arrived != nil {
@@ -52,8 +52,8 @@ func (c *viewCache) await(ctx context.Context) []view {
 	return c.current()
 }
 
-// arrival lets a caller wait for the gossip requests that are already pending at overloaded nodes. It returns a channel
-// that is closed when all rounds of such requests have stopped waiting. It returns nil if there is nothing to wait for.
+// arrival returns a channel that stopExpecting closes once no discovery attempt is waiting for replies from overloaded
+// nodes any more. It returns nil if none is waiting now.
 func (c *viewCache) arrival() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -49,12 +49,11 @@ func (g *Gossip) newLongRound() *gossipRound {
 	return g.newRound(max(g.cfg.Timeout, g.cfg.MaxTimeout), new(busyNodes))
 }
 
-// runWithRepeats asks the nodes for their views of the cluster (member lists). It runs the given round of requests,
-// which has a long timeout. Meanwhile it keeps asking again with a short timeout. Otherwise one hanging request could
-// hide a newly started node until Config.MaxTimeout.
+// runWithRepeats asks the nodes for their member lists (views), and saves in g the server capabilities that the last
+// reply reports. It runs one attempt with a long timeout and, in parallel, repeated attempts with a short timeout.
+// Without the short ones, one hanging request could hide a newly started node until Config.MaxTimeout.
 //
-// It returns as soon as a retry gets views, or the given round ends, even with an error. It stores the server
-// capabilities from the last view in g.
+// It returns as soon as a short attempt succeeds, or the long attempt succeeds or fails.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -114,7 +113,8 @@ type gossipRound struct {
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
 	named   []string      // addresses from the configuration or DNS, trusted to be in our cluster
 
-	// busy holds the nodes that have not answered an earlier TLS request yet. Concurrent retries share this set.
+	// busy holds the nodes that we began a TLS handshake with and that have not replied yet. Handshakes are what
+	// overloads a node, so concurrent retries share this set to limit their requests to such nodes.
 	busy *busyNodes
 	// hasAskedBusy is set once we have asked one of the nodes in busy. We ask no second one, so as not to add load to
 	// nodes that may be overloaded.
@@ -154,7 +154,7 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	}
 
 	start, timeout := time.Now(), r.g.cfg.Timeout
-	var timeUp <-chan time.Time // limits the wait for a better view; nil until the first view arrives
+	var timeUp <-chan time.Time // set at the first member list; limits the wait for one that isEnough accepts
 	for next := r.askNext(requests); r.running > 0; next = r.askNext(requests) {
 		select {
 		case <-next:
@@ -218,8 +218,8 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// We asked no node this time. Have the caller try again soon, because the result of mustPause can change without
-	// any reply arriving: a node that we asked earlier counts as overloaded only once its TLS handshake has begun.
+	// No request was started, so poll again soon. Waiting for a reply is not enough: mustPause can change without one,
+	// because it counts an unanswered node as overloaded only from the moment its TLS handshake begins.
 	return time.After(busyDelay)
 }
 
@@ -251,8 +251,8 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 	return false
 }
 
-// failure returns the error of a round that has no view to return. The error matches ErrNoGossip, and matches
-// ErrRefused only if another attempt cannot succeed.
+// failure returns the error for a discovery attempt that was canceled or got no usable member list. The error matches
+// ErrNoGossip, and matches ErrRefused only if another attempt cannot succeed.
 func (r *gossipRound) failure(ctx context.Context) error {
 	err := errors.Join(r.failures...)
 	if err == nil && ctx.Err() == nil { // no node was asked, and no lookup has failed

@@ -247,13 +247,12 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 }
 
 // expire handles a request whose deadline has passed. Normally it removes the request, and returns its Waiter (reply
-// handler) and an ErrTimeout. It returns nil if the request has completed in the meantime.
+// handler) and an ErrTimeout. If the request has completed in the meantime, both results are nil.
 //
-// A Waiter can implement Patient to get more time for sending. expire then moves the deadline to now+more in two cases:
-//   - The request is not fully written yet. expire returns an UnsentError, which the caller must pass to
-//     Patient.Unsent.
-//   - The request was unwritten at its previous deadline, but is written now. expire returns nil. This last extension
-//     gives the server the whole timeout to reply.
+// If the Waiter implements Patient, slow sending does not cause a timeout. The deadline moves to now+more instead:
+//   - While the request is not fully written, expire returns the Waiter and an UnsentError to pass to Patient.Unsent.
+//   - Once such a late request is written, the deadline moves one last time, so that the server has the whole timeout
+//     to reply. Both results are nil.
 //
 // Set isHeld if the request still waits in our TCP-to-gRPC adapter. Such a request counts as not written.
 func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
@@ -397,8 +396,8 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 	c.out.signal()
 
-	// Compute the deadline only now that the request is queued. sendTime caches the current time until the next socket
-	// write. If queuing had failed, no write might follow, and a later request would get an outdated time.
+	// Call sendTime only after the request is queued. It caches the time until the next socket write, and only a queued
+	// request guarantees such a write. Without one, the cached time would go stale and shorten a later timeout.
 	var deadline time.Duration
 	if m == timed {
 		deadline = c.sendTime() + c.cfg.Timeout

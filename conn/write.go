@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	splitInterval   = 256 << 10 // rough distance between points where heartbeats and reads can jump the queue
+	splitInterval   = 256 << 10 // heartbeats and reads can overtake queued requests about once per this many bytes
 	writeChunk      = 64 << 10  // maximum bytes per write, so that we see progress even if the server reads slowly
 	maxReusedBuffer = 1 << 20   // write buffers up to this size are reused, and larger buffers are released
 )

@@ -74,7 +74,7 @@ func findETag(header []string, now eventsrc.Token, weak bool) (found, valid bool
 		}
 		list = list[len(first[0]):]
 
-		token, err := eventsrc.ParseToken(first[1]) // ETags from other programs may not be tokens
+		token, err := eventsrc.ParseToken(first[1]) // another program's ETag may fail to parse: it just does not match
 		isAllowed := weak || !strings.HasPrefix(first[1], "W/")
 		if err == nil && token == now && now.Sequence >= 0 && isAllowed {
 			found = true

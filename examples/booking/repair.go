@@ -37,7 +37,7 @@ func openForJob(ctx context.Context, client *eventstore.Client, pool *pgxpool.Po
 	return &calendar{pool: pool, listener: l}, err
 }
 
-// verify prints the streams whose nights are wrong or cannot be checked, and returns an error if there are any.
+// verify prints each stream whose calendar rows differ from its events or cannot be checked, and fails if there is any.
 func (c *calendar) verify(ctx context.Context) error {
 	findings := 0
 	for difference, err := range listener.Verify(ctx, c.listener, nights) {
