@@ -172,7 +172,8 @@ func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Ve
 	case a.IDs != NewIDs && a.Expected < r.Current:
 		// Its events may already be stored. If so, the server accepts it as a duplicate when it is sent unbatched.
 		return alone
-	case a.Expected == r.Current && offset == 0: // resending the same batch would only be rejected again
+	case a.Expected == r.Current && offset == 0:
+		// The batch was rejected although its expected version was right, so resending it unchanged would not help.
 		return alone
 	case a.Expected == r.Current || again:
 		return Again

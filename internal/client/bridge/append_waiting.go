@@ -20,8 +20,8 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold records that an append waits for an earlier call. If far more bytes wait than the client may have in flight, it
-// shuts down the bridge. We cannot reject just this append, because later appends would then overtake it.
+// hold adds an append to the backlog of unsent appends. If the backlog grows far beyond the client's limit on bytes in
+// flight, hold closes the client's connection. Rejecting only this append would let later appends overtake it.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()

@@ -115,9 +115,9 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	return c.acks
 }
 
-// keepAlive reports whether the client is still processing a message. If so, it sends an empty ack to restart the idle
-// timers of some proxies. The gRPC call is expected to be silent while the client is busy, and should not be replaced:
-// the node would redeliver the message, which uses up one of its retries.
+// keepAlive reports whether the client is still processing a message, and if so sends an empty ack to restart the idle
+// timers of some proxies. After a true result, the caller should not replace the gRPC call for being silent: silence is
+// normal while the client is busy, and on a new call the node would redeliver the message, using up one of its retries.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
 
@@ -140,8 +140,8 @@ const (
 // unacknowledged at that moment. It waits until the client has acked or nacked all messages, and then gives the node
 // time to read the acks.
 //
-// A busy client may never be without messages. So after finishTime, we wait only for the messages that the client
-// already had when finish began. Thus a message that this replacement interrupts is safe from the next one.
+// A busy client may always have unacknowledged messages. So after finishTime, we wait only for those it already had
+// when finish began. A newer message may then be redelivered, but the next replacement of the call will wait for it.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()

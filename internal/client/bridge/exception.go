@@ -17,7 +17,7 @@ var errAfterRejection = rpc.NewStatus(rpc.Aborted, "the node has failed the call
 
 func (e *expectedExceptions) add() { e.count.Add(1) }
 
-// take reports whether an exception is expected, and if so decrements the count.
+// take reports whether the node may still send a spurious error after a "not leader" reply, and if so counts one off.
 func (e *expectedExceptions) take() bool {
 	for count := e.count.Load(); count > 0; count = e.count.Load() {
 		if e.count.CompareAndSwap(count, count-1) {

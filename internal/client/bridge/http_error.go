@@ -97,9 +97,9 @@ func errorOfStatus(reply *http.Response) *httpError {
 	return e
 }
 
-// errorOfProxy returns an error if a proxy may have made the gRPC status s, and nil if s comes from the node. Envoy
-// sends its own replies as gRPC statuses. A node's statuses have the trailer "exception", details, or a known message
-// or code. Unauthenticated means the same from both.
+// errorOfProxy returns an error if s may come from a proxy, since Envoy also replies with gRPC statuses. It returns nil
+// if s comes from the node, which we recognize by an "exception" trailer, by status details, or by a known message or
+// code. It also returns nil for Unauthenticated, where it does not matter who rejected the credentials.
 func errorOfProxy(s *rpc.Status) *httpError {
 	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
 	e.httpStatus = http.StatusOK

@@ -49,9 +49,9 @@ func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	// A node finds the start of an index read by the prepare position alone, so we put the commit position there in two
-	// cases. A backward read then misses nothing, because no earlier event has a prepare position above that commit
-	// position. And a prepare position of 0 would send the node to the start of the index.
+	// The node seeks by the prepare position alone. For a backward read, send the commit position in its place: no
+	// earlier event has a prepare position above it, so none is missed. Do the same if the prepare position is 0, which
+	// would make the node seek to the start of the index.
 	case backward || p.Prepare == 0:
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}

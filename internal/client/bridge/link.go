@@ -24,7 +24,7 @@ type link struct {
 
 	// Only Write uses these fields. net/http calls it from one goroutine at a time.
 	out               frameScanner
-	reset, resetEarly map[uint32]bool // the IDs of streams that we have reset; older IDs are in resetEarly
+	reset, resetEarly map[uint32]bool // IDs of streams we have reset; resetEarly is the previous, full set
 }
 
 // The HTTP/2 constants that link needs. See RFC 9113.
@@ -38,8 +38,8 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets limits how many IDs of reset HTTP/2 streams we remember in order to drop late WINDOW_UPDATE frames for
-// them. When link.reset has this many IDs, they replace the older ones in link.resetEarly.
+// maxResets caps link.reset, the set of HTTP/2 streams that we have reset and whose late WINDOW_UPDATE frames we drop.
+// When the set is full, we start a new one. We keep the full set as link.resetEarly and forget the one before it.
 //
 // Forgetting old IDs is safe. net/http sends a WINDOW_UPDATE when we read from a response body, and we start no such
 // read after canceling a call. So a late WINDOW_UPDATE can only come soon after the reset.
@@ -133,7 +133,7 @@ func (l *link) isGone() bool {
 func (l *link) failed(err error) error {
 	switch {
 	case err == nil || l.closed.Load() || l.isGone():
-	case errors.Is(err, os.ErrDeadlineExceeded): // net/http goes on after a slow write
+	case errors.Is(err, os.ErrDeadlineExceeded): // not fatal: net/http resumes a timed-out write that made progress
 	case errors.Is(err, io.EOF): // avoid io.EOF, which Serve returns only if the client has closed
 		l.b.fail(fmt.Errorf("the server closed the connection: %w", io.ErrUnexpectedEOF))
 	default:
