@@ -20,8 +20,9 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold adds an append to the backlog of unsent appends. If the backlog grows far beyond the client's limit on bytes in
-// flight, hold closes the client's connection. Rejecting only this append would let later appends overtake it.
+// hold adds an append to the backlog of appends that wait for an earlier gRPC call. If the backlog grows far beyond the
+// client's limit on bytes in flight, hold shuts down the bridge. Rejecting only this append would let later appends
+// overtake it.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()
