@@ -95,7 +95,7 @@ func (r *request) groupExists(ctx context.Context, stream, group string) (bool, 
 	return info != nil, err
 }
 
-// The values of the trailer "exception" for groups.
+// The server reports these errors of persistent subscription groups in the gRPC trailer "exception".
 const (
 	exceptionNoGroup   = "persistent-subscription-does-not-exist"
 	exceptionGroupFull = "maximum-subscribers-reached"

@@ -31,8 +31,8 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 	switch {
 	case !part.Continues:
 		return true
-	// Always wait for the health check before a Pager's last page. The Pager's caller goes on to combine the pages with
-	// the results of other calls, such as a subscription.
+	// The last page ends a Pager's read, and its caller goes on to combine the pages with other calls' results, such as
+	// a subscription's events. So always confirm first that we are still talking to the same server.
 	case isOfPager && p.isLastPage:
 		return false
 	}

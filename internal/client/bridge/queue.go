@@ -15,7 +15,7 @@ type queue struct {
 	more chan struct{} // capacity 1; wakes Read when there may be something new
 
 	sending []byte // the requests that Read is handing to net/http; only Read uses it
-	sent    int    // how many bytes of sending Read has returned
+	sent    int    // Read has already returned sending[:sent]
 
 	mu      sync.Mutex // guards the fields below
 	added   []byte

@@ -97,8 +97,8 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	return rpc.EndMessage(append(rpc.BeginMessage(nil), request...), 0), nil
 }
 
-// encodeSession returns all requests of AppendSession. They must be sent as one body of a known length, because the
-// server stores what it has got when the body ends.
+// encodeSession encodes all requests of an AppendSession call as one body, which must be sent with a known length. The
+// server stores whatever it has when the body ends, so it could otherwise take a truncated body for a complete one.
 func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 	var parts []*rpcpb.SessionPart
 	byName := make(map[string]*rpcpb.SessionPart)

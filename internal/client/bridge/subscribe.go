@@ -382,13 +382,12 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns the position after which a gRPC subscription to $all starts.
+// startOfSubscription returns the position after which a gRPC subscription to $all starts. An interrupted subscription
+// resumes at the given position. A new one starts after the log's last event, whose position is returned as logEnd.
 //
-// When we resubscribe after an interruption, it resumes at the given position.
-//
-// A new subscription starts after the last event in the log, which is also returned as logEnd. If it subscribes to a
-// secondary index, logEnd is the same, but it starts after the last event in the index. The client reads everything up
-// to the start by itself, and could not read events that the index does not contain yet.
+// A new subscription to a secondary index returns the same logEnd, but starts after the index's last event. The client
+// catches up to the start by reading the index, which may lag behind the log. If we started at the end of the log, the
+// client would miss the events that are not indexed yet.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()

@@ -149,7 +149,7 @@ func (q *request) toleratedFailures(isLost bool) int {
 		// the cause, so keep its size for much longer.
 		return 7
 	case q.isChosen:
-		// The caller chose the page size, and relies on it if it reads a single page. So try that size once more.
+		// The caller set the page size, and may expect that many events from a single-page read. So retry it once.
 		return 1
 	}
 	return 0

@@ -116,8 +116,8 @@ func (s *Shared) recordLoss(connection int64) {
 // recordShrunk records that a page was reduced to count events after a lost connection. For shrunkTime, no Reader of
 // the client then chooses a larger page.
 //
-// This cap is meant only for huge events, above maxEventCost bytes. For smaller ones, the limit on bytes in flight
-// already keeps pages small enough. So we ignore the count if that many events of maxEventCost bytes reach that limit.
+// Only a very small count is recorded, because it suggests huge events, above maxEventCost bytes each. With smaller
+// events, the limit on bytes in flight (transport.PageWindow) already keeps pages small enough.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

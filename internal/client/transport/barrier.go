@@ -86,11 +86,11 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange checks whether the named queue has completed all appends up to the given sequence number, and returns nil
-// if so. sentOnly relaxes "completed" to "sent", with the exceptions described at waitFor.
+// nextChange returns a channel that is closed when the named queue next changes, so that the caller can check again.
+// cause is the error that delays the queue's appends, if known.
 //
-// Otherwise, changed is closed at the queue's next change, and the caller should then check again. cause is the error
-// that delays the appends, if known.
+// Both results are nil once all appends up to the given sequence number have completed. With sentOnly, it is enough
+// that they were sent, unless the queue is resending or pipelining appends (see waitFor).
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -90,9 +90,9 @@ func (q *streamQueue) drop(m *Write) {
 	}
 }
 
-// resolve applies the result of the request w to its appends. Each append either completes or waits to be resent.
-// resolve returns the completed appends as a list, newest first, linked by nextCompleted. A caller that waits for them
-// from oldest to newest is then woken only once, when all are ready.
+// resolve applies the result of the request w to its appends: each completes or waits to be resent. It returns the
+// completed ones, linked by nextCompleted, newest first. Their waiters are signaled in that order. So a goroutine that
+// waits for the oldest append first wakes only once, and finds the others already done.
 func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	w.mu.Lock()
 	result := w.resultOf(err)
@@ -115,8 +115,8 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		again.attempts--
 		again.replied = false
 	}
-	// A successful reply says how many of the request's events are stored, which may be only the first few. We resend
-	// only the appends after those, so we know that they are not stored.
+	// A successful reply may cover only the first few appends of the request. We resend the remaining appends, and the
+	// reply proves that they were not stored, so their outcome is no longer unknown.
 	if result.Outcome == appendqueue.Stored {
 		again.outcomeUnknown = false
 	}
