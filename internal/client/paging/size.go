@@ -28,8 +28,8 @@ type sample struct {
 
 // nextCount returns how many events the next page should have, at most limit. usual is the default page size.
 //
-// A page may grow as long as we expect to fetch and handle it within pageTime. Even a slower page may double, up to the
-// default size, because a small page may be slow only due to network latency.
+// Normally a page grows only as far as we expect to fetch and handle it within pageTime. But a slower page may still
+// double, up to the default size, because a small page may be slow only due to network latency.
 func (s *sample) nextCount(usual, limit int64) int64 {
 	n := min(s.count, usual)
 	if s.mayGrow {
