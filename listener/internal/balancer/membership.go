@@ -200,9 +200,9 @@ func (m *membership) share() []int {
 		return nil
 	}
 
-	// Build each instance's list of preferred partitions, from which shares.Plan assigns them. Normally an instance
-	// prefers those that it already has. But if it is stuck on a partition, it publishes that in Offers, so that the
-	// next active instance tries it. We put such partitions first for that next instance, so it most likely gets them.
+	// List the partitions that each instance claims; shares.Plan assigns them from these lists. An instance claims the
+	// partitions that it already has. Ahead of those, it claims the ones on which the previous instance in the list is
+	// stuck (Offers). So a stuck partition most likely moves on, and another instance gets to try it.
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers
