@@ -99,9 +99,8 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 	return nil, nil, errkind.FromStore(fmt.Errorf("acquire the lease: %w", err))
 }
 
-// joinRun lets the caller share the lease that the running listener (Manager.Run) has acquired. The listener does not
-// release the lease until the caller has called unregister. leased is the context of the lease. If the listener has no
-// lease at present, joinRun returns nil, and onAcquired is called once the listener gets one.
+// joinRun shares the lease that Manager.Run holds, and returns the lease's context. Run does not release the lease
+// until unregister is called. If Run has no lease now, both results are nil, and Run calls onAcquired once it gets one.
 func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

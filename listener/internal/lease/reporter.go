@@ -64,7 +64,7 @@ func (w *waitReporter) recordFree() {
 	}
 }
 
-// sendCheckResult sends the result of a check of the store to the goroutine that publishes the reason for the wait.
+// sendCheckResult tells w.run, which reports why we lack the lease, whether the store is reachable (err is nil if so).
 func (w *waitReporter) sendCheckResult(ctx context.Context, err error) {
 	select {
 	case w.checked <- err:

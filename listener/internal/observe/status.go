@@ -19,9 +19,9 @@ const (
 	// refreshTimeout limits how long Status spends on a refresh, which reads the listener's progress from the store and
 	// the server. Without partitions, it also limits a refresh in the background or for a report.
 	refreshTimeout = time.Second
-	// partitionsTimeout limits how long a report or a background refresh may take to measure a listener with
-	// partitions. It must suffice to load the layout and then each partition. Otherwise a listener that works would
-	// keep its last known position, and be reported as stalled.
+	// partitionsTimeout limits reading a partitioned listener's progress, in the background or for a report. It must
+	// suffice to load how the listener is partitioned, and then each partition's checkpoint. After a timeout we report
+	// the last known position again, so a listener that is advancing would look stalled.
 	partitionsTimeout = 8 * time.Second
 
 	// Status caches the result of a refresh for refreshPauseFactor times the duration of that refresh, but for at least
@@ -142,8 +142,8 @@ func (v *View) knowsOfOutage() bool {
 
 func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == eventstore.Reconnecting }
 
-// refreshNow measures the read model, and records whether that timed out and how long the result stays fresh.
-// v.refreshing must be locked.
+// refreshNow reads how far the read model is behind, and stores the result in the tracker. It also records whether the
+// read timed out, and how long to cache the result. v.refreshing must be locked.
 func (v *View) refreshNow(ctx context.Context, limit time.Duration, now *progress.Snapshot) {
 	start := time.Now()
 	err := v.publish(ctx, limit, now, v.loadModel)

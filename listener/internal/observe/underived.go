@@ -38,8 +38,8 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 		return s, err
 	}
 
-	// Select events by the listener's filter alone, and do not call the user's predicate Config.Pick. This scan reads
-	// $all, so it can return events outside the index, and Pick must never be called with those.
+	// Select events by the listener's filter alone. The user's predicate Config.Pick expects only events of the
+	// user-defined index that the listener follows. This scan of $all also returns others, so it must not call Pick.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil
 	}
@@ -112,14 +112,14 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		return s, nil
 	case errors.Is(err, eventstore.ErrEventNotFound):
-		// All links were truncated, so we cannot tell which events were already linked. Scan nothing.
+		// Truncation removed the last link that the projection wrote, so we do not know where to start. Scan nothing.
 		return scan{}, nil
 	case err != nil:
 		return s, err
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	if !hasCause { // no projection writes this stream
+	if !hasCause { // a projection stores its $all position in each link, so no projection writes this stream
 		return scan{}, nil
 	}
 	s.from = ordering.Later(s.from, cause)

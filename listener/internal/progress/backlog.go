@@ -224,9 +224,9 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// Read the end of the stream only while the listener is behind. Status.Behind alone cannot tell us that: it
-		// drops to 0 for a moment between two live events, even if more are waiting. IsBehind covers that moment. If we
-		// skipped the read then, we would measure the lag against an old end of the stream, and get too small a value.
+		// Read the end of the stream only while the listener is behind. The lag (Status.Behind) briefly drops to 0
+		// between two live events, even if more are waiting, so we also ask IsBehind, which sees waiting events. A read
+		// skipped by mistake would leave us with an outdated end of the stream, and so understate the lag.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // the client's hooks can panic
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)

@@ -99,9 +99,9 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	return errors.Join(errs...)
 }
 
-// withScan calls attempt with a scan (the cached checkpoints and log reads) of the current connection. After a
-// temporary failure, such as a reset, a failover or a follower that lags, it retries with a new scan, for up to
-// timing.FollowerLag. Retrying is safe, because rebuilding a stream twice gives the same rows.
+// withScan calls attempt with j.scan, our cache of checkpoints and $all reads, which it replaces after a reconnect.
+// After a temporary failure (such as a checkpoint reset, a failover or a lagging follower), it retries with a new cache
+// for up to timing.FollowerLag. That is safe: an attempt at most rebuilds a stream's rows, which is idempotent.
 func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error {
 	backoff := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
 	var giveUpAt time.Time
