@@ -119,7 +119,7 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	if !hasCause { // a projection stores its $all position in each link, so no projection writes this stream
+	if !hasCause { // a projection stores its $all position in each link; this has none, so no projection wrote it
 		return scan{}, nil
 	}
 	s.from = ordering.Later(s.from, cause)

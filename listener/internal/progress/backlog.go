@@ -225,7 +225,7 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
 		// Read the end of the stream only while the listener is behind. The lag (Status.Behind) briefly drops to 0
-		// between two live events, even if more are waiting, so we also ask IsBehind, which sees waiting events. A read
+		// between two live events, even if more are waiting, so we also ask IsBehind, which covers that moment. A read
 		// skipped by mistake would leave us with an outdated end of the stream, and so understate the lag.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // the client's hooks can panic

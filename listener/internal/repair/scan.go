@@ -55,8 +55,8 @@ type scan struct {
 type part struct {
 	name string
 
-	// expected is the state that newScan loaded for the named checkpoint. Rebuilding a stream fails if the stored
-	// checkpoint has since moved back before expected.At, as it does when the listener is reset.
+	// expected is the state that newScan loaded for the named checkpoint. The stored checkpoint may later move back
+	// before expected.At, as in a reset. An attempt to rebuild a stream with this scan then fails.
 	expected states.Expected
 	held     *held.Log
 }
@@ -124,9 +124,9 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Refuse a partition that has not started. A database failover could still undo the split into partitions, and
-		// we would rebuild rows against a checkpoint that no longer applies. We would not notice, because a rebuild
-		// locks and reads only this partition's checkpoint, which would look unchanged.
+		// Refuse a partition that has not started. Until it starts, a database failover can still undo the split into
+		// partitions. We would then rebuild rows against a checkpoint that no longer applies. We would not notice,
+		// because a rebuild locks and reads only this partition's checkpoint, which would look unchanged.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
