@@ -244,9 +244,9 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// We normally delete replayed records by truncating their stream. We cannot truncate past a record of another
-		// listener, which still needs it. So mark our replayed records as invalid, which makes later replays ignore
-		// them.
+		// Listeners can share the stream that lists skipped events. We normally delete replayed entries by truncating
+		// it, but must stop at an entry that another listener still needs. In that case, mark our replayed entries as
+		// invalid, so that later replays ignore them.
 		if r.hasForeign {
 			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {
