@@ -36,9 +36,9 @@ func (r *run) split(ctx context.Context) error {
 	epoch := slices.Max(epochs) + 2
 
 	// Check that the listener still has no partitions. Without a lease, another instance may be creating them too. If
-	// it finished before we read the epochs (generation numbers) above, ours is higher, and we would overwrite the
-	// progress of its partitions. This check catches that case. If it finishes after this check, its epoch is at least
-	// ours. That is safe, because the writes below replace only lower epochs.
+	// that instance finished before storedEpochs ran, we chose a higher epoch (generation number) and would overwrite
+	// its partitions' progress, so we must stop here. An instance that finishes after this check is safe: its epoch is
+	// at least as high as the one we chose, and createPartition overwrites only lower epochs.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -109,14 +109,14 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch increments the stored epoch (generation number) of a new partition. It then reloads the partition's state
-// and the layout, the entry that says that the listener is partitioned. A new partition must do this before it can
-// commit events.
+// raiseEpoch increments a new partition's stored epoch (generation number), which each of its commits checks. It then
+// reloads the partition's state and the layout (the stored entry that says that the listener has partitions).
 //
-// The danger is a store failover that loses the layout after the partition has read it. The partitions would then be
-// created again at the old position, and events that they had committed would be applied twice. There are two cases. If
-// the failover comes before the reload, the reload finds the layout missing. If it comes later, it also loses the
-// raised epoch, which was written after the layout. The partition's commits then fail their epoch check.
+// A new partition must do this before it commits events, in case a store failover loses the layout. The partitions
+// would then be created again at the old position, and would apply committed events twice.
+//
+// If the layout is lost before the reload, the reload notices. If it is lost later, the incremented epoch is lost too,
+// because it was written after the layout. The partition's commits then fail.
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }

@@ -74,9 +74,9 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter returns the failure records whose events do not follow the checkpoint. It reads the listener's stream
-// forward from the checkpoint, and drops each record whose event it finds. It stops when no record is left or the
-// stream ends. After a crash the read is short, because the failed events are then near the checkpoint.
+// notAfter returns the failure records whose events a listener that resumes at the checkpoint will not receive again.
+// To find out, it reads the listener's stream from the checkpoint until it has seen every record's event or the stream
+// ends. In a restart after a crash this is cheap, because the failed events are just past the checkpoint.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil

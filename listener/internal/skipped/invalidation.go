@@ -46,8 +46,8 @@ func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
 	return list
 }
 
-// readInvalidations reads the invalidations of a failure stream from its metadata. It uses ReadEvent instead of
-// Client.Metadata, which does not accept the read options that the caller has.
+// readInvalidations reads, from a failure stream's metadata, the list that says which of its records are obsolete. It
+// uses ReadEvent because Client.Metadata does not accept the caller's read options.
 func readInvalidations(
 	ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption,
 ) (invalidationList, error) {
@@ -61,7 +61,7 @@ func readInvalidations(
 	}
 
 	var m eventstore.StreamMetadata
-	_ = m.UnmarshalJSON(e.Original().Data) // treat invalid metadata as having no invalidations
+	_ = m.UnmarshalJSON(e.Original().Data) // if the metadata is malformed, no record counts as obsolete
 	return invalidationsOf(&m), nil
 }
 
@@ -72,9 +72,9 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 	})
 }
 
-// end returns the record number at which the obsolete failure records of a listener or partition end: no record with
-// this or a higher number is obsolete. Callers compare the result from two points in time. If it has changed, records
-// that were added since the previous invalidation may now be obsolete too.
+// end returns an upper bound for the obsolete failure records of a listener or partition: they all have lower record
+// numbers. Callers use it to detect that more records may have become obsolete. For example, if the result rises from 5
+// to 8 between two calls, records 5 to 7 were valid before but may now be obsolete.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -87,9 +87,9 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if another instance may have marked the failure record that we just added as
-// obsolete, in which case ReplayFailed would ignore it. The stream's metadata tells at which record number the obsolete
-// records end. expected is that number from before we added our record, and any change fails the check.
+// checkNotInvalidated returns ErrObsolete if another instance may have marked our new failure record as obsolete, which
+// would make ReplayFailed ignore it. Marking a new record raises the result of invalidationList.end. So the caller
+// passes that result from before it wrote the record, and we check that it is still the same.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {

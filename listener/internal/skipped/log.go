@@ -121,14 +121,13 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 	return m
 }
 
-// idOf derives a deterministic event ID for the record that says that e has failed.
+// idOf derives a deterministic event ID for the record that says that e has failed. The server drops an append that
+// repeats an ID. So a listener that restarts before it has saved its checkpoint does not record the failure twice.
 //
-// The server drops an append that repeats an ID. We want that if the listener stops before it saves its checkpoint, and
-// writes the same record again after the restart.
-//
-// We do not want it if the old record was already replayed or marked obsolete, and e then fails again, for example
-// because the listener has started over. That failure needs a new record. So the ID also depends on the checkpoint of
-// ReplayFailed, on where ReplayFailed has truncated the stream, and on where the obsolete records end.
+// But e needs a new record if it fails again after the old one was replayed or marked obsolete, for example because the
+// listener has started over. So the ID includes values that change in those cases:
+//   - A replay (ReplayFailed) advances its own checkpoint, and removes old records by raising truncateBefore.
+//   - Marking the record as obsolete raises invalidatedEnd.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())
