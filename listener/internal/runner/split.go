@@ -112,8 +112,8 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 // raiseEpoch increments a new partition's stored epoch (generation number), which each of its commits checks. It then
 // reloads the partition's state and the layout (the stored entry that says that the listener has partitions).
 //
-// A new partition must do this before it commits events, in case a store failover loses the layout. The partitions
-// would then be created again at the old position, and would apply committed events twice.
+// A new partition must do this before it commits events, in case a store failover loses the layout after the partition
+// has read it. The partitions would then be created again at the old position, and would apply committed events twice.
 //
 // If the layout is lost before the reload, the reload notices. If it is lost later, the incremented epoch is lost too,
 // because it was written after the layout. The partition's commits then fail.

@@ -74,7 +74,7 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 
 // end returns an upper bound for the obsolete failure records of a listener or partition: they all have lower record
 // numbers. Callers use it to detect that more records may have become obsolete. For example, if the result rises from 5
-// to 8 between two calls, records 5 to 7 were valid before but may now be obsolete.
+// to 8 between two calls, records 5 to 7 may have become obsolete in the meantime.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
