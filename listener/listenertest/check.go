@@ -103,11 +103,11 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// Once one schedule (a way to deliver the events) has failed, we run only the schedule that rebuilds the model
-		// a second later. It comes last because it has to wait for that second.
+		// After one schedule (a way to deliver the events) has failed, we only check whether the handler uses the clock
+		// or random numbers. Such a handler fails under every schedule, but only the schedule of kind "later" names
+		// that cause. So if that schedule finds a mistake too, we report its error instead.
 		//
-		// If it finds a mistake too, we report its error instead. The reason is that a handler that uses the clock or
-		// random numbers fails under every schedule, and only this error names that cause.
+		// That schedule rebuilds the model at least one second after the first build, so it runs last to wait less.
 		if first != nil && s.kind != later {
 			continue
 		}
@@ -181,8 +181,8 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 	return nil
 }
 
-// try runs one schedule on an empty model, and adds the schedule's description to any error. If the error is a mistake
-// in the handler (a finding), try also adds the schedule's advice.
+// try empties the read model and runs one test scenario on it. It adds the scenario's description to any error. If the
+// error is a mistake in the handler (a finding), it also adds advice on how to fix the handler.
 func (c *checker) try(ctx context.Context, s schedule) error {
 	err := c.startOver(ctx)
 	if err != nil {

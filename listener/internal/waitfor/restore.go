@@ -18,10 +18,10 @@ import (
 // before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
 // checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed finds the WaitFor calls in list for which the listener's checkpoint has moved past the awaited position,
-// and stores that checkpoint in them. Restoring the server from a backup can make a checkpoint invalid, so it returns
-// those calls whose checkpoint must still be verified on the server. mark identifies the last event before the
-// checkpoint, which the server must still have. It is zero if that event needs no check.
+// recordPassed saves the listener's checkpoint in each waiter whose awaited position it has passed. It returns the
+// waiters for which we must still verify that checkpoint, because a restore from a backup may have invalidated it.
+//
+// mark identifies the last event before the checkpoint. It is zero if we need not check that the event still exists.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
@@ -46,11 +46,11 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 	return unchecked
 }
 
-// checkWithinStream verifies that the checkpoints stored in the given WaitFor calls were not invalidated by restoring
-// the server from a backup. A checkpoint is valid if the server still has the last event before it.
+// checkWithinStream verifies that no restore from a backup has invalidated the waiters' checkpoints. A checkpoint is
+// valid if the server still has the last event before it. A history.Mark identifies that event.
 //
-// Each partition has its own checkpoint, so there can be many events to look up. isMarkRead tells which of them
-// findTargets has just read. That is usually most of them, and they need no further request.
+// Each partition has its own checkpoint, so there can be many events to look up. We skip the events for which
+// isMarkRead is true, usually the majority, because findTargets has just read them.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
@@ -72,11 +72,11 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies that the checkpoints of the given WaitFor calls still match the server's log. The same event
-// precedes all these checkpoints, and mark identifies it. They are valid if the server still has that event.
+// checkWaiters verifies that the waiters' checkpoints still match the server's log. mark identifies the last event
+// before each checkpoint, which is the same for all. The checkpoints are valid if the server still has that event. If
+// the event was removed or mark is zero, we check only that no checkpoint is beyond the end of the stream.
 //
-// If the event was removed or mark is zero, we check only that no checkpoint is beyond the end of the stream. In either
-// case, we set each waiter.end to a position that the stream is known to reach.
+// On success, each waiter.end is set to a position that the stream is known to reach.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start

@@ -61,7 +61,7 @@ func New(v *observe.View) *Waits {
 	return w
 }
 
-// waitScope serves the WaitFor calls that wait for the same runners: either one partition, or all runners.
+// waitScope serves a group of WaitFor calls: those that wait for one partition, or those for the whole listener.
 type waitScope struct {
 	cfg      *settings.Settings // the settings of the whole listener
 	view     *observe.View
@@ -143,8 +143,8 @@ func (w *Waits) checkFollows(stream string) error {
 	return err
 }
 
-// waitForEvent waits until all runners have passed an event, and confirms that it was handled. The parameter template
-// describes the event, and is copied to track the wait for each runner.
+// waitForEvent waits until the checkpoint of the listener, or of each partition in g, is past an event. It then
+// confirms that the event was handled, not skipped. template describes the event, and is copied for each wait.
 func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
