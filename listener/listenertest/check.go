@@ -103,11 +103,11 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After one schedule (a way to deliver the events) has failed, we only check whether the handler uses the clock
-		// or random numbers. Such a handler fails under every schedule, but only the schedule of kind "later" names
-		// that cause. So if that schedule finds a mistake too, we report its error instead.
+		// After one schedule (a way to deliver the events) has failed, we run only the schedule of kind "later". A
+		// handler that uses the clock or random numbers fails under every schedule, but only this one names that cause.
+		// So if that schedule finds a mistake too, we report its error instead.
 		//
-		// That schedule rebuilds the model at least one second after the first build, so it runs last to wait less.
+		// That schedule comes last because it has to wait: it rebuilds the model a second after the first build.
 		if first != nil && s.kind != later {
 			continue
 		}
@@ -182,7 +182,7 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 }
 
 // try empties the read model and runs one test scenario on it. It adds the scenario's description to any error. If the
-// error is a mistake in the handler (a finding), it also adds advice on how to fix the handler.
+// error is a mistake in the handler (a finding), it also adds the scenario's advice.
 func (c *checker) try(ctx context.Context, s schedule) error {
 	err := c.startOver(ctx)
 	if err != nil {

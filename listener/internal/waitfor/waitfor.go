@@ -144,7 +144,7 @@ func (w *Waits) checkFollows(stream string) error {
 }
 
 // waitForEvent waits until the checkpoint of the listener, or of each partition in g, is past an event. It then
-// confirms that the event was handled, not skipped. template describes the event, and is copied for each wait.
+// confirms that the event was really handled. template describes the event, and is copied for each wait.
 func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
