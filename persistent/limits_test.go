@@ -32,7 +32,7 @@ func TestTheLongestMessageTimeoutDoesNotEndADelayAtOnce(t *testing.T) {
 
 func TestTheLargestWindowShrinksForASlowWorker(t *testing.T) {
 	if math.MaxInt == math.MaxInt32 {
-		t.Skip("an exchange cannot count twice that many frames")
+		t.Skip("NOT RUN on 32 bits: twice the largest Window overflows an int, which is a known fault")
 	}
 	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
 		w.fill(10, 1)
