@@ -28,8 +28,8 @@ type Foreign interface {
 // Close shuts down the bridge. Serve returns cause, unless the bridge has shut down before.
 func (b *Bridge) Close(cause error) { b.fail(cause) }
 
-// HasCapacityFor reports whether a command would leave the bridge with at most limit subscriptions. It first waits for the
-// frames that are being sent, because a subscription that has ended keeps its memory until its last frame is sent.
+// HasCapacityFor reports whether a command would leave the bridge with at most limit subscriptions. It first waits for
+// the frames that are being sent, because a subscription that has ended keeps its memory until its last frame is sent.
 func (b *Bridge) HasCapacityFor(c messages.Command, limit int) bool {
 	if commands[c].lasting == nil {
 		return true

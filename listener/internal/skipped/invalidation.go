@@ -101,9 +101,9 @@ func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	return nil
 }
 
-// Invalidate invalidates the records of this listener or partition whose number is below before and whose event is after
-// the checkpoint. It drops the entries of the stored list that are no longer needed, and returns the previous list as
-// JSON.
+// Invalidate invalidates the records of this listener or partition whose number is below before and whose event is
+// after the checkpoint. It drops the entries of the stored list that are no longer needed, and returns the previous
+// list as JSON.
 func (l *Log) Invalidate(ctx context.Context, before int64, after eventstore.Checkpoint) (previous string, err error) {
 	err = l.setCustom(ctx, invalidationsKey, func(m *eventstore.StreamMetadata) any {
 		previous = cmp.Or(string(m.Custom[invalidationsKey]), "[]")
