@@ -23,26 +23,26 @@ type Location struct {
 	Count           int32      // the size of a page that stands alone; 0 lets the Reader decide
 }
 
-// plan holds how many events to request for a page, and how many bytes the page reserves. It reserves bytes both in the
-// memory budget and in the window (the limit on bytes in flight).
+// plan describes a page before it is requested. count is the number of events to ask for. memory and window are the
+// bytes charged to two client-wide limits: one on buffered pages, and one on replies in flight.
 type plan struct{ count, memory, window int64 }
 
-// request is the request for one page. Until its call has completed, only Shrink may change it.
+// request is the request for one page. While it is in flight, only the transport may modify it, by calling Shrink.
 type request struct {
 	plan
 	shared *Shared
 	at     Location
 	call   *transport.Call
-	buffer []byte // memory for the reply, kept between pages with Query.Reuse
+	buffer []byte // memory for the reply; the next page reuses it if Query.Reuse is set
 
-	stream messages.StreamRead // the protocol message, if this request reads a stream
+	stream messages.StreamRead // the message to send when reading a single stream
 	all    messages.AllRead    // the protocol message, if this request reads $all
-	paged  tcpext.PageRequest  // over gRPC, wraps the message to say which open streaming call serves the page
-	size   *int32              // points to the event count in the message
+	paged  tcpext.PageRequest  // wraps either message for our gRPC layer, so that pages can share one RPC
+	size   *int32              // points to the requested event count in whichever message we send
 
 	isChosen  bool // the caller chose the page size, rather than the Reader
 	hasShrunk bool
-	failures  int // how many attempts were too large, too slow or lost their connection
+	failures  int // attempts that failed from an oversized reply, a timeout or a lost connection
 }
 
 // encode builds the protocol message that reads the page, and points q.size at its event count.
@@ -88,8 +88,8 @@ func (q *request) encode(query *Query) messages.Request {
 	if at.Backward {
 		command = messages.FilteredReadAllEventsBackward
 	}
-	// Set the search window (how many events the server tests against the filter) to the page size. With a larger
-	// window, servers from 20.6 to 23.10.1 would leave out transactions.
+	// MaxSearchWindow is how many events the server may scan for one page. If it exceeds the page size, servers 20.6 to
+	// 23.10.1 can silently skip events that were written in a transaction. So keep the two equal.
 	return messages.Of(command, &pb.FilteredReadAllEvents{
 		CommitPosition:  &q.all.Commit,
 		PreparePosition: &q.all.Prepare,
@@ -145,11 +145,11 @@ func (q *request) Shrink(cause error, connection int64) bool {
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
-		// The connection was lost during a single-page read that we expect to be small. Such a page is unlikely to be
-		// the cause, so keep its size for much longer.
+		// We lost the connection while fetching a standalone page that we expect to be small. Its size is unlikely to
+		// be the cause, so retry many times before shrinking it.
 		return 7
 	case q.isChosen:
-		// The caller set the page size, and may expect that many events from a single-page read. So retry it once.
+		// The caller asked for this many events and may rely on getting them all. Try the same size once more.
 		return 1
 	}
 	return 0

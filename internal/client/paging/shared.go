@@ -21,9 +21,9 @@ type Shared struct {
 	shrunk   shrunk
 }
 
-// shrunk records the smallest event count that a page was recently reduced to after a lost connection. For shrunkTime,
-// all Readers of the client stay within that count when they choose a page size. Otherwise each reader of the same
-// large events would lose the connection again.
+// A shrunk is a temporary, client-wide cap on the page sizes that Readers choose. It is set when a lost connection
+// forces one read down to very few events per page. Without it, every other read of the same large events would break
+// the connection again.
 type shrunk struct {
 	count int64
 	at    time.Time
@@ -50,19 +50,19 @@ type pageStats struct {
 type loss struct {
 	connection int64
 	at         time.Time
-	// eventCost is the minimum size in bytes that we assume per event, for lossTime after the connection was lost.
-	// Assuming larger events lets fewer of them fit under the client's limit on bytes in flight.
+	// eventCost is the smallest size in bytes that we assume for an event until this record expires. The larger it is,
+	// the fewer events fit under the client's limit on bytes in flight.
 	eventCost int64
 }
 
 const (
-	// memoryBudget is how many bytes a client may hold in prefetched pages and in pages above the default size.
+	// memoryBudget caps the bytes that a client holds in prefetched or enlarged pages. Other pages don't count.
 	memoryBudget = 32 << 20
-	// maxKinds is how many kinds of reads we keep page measurements for. Adding one more clears the whole map.
+	// maxKinds caps the cache of page measurements, keyed by stream category and filter. On overflow it is cleared.
 	maxKinds = 1000
 
-	// For the limit on bytes in flight, each requested event counts as at least minEventCost bytes. Losing a connection
-	// with pages in flight raises that minimum, up to maxEventCost. The raised minimum expires after lossTime.
+	// To limit the bytes in flight, we assume that each event has at least minEventCost bytes. A lost connection may
+	// mean that we guessed too low, so we raise the guess, up to maxEventCost, until lossTime has passed.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
@@ -101,10 +101,9 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// recordLoss reduces the data in flight after a lost connection, because the server may have closed it when too much
-// data was pending. The client limits its bytes in flight by assuming a minimum size per requested event. recordLoss
-// quadruples that size, up to maxEventCost, so that fewer events are requested at once. Every page in flight reports
-// the same lost connection, so we count each connection only once.
+// recordLoss makes the client request fewer events at once after a lost connection. The server closes a connection when
+// too much data is waiting to be sent, so we may have underestimated the events. We quadruple their assumed minimum
+// size, up to a cap. Every page in flight reports the same loss, so a connection counts only once.
 func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,11 +112,10 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk records that a page was reduced to count events after a lost connection. For shrunkTime, no Reader of
-// the client then chooses a larger page.
+// recordShrunk briefly caps the page size that any Reader of the client may choose at count events. It is called when a
+// read has cut its page to that size, because a larger reply may have broken the connection.
 //
-// Only a very small count is recorded, because it suggests huge events, above maxEventCost bytes each. With smaller
-// events, the limit on bytes in flight (transport.PageWindow) already keeps pages small enough.
+// Only a tiny count, a sign of huge events, sets the cap. For other events, the limit on bytes in flight is enough.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,8 +124,8 @@ func (s *Shared) recordShrunk(count int64) {
 	}
 }
 
-// kindOf returns the key under which the measurements of a read are kept. The category is the stream name up to the
-// first dash. Each system stream, such as $ce-account, is a category of its own.
+// kindOf returns the key under which a read's page measurements are cached. Streams such as account-1 and account-2 are
+// grouped by the part before the first dash. A system stream, such as $ce-account, keeps its full name.
 func kindOf(q *Query) kind {
 	if strings.HasPrefix(q.Stream, "$") {
 		return kind{q.Stream, q.Filter}

@@ -6,7 +6,7 @@ import "time"
 const (
 	UsualCount = 500
 	MaxCount   = 4096 // servers reject more
-	probeCount = 40   // page size if the event size is unknown; 40 events of 256 KiB make 10 MiB
+	probeCount = 40   // for events of unknown size: even at 256 KiB each, they fit the server's 10 MiB send limit
 )
 
 const (
@@ -14,22 +14,22 @@ const (
 	pageBytes = 4 << 20
 	// pageTime is the target time for transferring or handling one page. It limits how far pages grow.
 	pageTime = time.Second
-	// growth limits how fast a read speeds up: it requests at most this many times the events that it has received.
+	// growth is the largest factor from one page size to the next, and from events consumed to gRPC read-ahead.
 	growth = 16
 )
 
 // sample holds the measurements of a page from which the size of the next page is computed.
 type sample struct {
 	count      int64         // how many events were requested
-	eventBytes int64         // the average size of an event; 0 if no page has had one
-	eventTime  time.Duration // the time per event to fetch the page or to handle it, whichever was longer
-	mayGrow    bool          // the page came long before the timeout, and needed no retry with fewer events
+	eventBytes int64         // the average size of an event; 0 until we have seen an event
+	eventTime  time.Duration // the fetch time per event or the caller's handling time per event, whichever is longer
+	mayGrow    bool          // the next page may be larger: this one came well within the timeout, without shrinking
 }
 
 // nextCount returns how many events the next page should have, at most limit. usual is the default page size.
 //
-// Normally a page grows only as far as we expect to fetch and handle it within pageTime. But a slower page may still
-// double, up to the default size, because a small page may be slow only due to network latency.
+// We normally grow to no more events than we expect to fetch and handle within pageTime. But network latency alone can
+// make a small page look slow. So up to the default size, that estimate never stops the count from doubling.
 func (s *sample) nextCount(usual, limit int64) int64 {
 	n := min(s.count, usual)
 	if s.mayGrow {

@@ -21,13 +21,13 @@ func isDotNetFormat(s string) bool {
 	}) < 0
 }
 
-// netKey describes a key in a connection string of the .NET client. The key is translated to a key of this client,
-// gives the address or the credentials, or has no effect here.
+// netKey describes an option in the .NET client's connection string format. Most options map to one of ours. The rest
+// either supply the address or credentials, or are accepted and ignored.
 type netKey struct {
 	name  string
 	key   string                         // the equivalent key of this client
-	value func(v string) (string, error) // translates the value. "" means the default of this client
-	check func(v string) error           // validates the value of a key that has no effect
+	value func(v string) (string, error) // converts the value to our format; an empty result selects our default
+	check func(v string) error           // for an option that we accept but ignore: rejects invalid values
 	note  string                         // why the key has no effect, as in docs/reference/client-mappings.md
 }
 
@@ -79,7 +79,7 @@ func milliseconds(v string) (string, error) {
 	return (time.Duration(n) * time.Millisecond).String(), nil
 }
 
-// attempts converts the number of retries to the number of attempts. -1 retries means no limit, which is 0 attempts.
+// attempts converts a retry limit to an attempt limit by adding 1. "Unlimited" is -1 for retries and 0 for attempts.
 func attempts(v string) (string, error) {
 	n, err := strconv.Atoi(v)
 	if err != nil || n < -1 || n == int(^uint(0)>>1) {
@@ -171,7 +171,7 @@ func parseDotNetFormat(s string) (Target, error) {
 		delete(t.Settings, "tlsServerName")
 		delete(t.Settings, "tlsInsecureSkipVerify")
 	}
-	if t.isNode() { // .NET allows gossipTimeout for a single node, where it has no effect
+	if t.isNode() { // the .NET client tolerates this cluster-only option on a single node, so drop it rather than fail
 		delete(t.Settings, "gossipTimeout")
 	}
 
@@ -240,7 +240,7 @@ func gossipPort(given map[string]string) (int, error) {
 	return DefaultGossipPort, nil
 }
 
-// connectTo sets the scheme, the address and any credentials of t from the URL in the .NET key ConnectTo.
+// connectTo parses v, the URL in a .NET-style "ConnectTo=" option, into t's scheme, address and any credentials.
 func (t *Target) connectTo(v string, gossipPort int) error {
 	u, err := url.Parse(v)
 	if err != nil { // do not wrap err, whose text may contain the password

@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
-// trim removes what files, forms and shells leave around a connection string: blanks, line ends, a byte-order mark and
-// quotes.
+// trim strips the whitespace, byte-order mark and quotes around a connection string that was pasted or read from a
+// file.
 func trim(s string) string {
 	s = strings.TrimFunc(s, isPadding)
 	for _, quote := range []string{`"`, `'`} {
@@ -66,8 +66,8 @@ func urlProblem(err error) error {
 	return errors.New("it contains an invalid character, such as a space")
 }
 
-// exampleHost returns a host:port to suggest in an error message, with port as the default. It uses s only if s is
-// clearly an address. Otherwise it uses a placeholder, because s may be user:password or a password.
+// exampleHost returns a host:port to suggest in an error message. It echoes the user's input s only if that is clearly
+// an address, since it could also be a password. Otherwise it uses "host". The port argument fills in a missing port.
 func exampleHost(s string, port int) string {
 	addr, _ := hostPort(s, port) // on error, addr is empty and we use the placeholder below
 	host, _, _ := net.SplitHostPort(addr)
@@ -94,8 +94,8 @@ func invalidValue(key, value string, err error) error {
 	return fmt.Errorf("key %s: %w", key, err)
 }
 
-// unknownKey returns the error for an unknown key, and suggests the closest of the given names. It quotes the key only
-// if it resembles a known one. Any other text may be the rest of a password that contains a ? or a semicolon.
+// unknownKey returns the error for an unknown option, and suggests the closest of names. A password with an unescaped ?
+// or ; gets split, and its tail looks like an option. So the error shows only a name that resembles a known one.
 func unknownKey(name string, names []string) error {
 	near := nearest(removeSpaces(name), names)
 	switch {

@@ -20,7 +20,7 @@ type scheme struct {
 	allowsManyHosts bool   // the target may have several hosts
 }
 
-// schemeNamed returns the meaning of a scheme, which may have letters of any case.
+// schemeNamed looks up a URL scheme by name, ignoring case.
 func schemeNamed(name string) (scheme, error) {
 	switch name := strings.ToLower(name); name {
 	case "tcp", "tls":

@@ -10,7 +10,7 @@ import (
 // setting is one key=value pair of a connection string.
 type setting struct{ name, value string }
 
-// parseQuery adds the settings in the query of a URL to t, and validates them. gRPC uses TLS unless they disable it.
+// parseQuery parses a URL's query string into t's settings, and validates them. For gRPC, tls defaults to true.
 func (t *Target) parseQuery(raw string) error {
 	var settings []setting
 	for pair := range strings.SplitSeq(raw, "&") {
@@ -87,7 +87,7 @@ func (t *Target) check() error {
 			return fmt.Errorf("tls=%s contradicts tls:// or Target.TLS", value)
 		}
 		t.TLS = o.TargetTLS.On
-		delete(t.Settings, "tls") // Target.String derives tls:// or the tls key from t.TLS
+		delete(t.Settings, "tls") // t.TLS now holds this option, and Target.String prints it from there
 	}
 
 	for _, name := range []string{"tlsCA", "tlsServerName", "tlsInsecureSkipVerify", "userCertFile"} {

@@ -49,7 +49,7 @@ func parse(s string) (Target, error) {
 	}
 	if !strings.Contains(s, "://") {
 		example := exampleHost(s, DefaultPort)
-		// This is the port for gRPC, not for the TCP protocol, so suggest the gRPC scheme.
+		// If the user gave the default gRPC port, suggest the gRPC scheme rather than tcp://.
 		if strings.HasSuffix(example, ":"+strconv.Itoa(DefaultHTTPPort)) {
 			return Target{}, transport.Argument("the connection string has no scheme; want kurrentdb://%s", example)
 		}
@@ -245,7 +245,7 @@ func (t Target) String() string {
 	switch {
 	case t.TLS && t.Scheme == "tcp":
 		u.Scheme = "tls"
-	case t.TLS == t.isGRPC(): // the scheme's default (TLS for gRPC, otherwise no TLS) needs no key
+	case t.TLS == t.isGRPC(): // no tls= parameter needed: TLS is on by default for gRPC, and off otherwise
 	default:
 		query = append(query, "tls="+strconv.FormatBool(t.TLS))
 	}

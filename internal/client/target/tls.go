@@ -21,7 +21,7 @@ type TLS struct {
 
 	Logger *slog.Logger // gets the warnings of Loader. It may be nil
 
-	files *pemfile.Renewable[*tls.Config] // reloads the files when they change; set by Config
+	files *pemfile.Renewable[*tls.Config] // reloads the files when they change; nil until t.Config is called
 }
 
 // Loader returns a function that returns the configuration for the current contents of the files, so that a running
@@ -53,7 +53,7 @@ func (t *TLS) load(read pemfile.ReadFunc) (*tls.Config, error) {
 	c := &tls.Config{
 		MinVersion:         tls.VersionTLS12,
 		ServerName:         t.ServerName,
-		InsecureSkipVerify: t.SkipVerify, // #nosec G402 -- the key tlsInsecureSkipVerify asks for it
+		InsecureSkipVerify: t.SkipVerify, // #nosec G402 -- the user opts in with tlsInsecureSkipVerify=true
 	}
 
 	if t.CA != "" {

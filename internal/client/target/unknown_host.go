@@ -33,7 +33,8 @@ func UnknownHost(text string, err error) error {
 	addrs := strings.Split(t.Addr, ",")
 	host, port, _ := net.SplitHostPort(addrs[0])
 	last, _, _ := net.SplitHostPort(addrs[len(addrs)-1])
-	// net/http converts a host with non-ASCII letters to Punycode, which begins with xn--.
+	// Check that the failed lookup was for one of our hosts. net/http looks up a non-ASCII name in its Punycode form,
+	// which won't match t.Addr, so assume that any xn-- name is ours.
 	isOwnHost := strings.Contains(t.Addr, lookup[1]) || strings.HasPrefix(lookup[1], "xn--")
 	if !isOwnHost || strings.ContainsAny(host, ".:") {
 		return nil
