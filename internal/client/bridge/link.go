@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 )
 
-// link is an HTTP/2 connection to the node, above TLS. It inspects the frame headers in both directions, because
-// net/http reports neither a GOAWAY nor the loss of an idle connection, and may send WINDOW_UPDATE after RST_STREAM.
+// link wraps an HTTP/2 connection to the node, above TLS, to work around net/http. It detects a GOAWAY or the loss of
+// an idle connection, which net/http does not report. It also drops outgoing frames that make some servers hang up.
 type link struct {
 	net.Conn
 	b      *Bridge
@@ -24,10 +24,10 @@ type link struct {
 
 	// Only Write uses these fields. net/http calls it from one goroutine at a time.
 	out               frameScanner
-	reset, resetEarly map[uint32]bool // IDs of streams we have reset; resetEarly is the previous, full set
+	reset, resetEarly map[uint32]bool // IDs of streams we have reset: the newest batch and the one before
 }
 
-// The HTTP/2 constants that link needs. See RFC 9113.
+// HTTP/2 constants from RFC 9113.
 const (
 	preface           = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	frameHeaderSize   = 9
@@ -38,11 +38,11 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets caps link.reset, the set of HTTP/2 streams that we have reset and whose late WINDOW_UPDATE frames we drop.
-// When the set is full, we start a new one. We keep the full set as link.resetEarly and forget the one before it.
+// maxResets is how many IDs of reset HTTP/2 streams we collect per batch. Only the latest two batches are kept.
 //
-// Forgetting old IDs is safe. net/http sends a WINDOW_UPDATE when we read from a response body, and we start no such
-// read after canceling a call. So a late WINDOW_UPDATE can only come soon after the reset.
+// We need the IDs to drop late WINDOW_UPDATE frames, which make some servers hang up. net/http sends such a frame when
+// we read a response body, and we start no read after canceling a call. So late frames come soon after the reset, and
+// older IDs are safe to forget.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {
@@ -54,10 +54,10 @@ func (l *link) Read(b []byte) (int, error) {
 	n, err := l.Conn.Read(b)
 	l.in.scan(b[:n], func(frameType byte, _ uint32, _, end int) {
 		l.isInData = frameType == frameData
-		isNoError := end > 0 && end <= n && b[end-1] == 0 // the last byte of a reset is its code
+		isNoError := end > 0 && end <= n && b[end-1] == 0 // RST_STREAM ends with its error code; 0 is NO_ERROR
 		switch {
 		case frameType == frameGoAway && !l.isGone():
-			if l.b.cfg.OwnClient { // unpin the IP address: with GOAWAY, a proxy wants a new DNS lookup
+			if l.b.cfg.OwnClient { // the proxy may be draining, so redo the DNS lookup instead of reusing its IP
 				l.b.node.addr.Release()
 			}
 			close(l.gone)
@@ -81,7 +81,7 @@ func (l *link) Read(b []byte) (int, error) {
 // frames are never split.
 func (l *link) Write(b []byte) (int, error) {
 	var kept []byte
-	done := 0 // how many bytes of b were already copied to kept or dropped
+	done := 0 // b[:done] has been filtered, and the bytes to send from it are in kept
 	l.out.scan(b, func(frameType byte, stream uint32, start, end int) {
 		isObsolete := frameType == frameWindowUpdate && (l.reset[stream] || l.resetEarly[stream])
 		switch {
@@ -134,7 +134,8 @@ func (l *link) failed(err error) error {
 	switch {
 	case err == nil || l.closed.Load() || l.isGone():
 	case errors.Is(err, os.ErrDeadlineExceeded): // not fatal: net/http resumes a timed-out write that made progress
-	case errors.Is(err, io.EOF): // avoid io.EOF, which Serve returns only if the client has closed
+	// Report a different error, because callers of Bridge.Serve take io.EOF to mean that the client hung up.
+	case errors.Is(err, io.EOF):
 		l.b.fail(fmt.Errorf("the server closed the connection: %w", io.ErrUnexpectedEOF))
 	default:
 		l.b.fail(err)
@@ -149,8 +150,8 @@ type frameScanner struct {
 	filled int // how many bytes of header have arrived
 }
 
-// scan takes the next bytes of the connection, and calls found for each frame header that is completed in b. start and
-// end are the offsets of the whole frame in b, and may lie outside of b.
+// scan consumes the next chunk of the connection, and invokes the callback whenever a frame header is complete. The
+// frame spans b[start:end], except that start < 0 if it began in an earlier chunk, and end > len(b) if more is to come.
 func (s *frameScanner) scan(b []byte, found func(frameType byte, stream uint32, start, end int)) {
 	for at := 0; ; {
 		skipped := min(s.skip, len(b)-at)

@@ -12,9 +12,9 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Nodes write the names of streams and groups into the trailers of some errors. Their web server allows only printable
-// ASCII there, and replies with the HTTP status 500 for other names. The functions in this file find out which error
-// that was. A proxy may send the same status for its own reasons, so they never conclude from a single reply.
+// For some errors, the server puts the stream or group name into a gRPC trailer. Trailers allow only printable ASCII,
+// so with any other name we get a bare HTTP 500 and the real error is lost. This file reconstructs that error. It
+// always makes further requests first, because a 500 can also be a proxy's own failure.
 
 // mayHideError reports whether err may be the HTTP status 500 that a node sends in place of the real error when one of
 // the names is not printable ASCII.
@@ -38,11 +38,11 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain retries a gRPC call that involves a non-ASCII name and got the HTTP status 500. There are two possible
-// causes: a general failure, or an error that the node could not send because trailers allow only ASCII.
+// openAgain retries a gRPC call that got HTTP 500 for a non-ASCII name. On success, the caller must close the new call.
 //
-// To rule out a general failure, openAgain first reads a stream with an ASCII name. If that works and the retry still
-// gets 500, it returns hidden, the error that the node presumably tried to send. The caller must close the call.
+// The 500 is either a general failure, or an error that the node could not encode because it contains the name. To tell
+// which, openAgain first reads a stream with an ASCII name. If that works but the retry gets 500 again, the name is to
+// blame. It then returns its last argument, the caller's guess at the real error.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
@@ -57,12 +57,12 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 
 // errDeleted reports a hard-deleted stream.
 //
-// A node puts the stream's name into a trailer of this error. If the name is not ASCII, that fails, and the node sends
-// the HTTP status 500 instead. No other read error has the name in a trailer, so we translate that 500 to errDeleted.
+// For a non-ASCII stream name, the node sends HTTP 500 instead, because it cannot put the name into a gRPC trailer. No
+// other read error has the name in a trailer, so we translate such a 500 back to errDeleted.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
-// explainDelete works out why a delete with a non-ASCII name got the HTTP status 500, by reading the stream's last
-// event number. It returns err if the stream shows no reason.
+// explainDelete recovers the real error after deleting a stream with a non-ASCII name got HTTP 500. It looks up the
+// stream's last event number to see why the delete would fail. If that explains nothing, it returns err.
 func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err error) error {
 	expected := m.GetExpectedVersion()
 	last, readErr := r.lastNumber(ctx, m.GetEventStreamId())
@@ -76,7 +76,7 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 		return err
 	case last == messages.DeletedNumber:
 		return errDeleted
-	// A soft delete also fails if the stream does not exist.
+	// Soft-deleting a stream that does not exist is reported as a version conflict too.
 	case hasOtherVersion || lacksStream:
 		return rpc.NewStatus(rpc.FailedPrecondition, textWrongVersion,
 			"exception", "wrong-expected-version", "actual-version", strconv.FormatInt(last, 10))
@@ -84,9 +84,9 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 	return err
 }
 
-// groupExists reports whether a persistent subscription (group) exists. We use it to work out which error is behind an
-// HTTP status 500 for a non-ASCII name. It first makes an unrelated read, and returns an error if that fails too,
-// because the 500 may then have been a general failure.
+// groupExists reports whether a persistent subscription group exists. If a group's name is not ASCII, the server cannot
+// encode errors about it and sends HTTP 500, so we use this to infer the error. It first checks that an unrelated read
+// works, and fails if not, because the 500 may then have been a general failure.
 func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return false, err
@@ -107,8 +107,8 @@ var (
 		"exception", exceptionGroupFull)
 )
 
-// explainChange works out why creating, updating or deleting a group with a non-ASCII name got the HTTP status 500, by
-// asking whether the group exists.
+// explainChange recovers the real error after a failed create, update or delete of a group. The server cannot encode a
+// non-ASCII name in an error, and sends HTTP 500 instead. We infer the error from whether the group exists.
 func (r *request) explainChange(ctx context.Context, stream, group string, err error) error {
 	exists, infoErr := r.groupExists(ctx, stream, group)
 	switch creating := r.command == messages.CreatePersistentSubscription; {
@@ -123,18 +123,17 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 		err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
 }
 
-// explainJoin finds out why joining a group with a non-ASCII name got the HTTP status 500. A node sends that status
-// when it cannot encode the name in an error, but a proxy may also send it for a passing failure. So explainJoin tries
-// to join again. If that works, it returns the new call, which the caller must close. If it gets 500 again, it returns
-// the error that the node could not send: the group is missing or full.
+// explainJoin handles an HTTP 500 from joining a group with a non-ASCII name. It may be a proxy's temporary failure, so
+// explainJoin joins again. On success, the caller must close the new call. A second 500 stands for an error that the
+// node could not send, because gRPC trailers allow only ASCII. explainJoin then reports the group as missing or full.
 func (r *request) explainJoin(ctx context.Context, stream, group string, open func() (*call, error)) (*call, error) {
 	exists, err := r.groupExists(ctx, stream, group)
 	if kind, _ := kindOf(err); err != nil && kind != denied {
 		return nil, err
 	}
 
-	// A repeated status 500 means that the group is either missing or full. If the user may not look up the group, we
-	// cannot tell which, and report it as missing because that is more likely.
+	// Guess the error behind the 500. The group is either missing, or it exists and has reached its consumer limit. If
+	// the user may not look up the group, we assume that it is missing, which is more likely.
 	hidden := errNoGroup
 	if exists {
 		hidden = errGroupFull

@@ -6,17 +6,17 @@ import (
 	"sync"
 )
 
-// callsPerConnection is how many concurrent calls a node allows on one connection. If a proxy allows fewer, a transport
-// opens further connections itself.
+// callsPerConnection is how many concurrent gRPC calls a node allows on one HTTP/2 connection. A proxy may allow fewer,
+// which is harmless: net/http then opens extra connections.
 const callsPerConnection = 100
 
-// pool gives each connection its own http.Transport, so that a call waits for one dial at most. In a shared transport,
-// each new connection wakes all waiting calls, and those that find it full start over.
+// pool gives each connection its own http.Transport, so that a call waits for one dial at most. With a shared
+// Transport, all waiting calls race for each new connection, and those over its HTTP/2 stream limit must wait again.
 type pool struct {
 	model *http.Transport
 
 	mu   sync.Mutex
-	free []*http.Transport // one entry for each free call slot, so a transport can appear many times
+	free []*http.Transport // each transport appears once for every additional call that it has room for
 }
 
 // take reserves capacity for one call, and returns the transport that has it. The caller must return it with put.

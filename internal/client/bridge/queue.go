@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// queue is the request body of a bidirectional gRPC call. The read loop adds encoded requests, and net/http reads them.
+// queue is the request body of a bidirectional gRPC call. We add encoded requests, and net/http reads them.
 //
-// Read returns io.EOF only after the end method was called, because a server that sees the end of the requests stores
-// the remaining appends without replying.
+// An empty queue blocks rather than returning io.EOF, until its end method is called. An early EOF would lose replies:
+// the server would store the outstanding appends without answering them.
 type queue struct {
 	more chan struct{} // capacity 1; wakes Read when there may be something new
 
@@ -21,10 +21,10 @@ type queue struct {
 	added   []byte
 	closed  bool
 	ended   bool          // no more requests will be added
-	readAt  time.Time     // when Read last returned requests
+	readAt  time.Time     // when net/http last took bytes from the queue; used to detect a stalled call
 	busy    bool          // some requests are not written to the connection yet
 	idleAt  time.Time     // when busy became false
-	changed chan struct{} // created by flush; closed when Read takes requests or becomes idle
+	changed chan struct{} // if not nil, closed to wake the goroutines that wait for the queue to drain
 }
 
 func newQueue() *queue { return &queue{more: make(chan struct{}, 1)} }
