@@ -99,7 +99,7 @@ func (x *articleIndex) find(ctx context.Context, words []string) (found []string
 		query[i] = `"` + strings.ReplaceAll(word, `"`, `""`) + `"`
 	}
 
-	// Use a transaction, so that the generation cannot be deleted between the two statements.
+	// Use a transaction, so that a rebuild cannot drop the live index table between our looking it up and querying it.
 	err = x.inTx(ctx, func(tx *sql.Tx) error {
 		var live int
 		err := tx.QueryRowContext(ctx, `SELECT number FROM generations WHERE live`).Scan(&live)

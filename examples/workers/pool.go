@@ -29,7 +29,7 @@ type message struct {
 	err     error // why the worker exited; nil for status 0
 }
 
-// workerExited is the kind of each worker's last message, which reports that the worker's process has exited.
+// workerExited marks the final message for each worker. The parent makes it up when the worker's process has exited.
 const workerExited = ""
 
 // runWorkers runs two worker processes, and calls write once both have joined the consumer group. It kills the first

@@ -18,7 +18,7 @@ const workerCommand = "worker"
 const (
 	lineFormat  = "%s %d %d\n"
 	workerReady = "ready" // the worker has joined the consumer group
-	workerStuck = "began" // the worker has started the order that it will not finish
+	workerStuck = "began" // the worker hangs on an order on purpose, so that the demo can kill it mid-order
 	workerDone  = "done"  // the worker has processed an order
 )
 
@@ -63,7 +63,7 @@ func work(ctx context.Context, args []string, in io.Reader, out io.Writer) error
 
 		if n.Add(1) == *stuck {
 			_, _ = fmt.Fprintf(out, lineFormat, workerStuck, m.Event.Number, m.Retries)
-			<-ctx.Done() // the process is killed here, with this order and others still unacknowledged
+			<-ctx.Done() // hang until the parent kills us, leaving this message and others unacknowledged
 			return ctx.Err()
 		}
 

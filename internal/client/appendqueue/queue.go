@@ -39,12 +39,12 @@ const (
 const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
-	// gatherLimit is the total size at which we stop delaying appends to form a larger batch. A larger batch would
-	// hardly save the server any work. Smaller batches also overlap better: the callers of one batch can continue while
-	// the server stores the next.
+	// gatherLimit is how many bytes of appends we collect before we stop waiting for more. A larger batch would hardly
+	// save the server any work. With smaller ones, the callers of one batch can also get on with their work while the
+	// server stores the next.
 	gatherLimit = 16 << 10
 
-	noStream = -1 // expects a missing stream; lower values (Any, StreamExists) are not exact versions
+	noStream = -1 // as an expected version: the stream must not exist. Lower values are wildcards such as Any
 )
 
 // Append is the queue's view of an append. The exported fields must not change while it is in a queue.
@@ -64,13 +64,13 @@ type Append[T any] struct {
 	// follows means that the append was pipelined: it must be stored after the previous append, but we sent it without
 	// waiting for that append's reply (rule 3 of the package doc).
 	follows bool
-	// unchecked means that the append was pipelined with a neighboring append, and neither expects an exact version.
-	// The server therefore does not check their order.
+	// unchecked means that this append and a neighbor were pipelined with a wildcard expected version, such as Any. The
+	// server would accept them in either order, so we have to check the order ourselves.
 	unchecked bool
-	retries   bool // an attempt of the append's request has failed, and the request is being retried
-	// group limits batching when appends are resent: only appends with the same number may share a request. It is 0 for
-	// a new append. Appends that are requeued from one request get a common new number, and an append that must be
-	// resent alone gets a number of its own.
+	retries   bool // the request that carries this append has failed and is being retried
+	// group keeps a resent append from being batched with appends from other requests. Only appends with equal values
+	// may share a request. New appends have 0. Those requeued from one request all get the same fresh value, except
+	// that an append that must be resent alone gets its own.
 	group uint64
 	link  linked.Link[Append[T]]
 }
@@ -82,12 +82,12 @@ func (a *Append[T]) prev() *Append[T] { return a.link.Prev() }
 
 func (a *Append[T]) isExact() bool { return a.Expected >= noStream }
 
-// isUnordered reports whether the append has caller-chosen IDs and no exact version. Such appends may be stored in any
-// order relative to each other.
+// isUnordered reports whether the append has caller-chosen event IDs and a wildcard expected version, such as Any. The
+// client promises no order among such appends.
 func (a *Append[T]) isUnordered() bool { return a.IDs == OwnIDs && !a.isExact() }
 
-// continues reports whether a can be stored directly after prev. Both must have events, and neither may write metadata.
-// If prev expects an exact version, a must expect prev's last event. Otherwise both must expect the same version.
+// continues reports whether this append picks up where prev leaves off: it expects the version that prev produces, or
+// both use the same wildcard, such as Any. Empty appends and metadata writes never qualify.
 func (a *Append[T]) continues(prev *Append[T]) bool {
 	expected := prev.Expected
 	if prev.isExact() {
@@ -101,7 +101,7 @@ func (a *Append[T]) hasSenderOf(b *Append[T]) bool {
 	return a.RequireLeader == b.RequireLeader && bytes.Equal(a.Login, b.Login)
 }
 
-// mayShare reports whether the append may be batched with others. docs/maintainers/client.md has the reasons.
+// mayShare reports whether the append may be batched with others. docs/maintainers/client.md explains each exclusion.
 func (a *Append[T]) mayShare() bool {
 	isNewOrExact := a.IDs == NewIDs || a.isExact()
 	return a.Events > 0 && !a.Metadata && a.Expected != noStream && isNewOrExact
@@ -112,28 +112,28 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends linked.List[Append[T]]
-	// next is the next append to send. While q.draining is set, appends before it may be waiting too, because they were
-	// sent and then requeued. Once nothing is in flight, next moves back to the oldest append.
+	// next is the append to send next. After a failure, older ones may have been requeued and be waiting too. It moves
+	// back to the oldest of them once nothing is in flight.
 	next        *Append[T]
 	waitingSize int    // the total Size of the waiting appends
-	groups      uint64 // the last number that was used for Append.group
+	groups      uint64 // counter for Append.group, the tag that says which resent appends may share a request
 
 	sent      int // the number of appends in flight
 	async     int // how many appends in flight have Async set
 	unordered int // how many of the Async appends in flight may be stored in any order (isUnordered)
 
-	due bool // the waiting appends have waited long enough for a larger batch
-	// pipelined means that we sent a request without waiting for the reply to one that must be stored before it (rule 3
-	// of the package doc). It is reset when no request is in flight.
+	due bool // time is up for collecting a larger batch; send what is waiting
+	// pipelined means that we sent a request early, while an earlier one that must be stored first was still awaiting
+	// its reply. It stays set until nothing is in flight.
 	pipelined bool
 	draining  bool // some appends must be resent, so we send nothing until all requests in flight have ended
-	// lastFailed turns pipelining off. It is set if the most recently finished request failed. It is also set if that
-	// request succeeded while other appends were waiting to be resent.
+	// lastFailed turns pipelining off from the time a request fails until one succeeds. A success does not count while
+	// we are still waiting to resend other appends.
 	lastFailed bool
 
-	// stored lists, in call order, the event numbers at which pipelined appends were stored. It covers only appends
-	// without an exact expected version, and lets us detect that a resent one was stored out of order. Entries are
-	// dropped once no pending append needs them.
+	// stored remembers where in the stream recent pipelined appends landed, sorted by call order. If a resent append
+	// lands after one that was called later, or the reverse, this shows it. Only appends without an exact expected
+	// version are tracked, and only for as long as a pending append needs them.
 	stored []storedAppend
 }
 
@@ -223,9 +223,9 @@ func (q *Queue[T]) Send(n int) (follows bool) {
 	return follows
 }
 
-// maySend reports whether the waiting append a, which may be nil, can be sent now. It always can if nothing is in
-// flight. Otherwise its order must not matter, or there must be no risk that it is stored before the previous append.
-// While appends are in flight, we send no metadata write, and we send nothing at all if some appends must be resent.
+// maySend reports whether a waiting append, which may be nil, can be sent now. With nothing in flight, it always can.
+// Otherwise it can if it is allowed to overtake the appends in flight, or is sure not to. There are two exceptions. A
+// metadata write must stay behind all earlier appends, and everything waits while there are appends to resend.
 func (q *Queue[T]) maySend(a *Append[T]) bool {
 	switch {
 	case a == nil:
@@ -238,14 +238,14 @@ func (q *Queue[T]) maySend(a *Append[T]) bool {
 	return q.mayOvertake(a) || q.mayFollow(a)
 }
 
-// mayOvertake reports whether a is allowed to be stored before the appends in flight (rule 2 of the package doc).
+// mayOvertake reports whether it would be harmless for the given append to be stored before those in flight.
 func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
 	areAllUnordered := q.async == q.unordered && a.isUnordered()
 	return q.async == 0 || areAllUnordered
 }
 
-// mayFollow reports whether a can be sent before the previous append has its reply, with no risk that a is stored first
-// (rule 3 of the package doc).
+// mayFollow reports whether the given append can be pipelined, that is, sent before the previous one has its reply.
+// That is safe only if the server cannot store the two in the wrong order.
 func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	switch s := q.Server; {
 	case q.lastFailed || a.prev().retries || !a.continues(a.prev()):

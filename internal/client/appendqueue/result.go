@@ -39,7 +39,7 @@ const (
 	PartlyStored                // the stream has only a prefix of the append's events
 	OutOfOrder                  // the append is stored, but out of order with another append
 
-	alone // the append must be resent in a request of its own; Resolve reports this as Again
+	alone // internal to Resolve: resend the append in a request of its own. Callers see it as Again
 )
 
 // Interrupt records that an attempt has failed, so that the request for the n appends starting at first needs a retry.
@@ -61,9 +61,8 @@ func (q *Queue[T]) IsOvertaken(a *Append[T]) bool {
 // Resolve applies a result to the n appends starting at first, and calls each for them in order. offset is the number
 // of events in the request that precede the events of the append. each may remove the append.
 func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Append[T], offset int, v Verdict)) {
-	// A pipelined request may be rejected because the stream has not reached its expected version yet. That means that
-	// an earlier request has failed, or that this request has overtaken it. In both cases we requeue this request's
-	// appends.
+	// A pipelined request can come too early: it expects version 7, say, while the stream is still at 5. Either an
+	// earlier request failed, or this one overtook it. Neither is a real conflict, so requeue the appends.
 	mayBeEarly := !r.HasCurrent || r.Current <= first.Expected
 	if r.Outcome == WrongVersion && first.follows && first.isExact() && mayBeEarly {
 		r.Outcome = Withdrawn
@@ -83,7 +82,7 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 		case r.Outcome == Stored:
 			v = q.classifyStored(a, offset, &r)
 		case r.Outcome == Withdrawn && r.Unknown && !a.isExact():
-			v = alone // resend it unbatched: the server detects duplicates only at the start of a request
+			v = alone // it may be stored already, and the server spots a duplicate only if it is first in its request
 		case r.Outcome == Withdrawn:
 			v = Again
 		case a != first || n > 1:
@@ -125,15 +124,15 @@ func (q *Queue[T]) classifyStored(a *Append[T], offset int, r *Result) Verdict {
 	return Done
 }
 
-// storedAppend is the sequence number of a successful append, with the number of its first event in the stream.
+// storedAppend pairs an append's place in call order with the event number at which it landed in the stream.
 type storedAppend struct {
 	sequence uint64
 	number   int64
 }
 
-// confirmOrder reports whether a pipelined append was stored in call order relative to the other successful appends. If
-// so, it adds the append to q.stored. We need this for appends without an exact expected version, whose order the
-// server does not check. Only a resent append can be out of order. number is the append's first event number.
+// confirmOrder reports whether a pipelined append, stored at the given event number, landed in call order. If so, it
+// records the position for later checks. The server enforces order only for exact expected versions, so we check the
+// rest here. An append that was never resent always passes, because the server keeps requests in order.
 func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int {
 		return cmp.Compare(m.sequence, sequence)
@@ -157,23 +156,23 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 // resent.
 func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
-	case r.Outcome == Invalid: // resend it unbatched: any event may be at fault, or the batch too large for a proxy
+	case r.Outcome == Invalid: // one event may be bad, or a proxy may find the batch too large; resend separately
 		return alone
 	case r.Outcome != WrongVersion:
 		return Done
 	case r.Unknown:
-		// An earlier attempt may have stored the first appends of the batch. The server detects duplicates only at the
-		// start of a request, so resend each append in a request of its own.
+		// An earlier attempt may have stored part of the batch. The server recognizes duplicates only if they are the
+		// first events in a request, so resend each append on its own.
 		return alone
 	case !a.isExact():
 		return Done
 	case !r.HasCurrent: // without the stream's current version, we cannot tell which appends conflict
 		return alone
 	case a.IDs != NewIDs && a.Expected < r.Current:
-		// Its events may already be stored. If so, the server accepts it as a duplicate when it is sent unbatched.
+		// This append may repeat events that are already stored. Sent on its own, it then succeeds as a duplicate.
 		return alone
 	case a.Expected == r.Current && offset == 0:
-		// The batch was rejected although its expected version was right, so resending it unchanged would not help.
+		// The server reported a conflict although the version matches. The same batch would fail again, so split it up.
 		return alone
 	case a.Expected == r.Current || again:
 		return Again

@@ -1,15 +1,15 @@
 package bridge
 
-// appendFailure describes an append that failed without the node reporting the result of the write itself. We use it to
-// decide whether the append may have been stored anyway.
+// appendFailure describes an append that got no definite answer, for example because the connection broke or the node
+// was not ready. It holds the facts from which we decide whether the events may have been stored anyway.
 type appendFailure struct {
 	err  error
 	seen failureStage
 
-	// isDirect means that we seem to be connected straight to a cluster member, and have seen no sign of a proxy. A
-	// proxy could have sent the append to another node, or sent it twice. See Bridge.talksToOneNode.
+	// isDirect means that we seem to talk straight to a cluster member, with no sign of a proxy. Only then can we trust
+	// a "not leader" or "not ready". A proxy may already have sent the same append once, perhaps to another node.
 	isDirect   bool
-	isOnlyOpen bool // this is the last append of its call, and all earlier appends have their replies
+	isOnlyOpen bool // this is the newest append on its gRPC call, and the only one still without a reply
 	isInChain  bool
 }
 
@@ -18,9 +18,9 @@ type failureStage uint8
 
 const (
 	beforeCall failureStage = iota // in checkNode, before the append was sent
-	atOpening                      // in the headers of the call, which failed without any reply
+	atOpening                      // instead of a response: the gRPC call failed before it delivered any reply
 	inReply                        // in the reply to this append
-	atEnd                          // in the final status of the call
+	atEnd                          // in the status with which the whole gRPC call ended
 )
 
 // provesAbsence reports whether the failure proves that this attempt stored nothing. The client may then resend the
