@@ -8,9 +8,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The functions in this file reject a write that cannot fit into a frame before its events are copied, because the copy
-// could kill a process that has a memory limit. They never overestimate a size. A few writes exceed the limit only
-// because of parts that are not counted here, such as the credentials, and fail later, when their frame is encoded.
+// Copying the events of a huge write could kill a process that has a memory limit. So the functions in this file first
+// add up their sizes, and reject a write that cannot fit into one network frame. They never overestimate. A write that
+// is too large only with uncounted parts, such as the credentials, fails later, when it is encoded.
 
 // checkEvents validates the events of an append or a transaction and returns their total encoded size.
 func checkEvents(events []EventData) (size int64, err error) {
@@ -26,7 +26,7 @@ func checkEvents(events []EventData) (size int64, err error) {
 
 // encodedSize returns how many bytes the event takes in the protobuf message of an append.
 func (e *EventData) encodedSize() int64 {
-	const fixed = 22 // the ID and the two content types
+	const fixed = 22 // bytes for the event ID and for the content types of the data and the metadata
 	size := fixed + fieldSize(len(e.Type)) + fieldSize(len(e.Data))
 	if e.Metadata != nil {
 		size += fieldSize(len(e.Metadata))
@@ -37,8 +37,8 @@ func (e *EventData) encodedSize() int64 {
 // fieldSize returns the size of a protobuf field with n bytes and a tag of one byte.
 func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 
-// checkStreamsSize returns an error if an AppendStreams request cannot fit into a frame. Event metadata can shrink when
-// we encode it. So if the request looks too large, we measure it again and count only the strings in the JSON metadata.
+// checkStreamsSize returns an error if an AppendStreams request cannot fit into a frame. Event metadata is JSON, but is
+// sent as protobuf, which can be smaller. So a second, slower estimate counts only its strings, which are always sent.
 func checkStreamsSize(appends []StreamAppend) error {
 	size := streamsSize(appends, func(metadata []byte) int { return len(metadata) })
 	if size > messages.MaxFrame {
@@ -49,12 +49,12 @@ func checkStreamsSize(appends []StreamAppend) error {
 
 // streamsSize estimates the size of an AppendStreams request. metadataSize measures the metadata of one event.
 func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size int64) {
-	const fixed = 48 // the ID as text, the data format, and the tags and lengths of the fields
+	const fixed = 48 // overhead per event in bytes: its ID as text, its data format, and protobuf tags and lengths
 	for _, s := range appends {
 		for i := range s.Events {
 			e := &s.Events[i]
-			// Do not count the $schema keys. An event copied from the server has them in its metadata, but we do not
-			// send them.
+			// The server adds these two keys to an event's metadata, so a copy of a stored event can have them. We
+			// strip them before sending. Assume that every event has them, so that we never overestimate.
 			schemaKeys := len("$schema.name") + len(e.Type) + len("$schema.format") + len("Bytes")
 			size += int64(fixed + len(s.Stream) + len(e.Type) + len(e.Data) + max(0, metadataSize(e.Metadata)-schemaKeys))
 		}

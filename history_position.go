@@ -10,12 +10,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// These constants decide when a position in $all counts as invalid. Most servers reject a position in the middle of a
-// record in the same way as they report a temporary failure, with messages that differ between versions. So a position
-// is invalid only if it is rejected repeatedly while both ends of the log can be read. The start of the log is tested
-// too, because a server may keep its old records in an archive.
+// These constants decide when we conclude that no record starts at a position in $all. Most servers report that like a
+// temporary failure, and the message varies by version. So we require repeated rejections from a server that can still
+// read its newest and its oldest event. We test both because old events may be in separate archive storage, which can
+// fail on its own.
 const (
-	maxRejections  = 5                      // rejections after which a position is invalid
+	maxRejections  = 5                      // a log position counts as invalid once this many reads at it are rejected
 	rejectionPause = 150 * time.Millisecond // minimum time between a rejection and the next read at that position
 
 	// rejectionLifetime is how long the rejections of a position are remembered. A long failure of the server can look
@@ -23,12 +23,11 @@ const (
 	rejectionLifetime = time.Minute
 )
 
-// positionChecks limits how often the client reads at a position in $all that may be invalid. Such reads are harmful:
-// after a read inside a record, a server before 25.0 can return a later event with a wrong stream name, to any client.
+// positionChecks limits reads at a position in $all that may point into the middle of a record. Such a read is harmful:
+// afterwards, a server before 25.0 can return an event with the wrong stream name, to any client.
 //
-// So all goroutines that test one position share an entry that counts the server's rejections. They read one at a time,
-// until a read succeeds or the count reaches maxRejections. A successful read removes the entry, as does its expiry
-// after rejectionLifetime.
+// So goroutines that want to read at the same position take turns, and share a count of the server's rejections. They
+// stop trying at maxRejections. The count is dropped when a read succeeds, or after rejectionLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
 	entries map[positionKey]*positionCheck
@@ -44,10 +43,10 @@ type positionCheck struct {
 	key    positionKey
 	expiry *time.Timer
 
-	// lock is a channel of capacity 1: send to acquire it, receive to release it. Its holder may read at the
-	// position and use the fields below.
+	// lock makes goroutines take turns at reading at key.at, because reads at a bad position can harm the server. It
+	// also guards the fields below. Send to acquire it, and receive to release it.
 	lock       chan struct{}
-	isAccepted bool // a read at the position has succeeded, so the waiting goroutines may read concurrently
+	isAccepted bool // a read has succeeded, so this log position is valid and readers need not take turns
 	rejections int
 	rejectedAt time.Time
 	message    string // the server's message in the last rejection
@@ -77,16 +76,16 @@ func (s *positionChecks) remove(p *positionCheck) {
 	}
 }
 
-// readAll reads the first record of AllStreams at or after a checkpoint. If the position is invalid, the error matches
-// ErrHistoryChanged.
+// readAll reads the first event of $all at or after a checkpoint. If the server keeps rejecting the checkpoint, we
+// conclude that it points into the middle of a record. The error then matches ErrHistoryChanged.
 func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOption) (Page, error) {
 	for attempt := 1; ; attempt++ {
 		page, rejection, err := h.readWithLock(ctx, at, opts)
 		if rejection == nil {
 			return page, err
 		}
-		// Give up after maxRejections attempts of this loop too. The shared count in positionChecks restarts on each
-		// connection, so it might never get that high.
+		// readWithLock also limits rejections, but it counts them per connection. If the client keeps reconnecting,
+		// that limit is never reached, so count our own attempts as well.
 		if attempt == maxRejections {
 			return page, invalidPositionError(at, rejection.Message)
 		}
@@ -99,8 +98,8 @@ func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// lockPosition waits until no other goroutine holds the lock of the position, and returns the position's shared state
-// with its lock held. The caller must release the lock by receiving from the channel.
+// lockPosition waits for our turn to read at a position in $all, and returns the results of earlier reads there. The
+// caller must end its turn by receiving from the result's lock field.
 func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {
@@ -118,9 +117,9 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 	}
 }
 
-// readWithLock makes one attempt to read at a position in $all, and records whether the server accepted the position.
-// Goroutines that read at the same position share that result. Until the server has accepted the position, a lock makes
-// them take turns. If the position is already known to be invalid, readWithLock fails without a request.
+// readWithLock makes one attempt to read at a position in $all. A read in the middle of a record can harm the server,
+// so goroutines take turns until one read at that position has succeeded. Once maxRejections of their reads have been
+// rejected, readWithLock fails without sending a request.
 func (h historyCheck) readWithLock(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
@@ -156,9 +155,9 @@ func (h historyCheck) readWithLock(
 	return page, rejection, err
 }
 
-// readPosition reads one record of $all at a checkpoint. The page is empty if the log ends before the checkpoint. If
-// the server rejects the position although it can read both ends of its log, the ServerError is returned as the second
-// result, and err is nil.
+// readPosition reads one event of $all at a checkpoint. The page is empty if the log ends before it. If the server
+// refuses, readPosition reads both ends of the log to rule out a general failure. If that works, the checkpoint is
+// probably at fault, and the refusal is returned as the second result with a nil error.
 func (h historyCheck) readPosition(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {

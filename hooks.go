@@ -186,8 +186,8 @@ func add[T any](to *[]T, hook Hook) bool {
 	return ok
 }
 
-// observer returns the callbacks through which the transport invokes the hooks. The callbacks for calls, heartbeats,
-// retries and late frames are nil if no hook needs them, so that they cost nothing.
+// observer returns the callbacks through which the transport invokes the hooks. Those that run often, such as for every
+// call or heartbeat, are nil if no hook needs them, so that they cost nothing.
 func (h *hooks) observer(tls bool) transport.Observer {
 	o := transport.Observer{
 		Hooks: node.Hooks{

@@ -56,8 +56,8 @@ func strictValue(m *streammeta.Member) string {
 	return string(quoted)
 }
 
-// readEvent parses an event of $settings into s as leniently as servers do. If servers ignore the event, the error says
-// why.
+// readEvent parses an event of the $settings stream into s, as leniently as a server does. If a server would ignore the
+// event as invalid, it returns an error that says why.
 func (s *SystemSettings) readEvent(e *Event) error {
 	lists := map[string]**ACL{"$userStreamAcl": &s.UserStreams, "$systemStreamAcl": &s.SystemStreams}
 	for _, member := range streammeta.Members(e.Data) {
