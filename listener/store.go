@@ -70,7 +70,7 @@ type memoryStore struct {
 	at map[string]storedCheckpoint
 }
 
-// storedCheckpoint is a checkpoint with the ID that lets a listener detect a restored backup.
+// storedCheckpoint is a checkpoint and a fingerprint of the event history before it; see [CheckpointID].
 type storedCheckpoint struct {
 	at eventstore.Checkpoint
 	id string

@@ -34,8 +34,8 @@ type Store struct {
 	bucket []byte
 }
 
-// location identifies the database and the bucket, so that we can detect listeners that share a checkpoint. It is an
-// alias so that Store can embed the type without exporting a field.
+// location lets us notice when two listeners accidentally use the same checkpoint in the same database and bucket.
+// Embedding checkpoints.Place directly would give Store an exported field named Place; this alias avoids that.
 type location = checkpoints.Place
 
 var (
@@ -43,7 +43,7 @@ var (
 	_ listener.Remover            = (*Store)(nil)
 )
 
-// idKey returns the bucket key for a checkpoint's ID, which lets a listener detect a restored backup.
+// idKey returns the key that holds a fingerprint of the event history up to a checkpoint; see [listener.CheckpointID].
 func idKey(name string) []byte { return []byte("$id:" + name) }
 
 // New returns a store that uses the named bucket of db, which must not hold anything else. The bucket is created if it
@@ -137,7 +137,7 @@ func (s *Store) InTx(
 			return err
 		}
 		if next == at {
-			return nil // the checkpoint has not moved, so leave it and its stored ID as they are
+			return nil // same position, so keep the stored fingerprint of the events that lead up to it
 		}
 		return s.writeID(ctx, tx, name)
 	})
@@ -160,7 +160,7 @@ func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err e
 	return at, nil
 }
 
-// write stores the named checkpoint, and leaves its ID unchanged.
+// write stores the position of the named checkpoint, creating the bucket if necessary.
 func (s *Store) write(tx *bbolt.Tx, name string, at eventstore.Checkpoint) error {
 	bucket, err := tx.CreateBucketIfNotExists(s.bucket) // somebody may have deleted the bucket since New
 	if err != nil {

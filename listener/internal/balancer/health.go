@@ -10,31 +10,31 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// An instance that cannot keep up, or cannot reach the event store, leaves all its partitions to the other instances.
-// This matters in a rolling deployment that replaces a slow version of the program with a faster one. The first new pod
-// becomes ready only when all partitions have caught up. If the old pods kept theirs, that might never happen.
+// An instance that cannot keep up, or cannot reach the event store, hands all its partitions to the other instances.
+// Suppose a rolling deployment replaces a slow version of the program with a faster one. The rollout waits for the
+// first new pod to be ready, which requires every partition to catch up. On slow pods, that might never happen.
 //
-// But leaving removes capacity when it is needed most. So an instance leaves only if canOthersTakeOver agrees,
+// But a handover also removes capacity when it is needed most. So it happens only if canOthersTakeOver agrees,
 // typically because another instance has shown that it is healthier.
 
 // condition is how well this instance is doing.
 type condition struct {
 	isDisconnected bool      // this instance cannot reach the event store
-	isOverloaded   bool      // this instance is falling behind, and not just because of one busy key
+	isOverloaded   bool      // this instance is falling behind overall, not just on one hot partition
 	unhealthyAt    time.Time // when the event store was last unreachable, or the lag of a partition last grew
-	hasCaughtUp    bool      // all our partitions were caught up at some point after startup and after unhealthyAt
+	hasCaughtUp    bool      // all our partitions have been caught up at once; reset whenever we are unhealthy
 }
 
-// update recomputes whether this instance is disconnected, overloaded or healthy. The first list has the progress
-// trackers of all runners, the second only those of the partitions assigned to this instance.
+// update reassesses this instance's health from its progress trackers. The slice named all covers the listener and
+// every partition, while share covers only the partitions assigned to this instance.
 func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
 
-	// We count as overloaded only if at least two partitions lag, or our only one does. If just one of several lags,
-	// the cause is a busy key and not the machine. That key would be as slow elsewhere, and the other keys would lose a
-	// machine. We do not require all partitions to lag, because even a slow instance keeps up with a quiet one. The
-	// drawback is that two busy keys on one instance look like an overload.
+	// An overloaded instance gives away all its partitions, so make sure that the machine is at fault. If just one of
+	// several partitions lags, it has a hot key and would be as slow elsewhere. Giving up would only waste this
+	// machine. So require two lagging partitions, or one if we have no more. Requiring all would be too strict, because
+	// even a slow machine keeps up with a quiet partition. The drawback is that two hot keys can look like an overload.
 	lagging := 0
 	for _, partition := range share {
 		if !partition.KeepsUp() {
@@ -52,13 +52,13 @@ func (c *condition) update(all, share []*progress.Tracker) {
 	}
 }
 
-// wasUnhealthy reports whether this instance was falling behind, or could not reach the event store, within the last
-// timing.HandoverPeriod. We look at the past because an instance shows no lag once it has handed over its partitions.
+// wasUnhealthy reports whether this instance has recently fallen behind or been unable to reach the event store. An
+// overloaded instance gives its partitions away and then shows no lag, so its current state would be misleading.
 func (c *condition) wasUnhealthy() bool { return time.Since(c.unhealthyAt) < timing.HandoverPeriod }
 
-// severity returns how badly this instance is doing, for its membership record. An instance counts as healthy only once
-// it has caught up. Otherwise a replica that is added during an overload would look healthy just because it has had no
-// time to fall behind, and all other instances would leave their partitions to it.
+// severity rates this instance's health, so that struggling instances can hand their partitions to healthier ones. An
+// instance counts as healthy only once it has caught up. Otherwise a replica added during an overload would attract
+// every partition, just because it has had no time to fall behind.
 func (c *condition) severity() checkpoints.Strain {
 	switch {
 	case c.isDisconnected:
@@ -98,11 +98,11 @@ func (b *balancer) shedsPartitions() bool {
 	return true
 }
 
-// canOthersTakeOver reports whether other instances can take over this instance's partitions. It ignores disconnected
-// instances, and returns true in two cases:
+// canOthersTakeOver reports whether it makes sense to give all our partitions to the other instances. Those that cannot
+// reach the event store do not count. It returns true in two cases:
 //   - Another instance is healthier than this one.
-//   - There are at least as many other instances as partitions. If we kept a partition, one of them would stay idle.
-//     An idle instance cannot show that it is healthier until it gets a partition, so we let it try.
+//   - The other instances are enough to run one partition each. We would then be keeping a spare instance idle. It may
+//     well be healthier, but it cannot show that until it gets a partition.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {

@@ -31,17 +31,17 @@ import (
 // member is the membership record of one instance, in which it tells the others which partitions it claims.
 type member checkpoints.Seat
 
-// hasExpired reports whether a membership record that has not changed since the given time counts as vacant.
+// hasExpired reports whether the instance is presumed dead, given the time at which its record last changed.
 func (m *member) hasExpired(since time.Time) bool {
 	return time.Since(since).Milliseconds() > m.TTL-m.TTL/5
 }
 
-// membership reads and writes the membership records of a listener's instances, for one call of Run. With a store that
-// has no leases, there is only this instance's record, in memory.
+// membership lets the instances of a listener find each other, through one record per instance in the checkpoint store.
+// It lasts for one call of Run. A store without leases cannot coordinate instances, so our record then stays in memory.
 type membership struct {
 	cfg     *settings.Settings
 	own     member // this instance's record, as it was last written
-	index   int    // the index of own in all
+	index   int    // this instance's position in the slice below
 	written time.Time
 	all     []seenMember
 }
@@ -65,8 +65,8 @@ func newMembership(cfg *settings.Settings) *membership {
 
 func (m *membership) name(index int) string { return fmt.Sprintf("%s/instance-%d", m.cfg.Name, index) }
 
-// read loads all membership records, vacates the records of dead instances, and finds this instance's record. If it has
-// none, it takes the first vacant record.
+// read loads all membership records, clears those of dead instances, and looks for our own. If ours is not among them,
+// this instance takes the first free slot.
 func (m *membership) read(ctx context.Context) error {
 	var all []seenMember
 	for index := 0; m.cfg.HasLeases(); index++ {
@@ -138,8 +138,7 @@ func (*membership) encode(before eventstore.Checkpoint, next *member) eventstore
 	return (*checkpoints.Seat)(next).Encode(ordering.NextNumber(before) + 1)
 }
 
-// write saves this instance's membership record if it has changed. An unchanged record is saved as a heartbeat, a
-// little less often than a lease is renewed.
+// write saves this instance's membership record if it has changed, or if a heartbeat is due (2/5 of the lease TTL).
 func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, _ error) {
 	m.own.Handled = next.Handled
 	hasChanged = !reflect.DeepEqual(&m.own, next)
@@ -155,8 +154,8 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 
 	m.own = *next
 	m.written = start
-	// Update our cached copy of the record, because the next write builds on it. We cannot rely on a read to refresh
-	// the copy: rebalancing skips that read when nothing has changed.
+	// The stored record includes a write counter, which the next write increments. Update our cached copy now, because
+	// the record may not be reloaded before then.
 	m.all[m.index].stored = m.encode(m.all[m.index].stored, next)
 	return hasChanged, nil
 }
@@ -200,9 +199,9 @@ func (m *membership) share() []int {
 		return nil
 	}
 
-	// List the partitions that each instance claims; shares.Plan assigns them from these lists. An instance claims the
-	// partitions that it already has. Ahead of those, it claims the ones on which the previous instance in the list is
-	// stuck (Offers). So a stuck partition most likely moves on, and another instance gets to try it.
+	// Each instance lists the partitions that it wants, and shares.Plan favors the front of each list. An instance
+	// wants to keep what it has. But if it cannot make progress on a partition, it offers that partition to the next
+	// instance. Put such offers at the front of the recipient's list, so that they are likely to move.
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers

@@ -16,9 +16,9 @@ import (
 // checksum of what it has read in its own record. Another instance reads all records only if its own checksum differs,
 // or if the observer's record has stopped changing.
 
-// observer returns the index of the instance that reads all membership records for the others. That instance publishes
-// a checksum of the records in its View field. So we pick the first record before our own that has a View. If there is
-// none, this instance is the observer, and the result is -1.
+// observer returns the index of the instance that reads all membership records on our behalf, or -1 if we must do that
+// ourselves. The job goes to the first live instance that publishes a checksum of the records, in its View field. Only
+// instances ahead of ours in the list qualify.
 func (m *membership) observer() int {
 	return slices.IndexFunc(m.all[:m.index], func(other seenMember) bool { return other.ID != "" && other.View != "" })
 }
@@ -43,9 +43,9 @@ func (m *membership) view(in checkpoints.Layout) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }
 
-// isConfirmed reports whether the observer, the instance that reads all membership records, has seen the same layout
-// and records as this instance. It reads only the observer's record, and compares checksums. It returns false if that
-// record has expired, or if this instance is the observer.
+// isConfirmed reports whether our cached partition layout and membership records are still current, at the cost of one
+// read. One instance reads all of that data and publishes a checksum, which we compare with our own. The result is
+// false if that instance's record has expired, or if we are that instance.
 func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
 	index := m.observer()
 	if index < 0 {
