@@ -43,14 +43,14 @@ func (r *rate) perSecond() float64 {
 	return float64(events) / (now.Seconds() - float64(first))
 }
 
-// speedWindow is the minimum period over which we average the catch-up speed, once we have sampled for that long.
+// speedWindow is the period over which catch-up speed is averaged. The real period may be longer, or at first shorter.
 const speedWindow = 10 * time.Second
 
-// speed estimates how fast a listener catches up, from how its distance to the end of the stream shrinks. The speed of
-// the checkpoint alone would predict a finish even if the stream grows faster than the listener handles it.
+// speed estimates how fast a listener is closing the gap to the end of its stream. Throughput alone would mislead: a
+// listener that handles 100 events a second never catches up if 200 a second are written.
 type speed struct{ older, newer, last sample }
 
-// sample records a checkpoint's offset and its distance to the end of the stream, just after that end was read.
+// sample is one measurement of a listener's position in its stream, and of how much it has left to read.
 type sample struct {
 	offset, left float64
 	time         time.Time
@@ -65,11 +65,12 @@ func offsetOf(at eventstore.Checkpoint) float64 {
 	return float64(ordering.NextNumber(at))
 }
 
-// addSample records the distance from the given checkpoint to the stream's end, and moves the averaging window forward.
+// addSample measures how far a listener is from the end of its stream. Call it right after fetching that end.
 func (v *speed) addSample(at, end eventstore.Checkpoint) {
 	now := sample{offset: offsetOf(at), left: offsetOf(end) - offsetOf(at), time: time.Now()}
 	switch {
-	case v.newer.time.IsZero() || now.offset < v.newer.offset: // the first sample, or the read model is being rebuilt
+	// Start afresh on the first sample, or if the listener has gone back to rebuild its read model.
+	case v.newer.time.IsZero() || now.offset < v.newer.offset:
 		v.older = now
 		v.newer = now
 	case now.time.Sub(v.newer.time) >= speedWindow:
@@ -79,12 +80,10 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 	v.last = now
 }
 
-// remaining estimates the time until the listener has caught up, or returns 0 if there is no estimate. It divides the
-// distance to the end of the stream by the rate at which that distance shrinks.
+// remaining estimates how long the listener needs to catch up, or returns 0 if there is no estimate.
 //
-// The rate comes only from the periodic samples, not from the arguments. The checkpoint argument is current, but the
-// end of the stream is only reread for each sample. So between samples, the distance seems to shrink even for a
-// listener that is falling behind.
+// The arguments give only the distance left. The speed comes from the periodic samples, because the end of the stream
+// is fetched only once per sample. In between, even a listener that is falling behind seems to gain on it.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
 	gained := v.older.left - v.last.left
 	left := offsetOf(end) - offsetOf(at)

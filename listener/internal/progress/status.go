@@ -113,10 +113,9 @@ func (t *Tracker) status() Status {
 	return s
 }
 
-// disconnectedFor returns for how long the listener has been unable to reach the event store, or 0. We count that time
-// as lag, because the listener could otherwise seem caught up during an outage. That happens if it shares a
-// subscription with others, as partitions do: a shared subscription tells its readers of a lost connection only after
-// the reconnect.
+// disconnectedFor returns how long the event store has been unreachable, or 0. We count that time as lag, so that a
+// listener does not look caught up during an outage. A subscription shared by several readers, such as partitions,
+// would hide the outage: it tells them only after it has reconnected.
 func (s *Status) disconnectedFor() time.Duration {
 	if s.Problem != problems.ServerFails.String() {
 		return 0
@@ -153,7 +152,7 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 	isEndless := false // some partition is behind and not catching up, so we cannot estimate the remaining time
 	for _, part := range parts {
 		a := part.Activity()
-		if !a.IsSubscribed { // ignore its lag, which would be the time since the partition left this instance
+		if !a.IsSubscribed { // it may run elsewhere now, so the lag that we see here would grow forever
 			a.Status.Behind = 0
 		}
 
@@ -188,8 +187,8 @@ func (a Activity) WithModelOf(head *Tracker) Activity {
 	return a
 }
 
-// add merges a partition's status into the total s. If the partition has a problem, it becomes the total's problem,
-// unless the total already has a problem other than EventsHeld.
+// add merges one partition's status into s, which covers the whole listener. Only one problem can be shown, so the
+// first wins. But events postponed after a handler failure are only a mild problem, which a later one replaces.
 func (s *Status) add(p *Status) {
 	s.Handled += p.Handled
 	s.GivenUp += p.GivenUp

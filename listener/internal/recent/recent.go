@@ -38,8 +38,8 @@ type Event struct {
 	IsGivenUp bool
 }
 
-// entry is one remembered event. It stores only a hash of the stream's name, because the name itself would keep a whole
-// page of events in memory.
+// entry is one remembered event. It stores a hash instead of the stream's name. That string shares its memory with a
+// whole page of events, which could then not be garbage collected.
 type entry struct {
 	position  eventstore.Checkpoint // the event's position in the followed stream
 	stream    uint64                // the hash of the stream's name; 0 for a link that was not resolved
@@ -109,7 +109,7 @@ func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 		return
 	}
 
-	// Compare the link's target too. After a move to another server, the same link number can point to another event.
+	// Copying the data to a new server can renumber link events, so also compare the event that the link points to.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
 	wasUnresolved := e.stream == 0
 	if received.Stream != r.stream || hasThisTarget || wasUnresolved {
@@ -167,11 +167,11 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 	return nil
 }
 
-// matcher returns a function that reports whether an entry is the named event. The time argument is when that event was
-// created, or zero if that is not known.
+// matcher returns a predicate that finds the named event in the ring buffer. If the event's creation time is given, it
+// tells apart events with the same stream and number. Pass the zero time if it is not known.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
-	// If the name refers to the followed stream, compare positions in that stream. Comparing stream names would fail
-	// for a link: its entry stores the stream and number of the event that the link points to.
+	// The stream that the listener subscribes to may contain links, which point to events in other streams. We remember
+	// a link under its target's stream and number, so we can find the link itself only by its position.
 	if name.Stream == r.stream {
 		position := eventstore.At(name.Number)
 		return func(e *entry) bool { return e.position == position }

@@ -54,8 +54,8 @@ func (s *streamEvents) first(ctx context.Context, n int64) ([]eventstore.Resolve
 	return s.events[:n], nil
 }
 
-// read appends up to limit further events of the stream. It rejects a stream that is missing, unreadable or too large,
-// or that has lost events.
+// read fetches the stream's next events into s.events, up to the given limit. It refuses a stream that is missing,
+// unreadable or too large, or that has lost events.
 func (s *streamEvents) read(ctx context.Context, limit int64) error {
 	opts := append(s.cfg.ReadOptions(), eventstore.RawLinks(), eventstore.Limit(limit))
 	for e, err := range s.cfg.Client.ReadStream(ctx, s.stream, eventstore.At(s.count()), opts...) {

@@ -72,9 +72,8 @@ type rejection struct{ error }
 
 func (r rejection) Unwrap() error { return r.error }
 
-// isRejection reports whether err fails only the current stream, so that Repair or Verify can go on with the next one.
-// A failure of the database never qualifies, because it affects all streams. That is so even if a user's callback
-// returned it and we wrapped it in a rejection.
+// isRejection reports whether an error concerns just one stream, so that we can go on with the next. A database failure
+// affects all streams, so it never counts, even if it reached us through a user's callback.
 func isRejection(err error) bool { return errors.As(err, new(rejection)) && !errkind.IsStoreError(err) }
 
 // Repair implements listener.Repair.
@@ -99,9 +98,9 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	return errors.Join(errs...)
 }
 
-// withScan calls attempt with j.scan, our cache of checkpoints and $all reads, which it replaces after a reconnect.
-// After a temporary failure (such as a checkpoint reset, a failover or a lagging follower), it retries with a new cache
-// for up to timing.FollowerLag. That is safe: an attempt at most rebuilds a stream's rows, which is idempotent.
+// withScan calls a function with our cached view of the checkpoints and the event log, reloading it after a reconnect.
+// After a temporary failure, such as a failover or a lagging replica, it reloads and retries for up to
+// timing.FollowerLag. Retrying is safe, because the function at most rebuilds a stream's rows, which is idempotent.
 func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error {
 	backoff := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
 	var giveUpAt time.Time

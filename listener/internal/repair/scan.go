@@ -28,11 +28,11 @@ var (
 		"read from the leader, or try again later")
 )
 
-// scan caches what one call of Repair or Verify has read, so that its transactions need not read it again. It holds the
-// listener's checkpoints from when the scan was created, and the positions of the events after them. It also lists the
-// streams in which the listener has skipped a failed event.
+// scan is a cache shared by the transactions that rebuild a read model's rows, one stream at a time. It holds the
+// listener's checkpoints as first loaded, and the positions of all newer events. It also lists the streams in which the
+// listener has skipped a failed event.
 //
-// A scan is valid for one connection only, because the next connection may lead to another node or a restored backup.
+// It is valid for one connection only, because the next connection may lead to another node or a restored backup.
 type scan struct {
 	cfg        *settings.Settings
 	stateStore *states.StateStore
@@ -44,19 +44,19 @@ type scan struct {
 
 	endOptions []eventstore.ReadOption
 
-	// end is the end of $all when readNew last read it. The fields tail and skipped cover all events up to there.
+	// end is how far we have read $all. Up to there, we know every new event, and every one that the listener skipped.
 	end        eventstore.Checkpoint
 	endReadAt  time.Time
-	searchedTo eventstore.Checkpoint // where findInLog resumes reading $all backward; Start if nothing is left
+	searchedTo eventstore.Checkpoint // how far back we have searched $all; zero once we have searched all of it
 }
 
-// part is the checkpoint of one partition, or the only checkpoint of an unpartitioned listener. To rebuild a stream, we
-// lock the part that covers that stream.
+// part describes one partition of a listener. A listener without partitions has a single part. Each stream belongs to
+// one part, whose checkpoint we lock while we recompute that stream's rows in the read model.
 type part struct {
 	name string
 
-	// expected is the state that newScan loaded for the named checkpoint. The stored checkpoint may later move back
-	// before expected.At, as in a reset. An attempt to rebuild a stream with this scan then fails.
+	// expected is this partition's checkpoint as we first loaded it. We track only the events after it. So if the
+	// checkpoint moves back, as in a reset, the attempt to rebuild rows must fail.
 	expected states.Expected
 	held     *held.Log
 }
@@ -71,7 +71,7 @@ func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.S
 	return set, err
 }
 
-// newScan loads the listener's checkpoints, checks that the node has reached them, and reads the log after them.
+// newScan loads the listener's checkpoints, checks that the server has replicated that far, and reads the newer events.
 func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.StateStore) (*scan, error) {
 	s := &scan{
 		cfg:        cfg,
@@ -82,9 +82,9 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
 	}
 
-	// If the listener skips failed events, ask the leader for the end of $all. We must know of every skipped event, and
-	// the listener records each skip by appending another event. That record is later in $all than the skipped event.
-	// So a follower may have replicated everything up to the checkpoint, and still lack the record.
+	// We must not rebuild rows from an event that the listener has skipped after a failure. Each skip is recorded later
+	// in $all, so a replica may have reached the checkpoint and still lack that record. If the listener can skip
+	// events, we therefore ask the leader where $all ends.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
 	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
@@ -94,7 +94,7 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 	switch {
 	case err != nil:
 		return nil, err
-	case whole.Missing != nil: // no checkpoint: the name may be mistyped, and a repair would delete all rows
+	case whole.Missing != nil: // perhaps a mistyped name; we would rebuild from zero events, deleting all rows
 		return nil, fmt.Errorf("%w; check Config.Name, or run the listener first", whole.Missing)
 	}
 
@@ -124,9 +124,9 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Refuse a partition that has not started. Until it starts, a database failover can still undo the split into
-		// partitions. We would then rebuild rows against a checkpoint that no longer applies. We would not notice,
-		// because a rebuild locks and reads only this partition's checkpoint, which would look unchanged.
+		// We lock and read only a partition's own checkpoint, so it must tell us if a database failover has undone the
+		// partitioning. It does once the partition has started, because the failover then undoes its first write too.
+		// Before that, we could rebuild rows from an obsolete checkpoint without noticing, so refuse.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -139,7 +139,7 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 	return nil
 }
 
-// addPart adds a checkpoint to s.parts, after checking that the node has reached it.
+// addPart adds a partition to s.parts, after checking that the server has replicated the log up to its checkpoint.
 func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.Own) error {
 	err := s.checkReached(ctx, own.At)
 	if err != nil {
@@ -149,13 +149,13 @@ func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.
 	p := part{name: cfg.CheckpointName(), expected: own.Expected(), held: held.NewLog(cfg)}
 	s.parts = append(s.parts, p)
 
-	// Read the held (set-aside) events now, so that we read only later changes while the checkpoint is locked.
+	// Cache the list of events postponed after a handler failure, to leave less to read once we lock the checkpoint.
 	_, err = p.heldEvents(ctx, own.Held)
 	return err
 }
 
-// checkReached verifies that the server node has the events before a checkpoint. They must also be the same events that
-// the listener has received.
+// checkReached verifies that the server has the events that the listener received before a checkpoint. A lagging
+// replica may not have them yet, and a server restored from a backup may have different ones.
 func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	log := s.cfg.History(eventstore.AllStreams)
 	result, err := log.Check(ctx, at.Mark)
@@ -168,8 +168,8 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 		return errNodeLags
 	}
 
-	// There is no event ID to compare, so compare positions. If the checkpoint means "after event X", the node must
-	// have X. Otherwise, the node's log must reach the checkpoint's position.
+	// We have no event ID to compare, so just check that the server's log is long enough. An exclusive checkpoint names
+	// an event that was already read, so the log must include it. Any other is just a position that the log must reach.
 	end, err := s.cfg.EndOf(ctx, eventstore.AllStreams)
 	if err != nil {
 		return err
@@ -203,7 +203,7 @@ func (s *scan) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// readNew reads the events that were added to the log since the last call, and the new records of skipped events.
+// readNew catches up with the log: it notes the events written since the last call, and any that the listener skipped.
 func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
 	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)
@@ -240,9 +240,9 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	if !s.layout.IsSplit() {
 		return nil
 	}
-	// Check that the listener is still split into the same partitions. The split is recorded in its top-level
-	// checkpoint, which Store.Save can overwrite and a failover can roll back. The partitions' own checkpoints then
-	// stay in the store, but no longer say which events the read model's rows contain.
+	// Check that the listener still has the same partitions. A database failover or a call of Store.Save can undo the
+	// partitioning, but leave each partition's checkpoint behind. Those leftovers no longer tell us which events the
+	// read model contains.
 	whole, err := s.stateStore.LoadWhole(ctx)
 	if err == nil && whole.Layout != s.layout {
 		return errkind.ErrCheckpointMoved
@@ -250,9 +250,9 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	return err
 }
 
-// appliedEvents returns the events of a stream that are before the locked checkpoint. The stream's rows should reflect
-// exactly these events. It rejects a stream with a held (set-aside) or skipped event, because the listener has left
-// that event out of the rows on purpose.
+// appliedEvents returns those events of a stream that the listener has applied to the read model. The caller must have
+// locked the checkpoint. The stream is refused if one of its events was postponed or skipped after a handler failure.
+// The listener left that event out on purpose, so a rebuild must not add it.
 func (s *scan) appliedEvents(
 	ctx context.Context, events *streamEvents, stored checkpoints.State,
 ) ([]eventstore.ResolvedEvent, error) {
@@ -262,9 +262,9 @@ func (s *scan) appliedEvents(
 		return nil, err
 	}
 
-	// Look for skipped events before we read any rows, because ReplayFailed can run despite our lock. ReplayFailed
-	// first commits an event's rows, and then removes the record that marks the event as skipped. So if that record is
-	// gone, the rows are already there.
+	// The user can replay a skipped event at any time, even while we have the checkpoint locked. A replay first updates
+	// the read model, and then clears the event's "skipped" mark. So fetch the marks before reading the read model: if
+	// a mark is gone, we are sure to see the update.
 	err = s.readNew(ctx)
 	if err != nil {
 		return nil, err

@@ -10,8 +10,8 @@ import (
 type streamList struct {
 	names []string
 
-	// The values are pointers so that we can update them without assigning to the map. An assignment would also replace
-	// the key with the event's stream name, and that string keeps a whole page of events in memory.
+	// The values are pointers so that we can update them without assigning to the map, which would also replace the
+	// key. The new key would share its memory with a whole page of events, and keep that from being garbage collected.
 	newest map[string]*seenEvent
 }
 
@@ -47,8 +47,8 @@ func (l *streamList) record(e *eventstore.ResolvedEvent) {
 	}
 }
 
-// commitOf returns the commit position of the newest event that we have seen in $all for e's stream. isKnown is false
-// unless that event is e or a later one.
+// commitOf returns a commit position in $all that is at or after the event, if we know one. It is only an upper bound,
+// because we remember just the newest event of each stream.
 func (l *streamList) commitOf(e *eventstore.Event) (commit int64, isKnown bool) {
 	seen := l.newest[e.Stream]
 	if seen == nil || e.Number >= seen.count {

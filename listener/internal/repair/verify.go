@@ -65,15 +65,14 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
 
-// listStreams reads $all and collects the streams of the category, except those created after Verify was called. We
-// list all streams before we verify any. That way we have already seen the last event of each stream in $all, and
-// findInLog need not read the log again to look for it.
+// listStreams reads $all to find the streams that the listener follows, except those created after Verify was called.
+// We finish the list before we verify any stream. Verifying one needs proof that its last event is visible in $all, and
+// this pass provides that without a second search.
 func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
 	for {
-		// Get the current scan (the cached checkpoints and reads of $all) before we read. It gives us the end of $all,
-		// and lets us detect a reconnect below.
+		// Before we read, note where $all ends and which connection we are using. The latter reveals a reconnect below.
 		var first *scan
 		err := v.withScan(ctx, func(s *scan) error {
 			first = s
@@ -120,7 +119,7 @@ func percentOfLog(at, end eventstore.Checkpoint) int {
 	return int(100 * part.Commit / max(whole.Commit, 1))
 }
 
-// logger returns a logger that adds the counts so far.
+// logger returns a logger whose messages say how many streams were checked, found different and refused so far.
 func (v *verification[T]) logger() *slog.Logger {
 	return v.Settings.Logger.With(slog.String("listener", v.Settings.Name),
 		slog.Int("streams", v.checked), slog.Int("different", v.different), slog.Int("refused", v.rejected))
