@@ -13,11 +13,11 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// split creates the partitions of a listener that has none yet. It runs under the lease of Config.Name, instead of the
-// event loop.
+// split divides an unpartitioned listener into partitions. It runs with the lease for the listener as a whole, and
+// handles no events.
 //
-// It copies the listener's state to each partition with a new epoch (a generation number), and then stores the
-// partition layout under Config.Name. That last write is the commit point. Before it only the unpartitioned listener
+// It first copies the listener's checkpoint to each partition, with a new generation number (epoch). It then marks the
+// listener as partitioned in the store. That last write is the commit point. Before it only the unpartitioned listener
 // can run, and after it only the partitions can.
 func (r *run) split(ctx context.Context) error {
 	err := r.heldQueue.probe(ctx)
@@ -25,20 +25,18 @@ func (r *run) split(ctx context.Context) error {
 		return err
 	}
 
-	// Choose an epoch (generation number) for the new partitions that shuts out any earlier ones. Earlier partitions
-	// may still be running, for example if a failover made the store forget that the listener was partitioned. A
-	// running partition accepts its stored epoch, and also that epoch plus one. So we take the highest stored epoch
-	// plus two.
+	// Old partitions may still be running, for example if a failover made the store forget about the partitioning.
+	// Fence them off with a new epoch (generation number). A partition raises its own epoch by one when it first
+	// starts, so the highest stored epoch plus one may be in use too. Hence plus two.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
 	}
 	epoch := slices.Max(epochs) + 2
 
-	// Check that the listener still has no partitions. Without a lease, another instance may be creating them too. If
-	// that instance finished before storedEpochs ran, we chose a higher epoch (generation number) and would overwrite
-	// its partitions' progress, so we must stop here. An instance that finishes after this check is safe: its epoch is
-	// at least as high as the one we chose, and createPartition overwrites only lower epochs.
+	// Without leases, another instance may be creating the partitions too. If it has finished, we might overwrite their
+	// progress. So check that the listener is still unpartitioned, now that we have chosen our epoch. An instance that
+	// finishes after this check is safe. Its epoch is at least as high as ours, and we overwrite only lower ones.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -78,9 +76,9 @@ func (r *run) split(ctx context.Context) error {
 	return nil
 }
 
-// storedEpochs returns the stored epoch (generation number) of each partition, or 0 for a partition without a state. It
-// tolerates states that this release cannot fully decode. We are still creating the partitions, so such a state can
-// only be left over from an earlier partitioning, and will be overwritten.
+// storedEpochs returns the stored epoch (generation number) of each partition, or 0 if nothing is stored for it. A
+// state that this release cannot fully decode is not an error. The new partitions have not run yet, so it must be a
+// leftover from old ones, and we will overwrite it.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
@@ -93,7 +91,8 @@ func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	return epochs, nil
 }
 
-// createPartition stores the first state of a partition, with its share of the held events.
+// createPartition stores a partition's first checkpoint. If events were postponed after a handler failure, the
+// partition takes over those with its keys.
 func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	part := r.cfg.ForPartition(number)
 	ref, err := held.NewLog(part).Inherit(ctx, r.heldQueue.set.Load())
@@ -109,14 +108,14 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch increments a new partition's stored epoch (generation number), which each of its commits checks. It then
-// reloads the partition's state and the layout (the stored entry that says that the listener has partitions).
+// raiseEpoch increments a new partition's stored epoch (generation number), and reloads its state. A partition must do
+// this before it commits any events.
 //
-// A new partition must do this before it commits events, in case a store failover loses the layout after the partition
-// has read it. The partitions would then be created again at the old position, and would apply committed events twice.
+// The danger is a database failover that loses the record saying that the listener is partitioned. The partitions would
+// be created again at the old position, and events that we had committed would be applied twice.
 //
-// If the layout is lost before the reload, the reload notices. If it is lost later, the incremented epoch is lost too,
-// because it was written after the layout. The partition's commits then fail.
+// If that record is already lost, the reload notices. If it is lost later, our increment is lost too, because we wrote
+// it afterwards. Every commit checks the epoch, so ours then fail.
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
