@@ -27,8 +27,8 @@ type writeLock struct {
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock locks the mutex. After much writing, it then sleeps for pauseTime while it holds the mutex. None of our writers
-// can run during that sleep, so the application gets a turn at SQLite's write lock. If ctx is done while lock waits or
+// lock locks the mutex. If the store has been writing with too few breaks, lock then sleeps with the mutex held. That
+// stops all our writers, so the application gets a turn at SQLite's write lock. If ctx is done while lock waits or
 // sleeps, it fails and does not hold the mutex.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
@@ -37,8 +37,8 @@ func (w *writeLock) lock(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// w.owed is how long we must pause so that the application can write. We have not written since the last unlock, so
-	// the time since then already counts as a pause. We sleep only once the remainder reaches pauseTime.
+	// We owe the application some time in which it can write to the database. It was free to do so since our last
+	// unlock, so deduct that time. Sleep only once the debt has grown to a full pause.
 	w.owed = max(0, w.owed-time.Since(w.since))
 	if w.owed >= pauseTime {
 		if err := pause.For(ctx, pauseTime); err != nil {
@@ -52,7 +52,7 @@ func (w *writeLock) lock(ctx context.Context) error {
 	return nil
 }
 
-// unlock unlocks the mutex. It first adds a fraction of the time spent writing to the time that writers must pause.
+// unlock unlocks the mutex. The longer it was held, the more time we owe the application for its own writes.
 func (w *writeLock) unlock() {
 	w.owed += time.Since(w.since) / workPerPause
 	w.since = time.Now()

@@ -18,39 +18,40 @@ import (
 // before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
 // checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed saves the listener's checkpoint in each waiter whose awaited position it has passed. It returns the
-// waiters for which we must still verify that checkpoint, because a restore from a backup may have invalidated it.
+// recordPassed notes which WaitFor calls the listener's checkpoint has caught up with. A checkpoint from before a
+// restore from a backup proves nothing, so it returns the calls whose checkpoint must still be verified.
 //
-// mark identifies the last event before the checkpoint. It is zero if we need not check that the event still exists.
+// The mark argument identifies the event to look up on the server for that purpose. It is zero if none is needed.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// Remember the earliest checkpoint that we have seen beyond the awaited position. We will check that the
-		// server's log reaches that checkpoint. If we always took the newest one, a lagging follower might never reach
-		// it.
+		// Keep the earliest checkpoint that we have seen beyond the awaited position, because we must verify that the
+		// server's log reaches it. The checkpoint keeps advancing, and we may be asking a replica that lags. That
+		// replica might never catch up with the newest value.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
 			w.mark = mark
 		}
-		if w.at == g.cfg.From { // Config.From is valid even beyond the end of the stream
+		if w.at == g.cfg.From { // the user chose this start, so trust it even beyond the end of the stream
 			w.end = w.at
 		}
 		if !w.isOver() || !w.mark.IsZero() {
-			w.end = eventstore.Start // keep waiting until the checkpoint is verified
+			// Treat the stream as empty, so that the wait cannot end until the server confirms the checkpoint.
+			w.end = eventstore.Start
 			unchecked = append(unchecked, w)
 		}
 	}
 	return unchecked
 }
 
-// checkWithinStream verifies that no restore from a backup has invalidated the waiters' checkpoints. A checkpoint is
-// valid if the server still has the last event before it. A history.Mark identifies that event.
+// checkWithinStream verifies that no restore from a backup has invalidated the checkpoints that WaitFor calls rely on.
+// A checkpoint is valid if the server still has the event just before it.
 //
-// Each partition has its own checkpoint, so there can be many events to look up. We skip the events for which
-// isMarkRead is true, usually the majority, because findTargets has just read them.
+// Each partition has its own checkpoint, so there can be many events to look up. Usually we have just read most of them
+// while searching for the awaited events. Those are true in isMarkRead, and need no second request.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
@@ -72,11 +73,11 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies that the waiters' checkpoints still match the server's log. mark identifies the last event
-// before each checkpoint, which is the same for all. The checkpoints are valid if the server still has that event. If
-// the event was removed or mark is zero, we check only that no checkpoint is beyond the end of the stream.
+// checkWaiters verifies that the checkpoints of some WaitFor calls have survived any restore from a backup. These
+// checkpoints all follow the same event, which the mark argument identifies. They are valid if the server still has
+// that event. If it was removed, or none is given, we check only that no checkpoint is beyond the end of the stream.
 //
-// On success, each waiter.end is set to a position that the stream is known to reach.
+// On success, it records in each element of the list how far the stream is known to reach.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
@@ -90,7 +91,7 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark histo
 	switch verdict {
 	case history.Changed:
 		for _, w := range list {
-			w.passedBy = eventstore.Start // forget the invalid checkpoint, so that a corrected one is verified anew
+			w.passedBy = eventstore.Start // forget it, so that we check again once an operator has fixed the checkpoint
 		}
 		return fmt.Errorf("%w; %s", err, advice)
 	case history.Same:
