@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// async holds the state of an asynchronous call (see Start), which needs no goroutine to wait for it. When such a call
-// completes, it releases its own slots in the in-flight limits. Canceling its context completes it.
+// async is the state of a call that runs in the background, with no goroutine blocked on it. So the transport, not the
+// caller, frees the call's share of the concurrency limits when it ends. Canceling its context ends it too.
 type async struct {
 	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned
 	state atomic.Uint32   // a combination of the bits below
@@ -21,7 +21,7 @@ type async struct {
 const (
 	claimed   uint32 = 1 << iota // a goroutine has won the right to complete the call
 	completed                    // the result has been written
-	awaited                      // a goroutine waits on Call.done; without this bit we skip signaling it, for speed
+	awaited                      // someone is blocked on Call.done; while unset, we save the channel send
 )
 
 func (a *async) reset() {

@@ -19,9 +19,9 @@ func (Probe) Command() messages.Command { return messages.Ping }
 // AppendTo implements messages.Request.
 func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 
-// waitForEarlierAppends keeps other kinds of request from overtaking earlier appends. A request that changes a stream
-// waits until the appends have completed, because servers can reorder requests. A Ping waits only until the appends are
-// sent. gRPC does not keep requests in order, so there a Ping also waits until they have completed.
+// waitForEarlierAppends keeps c from overtaking appends that were started before it. Servers can reorder requests, so a
+// change to a stream waits for those appends to complete. A Ping acts as a flush, and waits until they are sent. gRPC
+// does not preserve order, so over gRPC a Ping waits for completion too.
 func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 	switch c.request.(type) {
 	case Probe, *emptyAppend:
@@ -45,9 +45,8 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 
 // waitFor blocks until the appends now in the named queue have completed. An empty name means all queues.
 //
-// With sentOnly, it is enough that the appends have been sent. sentOnly has no effect on a queue that has appends to
-// resend or is pipelining, because its sent appends may have to be sent again. Pipelining means that the queue has sent
-// an append that must follow an earlier one, without waiting for the earlier one's reply.
+// If sentOnly is set, it returns as soon as they have been sent, unless they may have to be sent again. That can happen
+// while the queue is retrying, or has sent an append before the one that it must follow was acknowledged.
 //
 // While the client is disconnected, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
@@ -86,11 +85,11 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns a channel that is closed when the named queue next changes, so that the caller can check again.
-// cause is the error that delays the queue's appends, if known.
+// nextChange returns a channel that is closed when the named queue next changes, so that the caller can check again. It
+// also returns the error that is holding up the queue, if known.
 //
-// Both results are nil once all appends up to the given sequence number have completed. With sentOnly, it is enough
-// that they were sent, unless the queue is resending or pipelining appends (see waitFor).
+// The channel is nil if there is nothing left to wait for: every append up to sequence number last has completed. If
+// sentOnly is set, an append that was sent also counts, unless the queue may have to resend it.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

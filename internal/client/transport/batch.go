@@ -11,8 +11,8 @@ import (
 // The methods in this file combine queued appends into a request, and pass the request's result back to each append.
 // They are called with streams.mu held.
 
-// newRequest marks n waiting appends, starting at first, as sent, and returns the request that carries them. That is
-// the append itself if n is 1, and otherwise a new batch.
+// newRequest builds one request for the next n appends in the queue, and marks them as sent. A single append is sent as
+// it is. Several are merged into a batch.
 func (q *streamQueue) newRequest(first *entry, n int) *Write {
 	w := first.Owner
 	switch {
@@ -37,7 +37,7 @@ func (q *streamQueue) newRequest(first *entry, n int) *Write {
 	return w
 }
 
-// newBatch returns one request with the events of n appends, starting at first. The appends become its members.
+// newBatch merges the events of n consecutive appends into one request, and links each append to that request.
 func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	m := first.Owner
 	b := q.s.t.BeginAppend(m.credentials)
@@ -73,15 +73,15 @@ func (q *streamQueue) drop(m *Write) {
 
 	switch {
 	case b.callers == 0 && !b.awaitsReply && !b.replied:
-		// No caller is left, so abandon the batch. A batch in flight must still wait for its reply: a caller may append
-		// the same events again, and that new append must not overtake the batch.
+		// Every caller has given up and nothing is in flight, so drop the batch. If it were in flight, we would have to
+		// await the reply, or a caller that appends the same events again could overtake it.
 		b.abandoned = true
 	case !b.outcomeUnknown && !b.awaitsReply && !b.replied:
-		// The batch is surely not stored. So m fails as not applied, and the other appends get a new batch.
+		// The server has certainly not stored the batch, so dissolve it. The other appends are sent again without m.
 		b.unsendable = errWithdrawn
 	default:
-		// The batch may be stored, so m's events stay in it: the server detects a retry as a duplicate only if it has
-		// the same events. Copy m's data, which its caller may now change.
+		// m's caller has given up, but the batch may already be stored. The server recognizes a retry only if it has
+		// the same events, so we can't remove m's. Copy their data, as the caller is now free to modify it.
 		for i := range m.Append.Events {
 			e := &b.Append.Events[m.offset+i]
 			e.Data = slices.Clone(e.Data)
@@ -91,8 +91,8 @@ func (q *streamQueue) drop(m *Write) {
 }
 
 // resolve applies the result of the request w to its appends: each completes or waits to be resent. It returns the
-// completed ones, linked by nextCompleted, newest first. Their waiters are signaled in that order. So a goroutine that
-// waits for the oldest append first wakes only once, and finds the others already done.
+// completed ones as a linked list, which is signaled from newest to oldest. That way a goroutine that collects results
+// in order wakes just once, and finds the rest already done.
 func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	w.mu.Lock()
 	result := w.resultOf(err)
@@ -108,15 +108,15 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	}
 	q.s.requests--
 
-	again := history // the attempt history that resent appends inherit
-	// If the server replied, this attempt does not count against the appends that we resend. They may not be at fault:
-	// one bad append can get a whole batch rejected, and a failed request can also fail those pipelined behind it.
+	again := history // the retry state for any appends that we have to send again
+	// If the server replied, don't charge this attempt to the retry limit of the appends that we resend. They may be
+	// innocent: one bad append can get its whole batch rejected, along with the requests pipelined behind it.
 	if again.replied {
 		again.attempts--
 		again.replied = false
 	}
-	// A successful reply may cover only the first few appends of the request. We resend the remaining appends, and the
-	// reply proves that they were not stored, so their outcome is no longer unknown.
+	// A success reply says exactly which events are stored, and that may be only the start of the batch. Any append
+	// that we still have to resend is therefore known not to be stored.
 	if result.Outcome == appendqueue.Stored {
 		again.outcomeUnknown = false
 	}

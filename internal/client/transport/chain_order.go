@@ -11,8 +11,8 @@ import (
 // KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
 func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	// A Chain (a pipeline of appends) works only with the leader, so report false if the session does not require the
-	// leader. Otherwise, if the protocol itself supports such pipelines, the order is kept and we need no test.
+	// Two cases need no probing of the server. Pipelining works only with the leader, so the answer is no for a session
+	// that may use a follower. For any other session, it is yes if the protocol guarantees the order.
 	if !s.needsLeader || s.t.Protocol().Chains {
 		return s.needsLeader, nil
 	}
@@ -31,10 +31,10 @@ func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
 }
 
 const (
-	// orderProbes is how many appends probeOrder sends to test whether a server keeps their order. With this many, a
-	// server that handles them on four threads will not finish them in order by chance.
+	// orderProbes is how many appends we send to test whether a server keeps their order. A server that doesn't spreads
+	// them over four threads by default, and won't finish this many in order by chance.
 	orderProbes = 256
-	// orderAttempts is how often the probes are sent if some get no usable reply.
+	// orderAttempts is the most times that we run the ordering test while its result is inconclusive.
 	orderAttempts = 3
 )
 

@@ -2,9 +2,9 @@ package transport
 
 import "context"
 
-// checkCredentials returns an error if the server does not support the format of a call's credentials. ofCall is nil if
-// the call uses the client's credentials. Some formats work only with old servers. For such a format, we wait for a
-// connection to find out whether the server is old enough. For any other format, we return at once.
+// checkCredentials returns an error if the server cannot accept the given credentials, or the client's own if nil.
+// Servers since 20.6 reject very long logins and passwords. Only for those do we wait for a connection and check the
+// server's version. Otherwise we return at once.
 func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
 	credentials := t.credentials.Or(ofCall)
 	if !t.dialer.NeedsOldServer(credentials) {

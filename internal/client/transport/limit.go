@@ -100,8 +100,8 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 // tryAcquire takes n slots if they are free and no other caller waits.
 func (l *limiter) tryAcquire(n int64) bool { return l.waiterCount.Load() == 0 && l.take(n) }
 
-// take takes n slots if they are free. It uses compare-and-swap so that l.used never exceeds l.max, even briefly. A
-// concurrent release would otherwise see no free slots and wake nobody.
+// take takes n slots if they are free. It uses compare-and-swap rather than adding n and undoing that on overflow. A
+// concurrent release could see such a briefly inflated count, find no free slots, and wake nobody.
 func (l *limiter) take(n int64) bool {
 	for used := l.used.Load(); used+n <= l.max; used = l.used.Load() {
 		if l.used.CompareAndSwap(used, used+n) {
