@@ -7,11 +7,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends tracks the appends that we have accepted from the client but not sent yet. They wait because their
-// gRPC call is queued behind an earlier call.
+// waitingAppends is the backlog of appends that cannot be sent until an earlier gRPC call has finished.
 //
-// We apply no backpressure: we keep reading the client's requests however many appends wait. The set is still bounded,
-// for two reasons. Clients limit their requests in flight, and our client does not retry an append that is in this set.
+// There is no backpressure: we keep reading requests however long the backlog gets. It stays bounded because clients
+// limit their requests in flight. Retries add nothing, as this library extends the timeout of an append that is here.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}
@@ -20,9 +19,9 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold adds an append to the backlog of appends that wait for an earlier gRPC call. If the backlog grows far beyond the
-// client's limit on bytes in flight, hold shuts down the bridge. Rejecting only this append would let later appends
-// overtake it.
+// hold adds an append to the backlog that waits for an earlier gRPC call. If the backlog grows far beyond what the
+// client may have in flight, we drop the client's connection. We cannot reject just this append, because later ones
+// would then overtake it.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()
@@ -35,7 +34,7 @@ func (b *Bridge) hold(a pendingAppend) {
 	}
 }
 
-// markStarted marks the call as started, and removes its appends from the set of waiting appends.
+// markStarted records that it is this call's turn, so its appends no longer count toward the backlog of unsent ones.
 func (c *batchCall) markStarted() {
 	w := &c.b.waiting
 	c.mu.Lock()

@@ -12,31 +12,31 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 )
 
-// consumer tracks the unacknowledged messages that the client has from a persistent subscription (a group). When the
-// gRPC call stops for any reason, the node redelivers these messages. The client still has them, so the bridge drops
-// one copy of each. Nodes match an ack by event ID, so an ack also works on the next call. Other kinds of subscription
-// leave this struct at its zero value.
+// consumer hides reconnects from the client of a persistent subscription. Whenever the gRPC call stops, the node sends
+// all unacknowledged messages again on the next call. The client already has them, so we track them and drop the first
+// redelivery of each. Its acks still work on the new call, because nodes match them by event ID. Other kinds of
+// subscription leave this struct zero.
 type consumer struct {
 	mu    sync.Mutex             // guards the fields below
 	acks  *queue                 // sends acks on the current gRPC call; nil while we reconnect
 	limit int                    // the maximum number of entries in held
 	held  map[uuid.UUID]delivery // the messages that the client has received but not acked or nacked
-	// copies is a snapshot of held from when the last gRPC call stopped. The node sends these messages again on the
-	// next call. The client has already received them, so we drop the first redelivery of each.
+	// copies lists the duplicates to expect: the messages that were unacknowledged when the last gRPC call stopped. The
+	// node sends them again on the next call, and we drop the first redelivery of each.
 	copies map[uuid.UUID]delivery
 }
 
 // delivery identifies a message that the client has received and has not yet acked or nacked.
 type delivery struct {
-	number, prepare int64 // event number and log position, because an event ID need not be unique
+	number, prepare int64 // event number and log position; they tell apart events that share an ID
 	at              time.Time
 }
 
 // maxHoldTime is how long we treat an unacknowledged message as in progress. The client may never ack or nack it.
 const maxHoldTime = time.Hour
 
-// join attaches the consumer to a new call, with that call's request queue. window is how many messages the node may
-// have in flight.
+// join switches to a new gRPC call, on which acks are sent through the given queue. window is how many unacknowledged
+// messages the node may have outstanding.
 func (c *consumer) join(acks *queue, window int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -47,8 +47,8 @@ func (c *consumer) join(acks *queue, window int32) {
 	}
 }
 
-// leave detaches the consumer from its current call, and returns that call's request queue, or nil if there is no call.
-// The messages that the client holds are then expected to be redelivered.
+// leave detaches the consumer from its gRPC call, and returns the queue that carried its acks, or nil if there is no
+// call. It notes which messages are still unacknowledged, because the node will send those again.
 func (c *consumer) leave() (acks *queue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,8 +67,8 @@ func (c *consumer) requests() *queue {
 	return c.acks
 }
 
-// deliver reports whether to pass a message from the node to the client, and if so records it as unacknowledged. It
-// drops a duplicate that the node sent only because we replaced the gRPC call.
+// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. After a reconnect
+// the node resends messages that the client already has. We drop each of those once; other repeats pass.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,7 +85,9 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 		return false
 	}
 
-	if len(c.held) >= c.limit { // the client lets messages time out without an ack, so stop tracking them
+	// This is far more than the node lets be outstanding, so the client must be letting messages time out without an
+	// ack. Start afresh, or the map would grow forever.
+	if len(c.held) >= c.limit {
 		clear(c.held)
 		clear(c.copies)
 	}
@@ -99,9 +101,8 @@ func (c *consumer) ack(ids ...uuid.UUID) {
 	c.acks.announce()
 }
 
-// answer records that the client has acked or nacked messages. It returns the queue for forwarding the ack or nack to
-// the node, or nil while no gRPC call is open. The client expects a nacked message again, so we do not drop its next
-// redelivery as a duplicate.
+// answer records that the client has acked or nacked messages. It returns the queue for forwarding that to the node, or
+// nil while no gRPC call is open. A nack asks for the message again, so it must no longer be filtered as a duplicate.
 func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -115,9 +116,9 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	return c.acks
 }
 
-// keepAlive reports whether the client is still processing a message, and if so sends an empty ack to restart the idle
-// timers of some proxies. After a true result, the caller should not replace the gRPC call for being silent: silence is
-// normal while the client is busy, and on a new call the node would redeliver the message, using up one of its retries.
+// keepAlive reports whether the client is still processing a message. If so, it sends an empty ack, which keeps some
+// proxies from closing the gRPC call as idle. Silence from the node is normal then, and no reason to reconnect.
+// Reconnecting would have the message redelivered, which uses up one of its retries.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
 
@@ -130,18 +131,17 @@ func (c *consumer) keepAlive() bool {
 }
 
 const (
-	// finishTime is how long we wait for the client to have no unacknowledged messages before we move its persistent
-	// subscription to another connection anyway.
+	// finishTime is how long a planned reconnect, as after an HTTP/2 GOAWAY, waits for a moment when no message is
+	// unacknowledged.
 	finishTime = 30 * time.Second
 	finishStep = 250 * time.Millisecond
 )
 
-// finish waits for a good moment to replace the current gRPC call, because the node redelivers every message that is
-// unacknowledged at that moment. It waits until the client has acked or nacked all messages, and then gives the node
-// time to read the acks.
+// finish prepares for a planned reconnect. The node redelivers whatever is unacknowledged when a gRPC call ends. So
+// finish waits until the client has acked or nacked everything, and then gives the node time to read the acks.
 //
-// A busy client may always have unacknowledged messages. So after finishTime, we wait only for those it already had
-// when finish began. A newer message may then be redelivered, but the next replacement of the call will wait for it.
+// A busy client may never get there. After finishTime, we wait only for the messages that it had when we began. Newer
+// ones may be redelivered, but will be among the old ones at the next reconnect, and are waited for then.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// extractToken removes the bearer token, if there is one, from the body of a frame, and stores it in b.loop for
-// authorizationOf. Without Config.OwnClient, it leaves the frame as it is.
+// extractToken cuts a bearer token, if any, out of a frame's body, and remembers it for the Authorization header.
+// Tokens are this library's own extension of the TCP protocol, so frames from third-party clients are left alone.
 func (b *Bridge) extractToken(f *messages.Frame) error {
 	b.loop.hasToken = b.cfg.OwnClient && tcpext.HasToken(f)
 	if !b.loop.hasToken {
@@ -29,21 +29,21 @@ func (b *Bridge) extractToken(f *messages.Frame) error {
 	return nil
 }
 
-// authorizationOf returns the Authorization header for a frame. It uses the frame's own credentials, or else the login
-// from an earlier Authenticate, and returns "" if there is neither. As on a server, the credentials of Authenticate
-// apply from the next frame on, even if they are wrong.
+// authorizationOf returns the Authorization header for a frame, or "" if there is none. A frame without credentials
+// uses those of the last Authenticate command. They apply from the next frame on even if they are wrong, just as they
+// would on a real TCP server.
 func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 	l, isLogin := &b.loop, f.Command == messages.Authenticate
 	switch {
 	case l.hasToken && b.cfg.RejectTokens != nil:
 		return "", rpc.NewStatus(rpc.Unauthenticated, b.cfg.RejectTokens.Error())
-	case l.hasToken: // a token applies only to its own frame
+	case l.hasToken: // unlike a password, a bearer token never becomes the default for later frames
 		return l.bearer, nil
 	case !f.HasCredentials && isLogin:
 		return "", nil
 	case !f.HasCredentials:
 		return l.login, nil
-	case bytes.IndexByte(f.Login, ':') >= 0: // the server would take the text before the colon for the login
+	case bytes.IndexByte(f.Login, ':') >= 0: // Basic auth is "user:password", so the name would be cut short
 		if isLogin {
 			l.login = nobody
 		}

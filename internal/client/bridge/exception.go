@@ -11,13 +11,13 @@ import (
 // that call's request. See docs/maintainers/grpc.md, "The exception after a refused append".
 type expectedExceptions struct{ count atomic.Int64 }
 
-// After a node has rejected an append with "not leader", it fails the next gRPC call with an unrelated exception. We
-// report errAfterRejection for that call instead, because its outcome is unknown: the node may have carried it out.
+// errAfterRejection replaces the spurious exception with which a node fails the first gRPC call after rejecting an
+// append as "not leader". The node may still have carried out that call, so this error means "outcome unknown".
 var errAfterRejection = rpc.NewStatus(rpc.Aborted, "the node has failed the call after it had refused an append")
 
 func (e *expectedExceptions) add() { e.count.Add(1) }
 
-// take reports whether the node may still send a spurious error after a "not leader" reply, and if so counts one off.
+// take reports whether an exception can be blamed on an earlier "not leader" reply. Each reply excuses only one.
 func (e *expectedExceptions) take() bool {
 	for count := e.count.Load(); count > 0; count = e.count.Load() {
 		if e.count.CompareAndSwap(count, count-1) {

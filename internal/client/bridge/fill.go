@@ -16,25 +16,25 @@ import (
 type source struct {
 	call       *call // nil if none is open
 	cancelCall context.CancelCauseFunc
-	next       pageStart // what a request must ask for to continue the previous page
+	next       pageStart // where the next page must start in order to reuse this call
 
-	searches bool // the call is a subscription, used instead of a read because the filter rarely matches
-	// drains is true if, after the last requested event, we wait for the node to end the call instead of canceling it.
-	// We do so only for reads without a filter, because the node ends those right after that event.
+	searches bool // the call is a subscription, which unlike a read reports progress while a filter finds nothing
+	// drains means that we read the call to its end after the last requested event, since proxies log a cancellation as
+	// an error. We do so only without a filter, because only then does the node end the call right away.
 	drains   bool
 	left     int64    // how many more events the call may deliver
-	previous Position // the last event that the call has read from an index; endOfAll before the first
-	isAtEnd  bool     // the call reached the end of $all; the next page is empty to signal that
-	logEnd   Position // the last event of the log before a filtered call started
+	previous Position // position of the latest event read from an index, to check the order; initially endOfAll
+	isAtEnd  bool     // the call has reached the end of $all, which we report with an empty next page
+	logEnd   Position // for a read with a filter: the log's last known event at the time the call was opened
 }
 
-// pageStart identifies where a page starts. A request continues the previous page only if all these fields match. The
-// client never changes the other parameters during a read.
+// pageStart identifies where a page starts. A request continues the previous page only if all these fields match. Other
+// read options need no comparing, because the client never changes them during a read.
 type pageStart struct {
 	sender
 	command messages.Command
 	index   string
-	from    Position // for a stream, Commit is the event number
+	from    Position // a position in the global log; when reading one stream, Commit holds the event number
 }
 
 // reset closes the call, if there is one, and clears its state.
@@ -65,13 +65,13 @@ func (r *request) endPage(index string, next Position) {
 	r.cursor.next = pageStart{r.sender, r.command, index, next}
 }
 
-// filler holds the callbacks with which fill builds one kind of page.
+// filler holds the callbacks that differ between kinds of page, such as a page of one stream or of the whole log.
 type filler struct {
 	// options returns the options for a new Read call, and how many events the page needs from that call.
 	options func() (o *readOptions, count int64, err error)
 	// visit handles the reply in request.got. It returns false if the page is complete.
 	visit func() bool
-	// hasMoved reports whether the page has made progress, so that it can be sent even if it is incomplete.
+	// hasMoved reports whether the page has any events or has skipped some. If so, it is worth sending even incomplete.
 	hasMoved func() bool
 	// timeout is optional. If the page is not complete within this timeout, the call is canceled with errSparse.
 	timeout sparseTimeout
@@ -81,8 +81,8 @@ type filler struct {
 // switch to a subscription, because a subscription reports its progress even without matches.
 type sparseTimeout struct {
 	usual time.Duration // 0 for no limit
-	// longest replaces the usual timeout while a large reply is arriving. That reply may be the next matching event. On
-	// a slow network, the usual timeout would cancel its download on every attempt.
+	// longest is how far the timeout is extended while a large reply is still arriving, as that may be the next match.
+	// Without the extension, a slow network could never finish downloading it.
 	longest time.Duration
 }
 
@@ -139,8 +139,8 @@ func (r *request) fill(ctx context.Context, f *filler) (isEnd bool, err error) {
 	return false, err
 }
 
-// fillFromCall passes the replies of one Read call to f.visit until the page is complete or the call stops. It opens a
-// call if the cursor has none.
+// fillFromCall fills a page from a single gRPC Read call, handing each reply to f.visit until the page is complete or
+// the call stops. It opens a new call unless the previous page has left one open.
 func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	c := r.cursor
 	var life context.Context // the context of a new call, which outlives the request
@@ -173,8 +173,8 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 
 		wantsMore := f.visit()
 		switch {
-		// Keep reading until the node finishes the call. The stream's last event number arrives only at the end, and
-		// canceling the call would show up in proxy logs.
+		// We have all the events, but read on until the node ends the call. The stream's last event number comes only
+		// at the end, and proxies would log a cancellation as an error.
 		case c.left == 0 && c.drains:
 		case c.left <= 0:
 			c.reset()
