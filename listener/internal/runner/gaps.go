@@ -9,13 +9,13 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// gaps warns when the server has removed events before the listener could read them. It looks for jumps in the event
-// numbers, so it works only if we receive all events of one stream. The subscription cannot give this warning, because
-// many of its users start before the oldest remaining event on purpose.
+// gaps is a detector that warns if the server deleted events before the listener could read them. It looks for jumps in
+// the event numbers, so it works only if we receive all events of one stream. The check does not belong in package
+// subscription, where starting from an event that is long deleted is often intended.
 type gaps struct {
 	cfg      *settings.Settings
 	next     int64             // expected number of the next event; 0 at the stream's start, where no gap is reported
-	reminder throttle.Reminder // limits the warnings: with $maxCount, a slow listener meets a gap in every page
+	reminder throttle.Reminder // limits warnings: on a size-capped stream, a slow reader loses events constantly
 }
 
 // check logs a warning if events are missing between the previous event and e. It must be called with each event of the
