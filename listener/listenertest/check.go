@@ -50,14 +50,14 @@ type Model struct {
 // Unless ctx has ended, the model is empty afterwards, and its checkpoint is at Config.From.
 func Check(ctx context.Context, m Model) error { return check(ctx, m, (*checker).schedules) }
 
-// check implements Check. The schedules are a parameter so that tests can leave some out.
+// check implements Check. The last argument supplies the delivery scenarios to try, so that tests can leave some out.
 func check(ctx context.Context, m Model, schedules func(*checker) []schedule) error {
 	if m.New == nil || m.Empty == nil || m.Dump == nil {
 		return fmt.Errorf("listenertest: %w: the Model needs New, Empty and Dump", eventstore.ErrArgument)
 	}
 
 	c := &checker{model: m}
-	err := c.restart(ctx) // before the first call of Empty, because New or OnInit may create the tables
+	err := c.restart(ctx) // start a listener before we empty any tables, because it may create them
 	if err != nil {
 		return fmt.Errorf("listenertest: %w", err)
 	}
@@ -86,15 +86,15 @@ type checker struct {
 	current *process           // the simulated process that gets the next event
 	sample  []event            // the events to test with, in the order of the log
 
-	// runPlainly sets these fields by handling each event once, in order. All other runs are compared with that run.
-	events     []event       // in the order of handling, which differs from the log only after a failure
+	// These fields describe the reference run, which builds the read model in order and without simulated faults.
+	events     []event       // in the order they succeeded; one that failed at first may come after later ones
 	want       [][]string    // want[n] has the rows after n events
 	eventTime  time.Duration // the average time per event
 	finishedAt time.Time
 }
 
-// run builds the model once with ordinary delivery, and then once for each schedule (a way to deliver the events). It
-// returns the error of the first build, or else of the schedule that best explains a difference.
+// run builds the read model once in the ordinary way, as a reference. It then rebuilds it under each test scenario,
+// such as a crash or a rollback, and expects the same rows. It normally returns the first error.
 func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) error {
 	err := c.runPlainly(ctx)
 	if err != nil {
@@ -103,11 +103,9 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After one schedule (a way to deliver the events) has failed, we run only the schedule of kind "later". A
-		// handler that uses the clock or random numbers fails under every schedule, but only this one names that cause.
-		// So if that schedule finds a mistake too, we report its error instead.
-		//
-		// That schedule comes last because it has to wait: it rebuilds the model a second after the first build.
+		// After a failure, skip to the last scenario, which simply rebuilds the read model a second later. A handler
+		// that uses the clock or random numbers fails every scenario, but only that one names the real cause. So if it
+		// finds a mistake too, its error wins. It comes last because it has to wait for that second to pass.
 		if first != nil && s.kind != later {
 			continue
 		}
@@ -181,8 +179,8 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 	return nil
 }
 
-// try empties the read model and runs one test scenario on it. It adds the scenario's description to any error. If the
-// error is a mistake in the handler (a finding), it also adds the scenario's advice.
+// try empties the read model and rebuilds it with the events delivered in one particular way, which any error names. If
+// the handler is at fault, the error also tells the user how to fix it.
 func (c *checker) try(ctx context.Context, s schedule) error {
 	err := c.startOver(ctx)
 	if err != nil {
@@ -209,8 +207,8 @@ func (c *checker) startOver(ctx context.Context) error {
 	return c.current.callOnInit(ctx)
 }
 
-// cleanUp empties the model and sets its checkpoint to Config.From. It also removes the second checkpoint that we use
-// to test concurrent transactions, if the store can remove checkpoints.
+// cleanUp leaves the read model under test empty, with its checkpoint at the listener's configured start. It also
+// removes the extra checkpoint that we use to test concurrent transactions, if the store can remove checkpoints.
 func (c *checker) cleanUp(ctx context.Context) error {
 	err := c.reset(ctx, c.cfg.From)
 	if err != nil {
@@ -266,8 +264,8 @@ func (c *checker) dump(ctx context.Context) ([]string, error) {
 	return slices.Clone(rows), nil
 }
 
-// expect checks that the rows are the same as after n events of ordinary delivery. It reports a difference as a mistake
-// in the handler. The last argument describes what has just happened, for the error message.
+// expect checks that the read model has the rows that the fault-free reference run had after n events. It blames any
+// difference on the handler. The last argument describes what has just happened, for the error message.
 func (c *checker) expect(ctx context.Context, n int, moment string) error {
 	rows, err := c.dump(ctx)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 // functions.
 type finding struct {
 	text  string
-	cause error // the program's error; nil if the finding is that rows differ
+	cause error // what the code under test returned; nil if it succeeded but left the wrong rows
 }
 
 // failure returns a finding for an error that the program under test has returned. For a panic, it includes the stack.
@@ -46,7 +46,7 @@ func isRetried(err error) bool {
 	return errors.As(err, new(*finding)) && !errors.As(err, new(*eventstore.PanicError))
 }
 
-// maxShown is how many missing rows an error lists at most, and how many unexpected rows.
+// maxShown limits how many rows an error lists. Missing rows and unexpected rows are counted separately.
 const maxShown = 20
 
 // difference compares two lists of rows, ignoring their order. It returns a line for each row that one list has more
@@ -77,7 +77,7 @@ func countRows(rows []string) map[string]int {
 	return count
 }
 
-// surplus returns a labeled line for each row that has a higher count in rows than in others, up to maxShown.
+// surplus lists the rows that have a higher count in the first map than in the second, one per line, up to a limit.
 func surplus(label string, rows, others map[string]int) string {
 	differing := slices.Sorted(maps.Keys(rows))
 	differing = slices.DeleteFunc(differing, func(row string) bool { return rows[row] <= others[row] })
@@ -95,7 +95,7 @@ func surplus(label string, rows, others map[string]int) string {
 	return lines.String()
 }
 
-// printable quotes a text that would otherwise break the lines of an error, or control a terminal.
+// printable quotes text if it has newlines, terminal escape codes or anything else that would garble an error message.
 func printable(text string) string {
 	isOdd := func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }
 	if strings.ContainsFunc(text, isOdd) {

@@ -8,15 +8,15 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// This file has the test scenarios that deliver the events in their original order. They really save and load
-// checkpoints in the store, instead of just counting events. Saving matters because a store may persist an in-memory
-// read model along with the checkpoint. Loading matters because OnInit may change the stored checkpoint.
+// This file has the test scenarios that deliver the events in their original order. Tracking our progress in a variable
+// would be simpler, but they save and load real checkpoints. A store may write out an in-memory read model only when it
+// saves a checkpoint, and the user's OnInit hook may change the stored checkpoint.
 
 // step delivers one group of events. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error
 
-// inSteps returns a function that runs the given step over all events, in groups of the given size. It compares the
-// rows after each group, because a later event can hide a wrong row.
+// inSteps returns a test that delivers all events through the given function, in groups of the given size. It checks
+// the read model against the reference run after each group, because a later event could overwrite a wrong row.
 func (c *checker) inSteps(size int, take step) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for from := 0; from < len(c.events); from += size {
@@ -40,8 +40,8 @@ func (c *checker) checkpointAfter(n int) eventstore.Checkpoint {
 	return c.sample[n-1].resolved.Checkpoint()
 }
 
-// advance handles the events in the range [from, to) normally, in the largest batches allowed. It saves the checkpoint
-// with the last batch.
+// advance handles the events in the range [from, to) without simulating any fault, in the largest batches allowed. It
+// saves the checkpoint with the last batch.
 func (c *checker) advance(ctx context.Context, from, to int) error {
 	if from == to {
 		return nil
@@ -128,8 +128,7 @@ func (c *checker) alternateInstances(instanceOf func(i int) int) func(context.Co
 		instances := [2]*process{first, c.current}
 		return c.inSteps(1, func(ctx context.Context, from, to int) error {
 			next := instances[instanceOf(from)]
-			// A real listener calls OnInit when it takes over the lease from another instance. A partitioned listener
-			// does not call it when it takes over a partition, so we do not either.
+			// As in production, call OnInit on taking over from another instance, unless the listener has partitions.
 			acquiresLease := next != c.current && c.cfg.Partitions == 0
 			c.current = next
 			if acquiresLease {

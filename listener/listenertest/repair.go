@@ -25,8 +25,8 @@ func (c *checker) repairSchedules() []schedule {
 	}}
 }
 
-// repairEachStream builds the model, repairs one stream after the other, and expects the same rows after each repair.
-// Building once is enough, because a correct repair leaves the rows as they were.
+// repairEachStream tests listener.Repair, which deletes one stream's rows and handles its events again. We build the
+// read model once, and then repair each stream in turn. A correct repair leaves the rows as they were.
 func (c *checker) repairEachStream(ctx context.Context) error {
 	err := c.advance(ctx, 0, len(c.events))
 	if err != nil {
@@ -52,14 +52,14 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 	return nil
 }
 
-// isRemoved reports whether Repair has rejected a stream because the stream was deleted or truncated. Repair rejects
-// such streams in production too.
+// isRemoved reports whether Repair has refused a stream that was deleted or truncated. That is expected, and no fault
+// of the handler under test.
 func isRemoved(err error) bool {
 	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) ||
 		errors.Is(err, eventstore.ErrEventNotFound)
 }
 
-// lastOfEachStream returns the last event of each stream, ordered by the streams' first events.
+// lastOfEachStream returns the last event of each stream. The streams are in order of first appearance.
 func lastOfEachStream(events []event) (last []event) {
 	index := make(map[string]int)
 	for _, e := range events {

@@ -37,7 +37,7 @@ import (
 // Waits serves the WaitFor calls of one listener. It is safe for concurrent use.
 type Waits struct {
 	cfg        *settings.Settings
-	all        *waitScope   // serves the calls that wait for all runners
+	all        *waitScope   // serves the calls that wait for the whole listener, with all its partitions
 	partitions []*waitScope // each serves the calls that wait for one partition
 }
 
@@ -61,7 +61,7 @@ func New(v *observe.View) *Waits {
 	return w
 }
 
-// waitScope serves a group of WaitFor calls: those that wait for one partition, or those for the whole listener.
+// waitScope serves the WaitFor calls that watch the same checkpoints: either one partition's, or the whole listener's.
 type waitScope struct {
 	cfg      *settings.Settings // the settings of the whole listener
 	view     *observe.View
@@ -117,14 +117,14 @@ func (w *Waits) checkArguments(stream string, number int64) error {
 	return w.checkFollows(stream)
 }
 
-// checkFollows returns ErrNotFollowed if the name of a stream shows that the listener gets none of its events.
+// checkFollows returns ErrNotFollowed if a stream's name alone shows that the listener gets no events from that stream.
 func (w *Waits) checkFollows(stream string) error {
 	followed := w.cfg.Stream
 	category, isCategory := strings.CutPrefix(followed, "$ce-")
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
-		// If a system stream consists of links, as $ce-order does, the filter in Config.Where applies to the linked
-		// events. So do not test the system stream's own name against it.
+		// A system stream such as $ce-order holds links to events in other streams. The listener's filter applies to
+		// those events, so it need not match the name "$ce-order".
 		return nil
 	case stream == followed || followed == eventstore.AllStreams || strings.HasPrefix(followed, "$et-"):
 	case isCategory && strings.HasPrefix(stream, category+"-"):
@@ -143,15 +143,15 @@ func (w *Waits) checkFollows(stream string) error {
 	return err
 }
 
-// waitForEvent waits until the checkpoint of the listener, or of each partition in g, is past an event. It then
-// confirms that the event was really handled. template describes the event, and is copied for each wait.
+// waitForEvent waits until the checkpoint of the listener, or of each relevant partition, is past an event. A
+// checkpoint also passes skipped and removed events, so it then confirms that this one was handled.
 func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
-		// If the awaited event was deleted, truncated or has expired, a subscribed listener or partition may have
-		// received it before that. So extend the deadline to give it time to handle the event.
+		// The event is gone from the server, but a running subscription may have received it in time. Extend the
+		// deadline, so that the handler can still get to it.
 		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed {
 			w.giveUpAt = w.giveUpAt.Add(missingTimeout)
 		}
@@ -173,9 +173,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	return err
 }
 
-// newWaiter reads the event with the given stream and number, and checks that the listener follows it. It returns the
-// initial state of a wait for that event. waitForEvent later copies it for each runner (the listener or a partition),
-// and fills in the field runner.
+// newWaiter reads the named event from the server, and returns the initial state of a wait for it. It fails if the
+// listener does not receive events of that type. The result is a template, to be copied for each partition.
 func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
 	w := &waiter{event: name}
 	if name.Stream == g.cfg.Stream && !g.cfg.SelectsEvents() && g.cfg.Partitions == 0 {
@@ -212,8 +211,8 @@ func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter
 	return w, nil
 }
 
-// confirm checks that an event was really handled, after the checkpoint has passed it. It returns an error if the event
-// was skipped or parked, or may have been removed before the listener read it.
+// confirm checks that an event was really handled, now that the checkpoint has passed it. It fails if the listener gave
+// up on the event after a handler error, or if the event may have been removed before the listener read it.
 func (g *waitScope) confirm(ctx context.Context, w *waiter) error {
 	e, isKnown := g.lookUpRecent(w.event, w.created)
 	if isKnown && w.created.IsZero() {
@@ -240,8 +239,8 @@ func (g *waitScope) lookUpRecent(name eventinfo.Name, created time.Time) (_ rece
 	return recent.Event{}, false
 }
 
-// readWritten reads an event that the caller of WaitFor says was written. If it was removed since, the error is
-// errDeleted. A follower in a cluster may not have the event yet, so it retries for a while.
+// readWritten reads an event that the caller of WaitFor says was written. If the event has been removed since, the
+// error is errDeleted. We may be asking a replica that does not have the event yet, so we retry for a while.
 func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*eventstore.ResolvedEvent, error) {
 	opts := []eventstore.ReadOption{g.cfg.Call(), eventstore.RawLinks(), eventstore.Backward()}
 	backoff := pause.Doubling(timing.FirstPoll, timing.LastPoll)
@@ -254,7 +253,9 @@ func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*even
 		case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 			return &page.Events[0], nil
 		case page.Last >= name.Number:
-			// After an append to a deleted stream, the server needs a moment to restore the stream.
+			// The event was written, but is unreadable, so it was probably removed. If its whole stream is missing,
+			// though, the append may be reviving a deleted stream. That takes the server a moment, so retry briefly,
+			// unless the listener has already received the event.
 			_, isKnown := g.lookUpRecent(name, time.Time{})
 			if err == nil || isKnown || time.Since(start) >= restoreTimeout {
 				return nil, errDeleted
