@@ -42,8 +42,8 @@ func (r Reader) Attempt(ctx context.Context, m Meter, isLarge bool, serve func()
 	return err
 }
 
-// awaitReply reads from the call until c.next can return without waiting. Before each read it asks r.meter whether we
-// may use the memory needed, and returns the meter's error if not.
+// awaitReply buffers the next message of the gRPC call, so that fetching it will not block. Before each read it checks
+// that the message fits the request's memory budget, and returns an error if not.
 func (r *request) awaitReply(c *call) error {
 	for {
 		size := rpc.HeadSize

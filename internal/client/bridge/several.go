@@ -29,10 +29,10 @@ type leadership struct {
 // AppendsToStreams reports whether the node has a method for AppendStreams.
 func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method != "" }
 
-// appendStreams serves AppendStreams, the atomic append to several streams. If the node seems to lack a needed feature,
-// we refresh what we have cached about it (its features and whether it leads), and try once more. The cache may be
-// outdated, because a proxy may now route to another node. And during an upgrade, this node may redirect us to a leader
-// that has the feature.
+// appendStreams serves an atomic append to several streams.
+//
+// If the node seems to lack a needed feature, we fetch its features again and retry once, because a proxy may now route
+// to a newer server. The retry also rechecks who leads: during an upgrade, the leader may have the feature.
 func (r *request) appendStreams(ctx context.Context) error {
 	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
 		return err
@@ -50,10 +50,9 @@ func (r *request) appendStreams(ctx context.Context) error {
 
 // sendSeveral makes one attempt at an append to several streams.
 //
-// If the node turns the append away, for example with "not leader", we report a timeout, which means "outcome unknown".
-// We cannot reply NotHandled, because that promises that nothing was stored, and we have verified this only for the
-// rejections of another gRPC method, BatchAppend. Instead, the next append first asks the node whether it leads. That
-// request writes nothing, so its rejection can safely become NotHandled.
+// If the node refuses, say with "not leader", we do not know for sure that nothing was stored. We have verified that
+// only for the BatchAppend method. So we tell the client that the append timed out, which means "outcome unknown". The
+// next attempt first asks the node whether it leads. A refusal at that point is safe to pass on as "not handled".
 func (r *request) sendSeveral(ctx context.Context) error {
 	r.needsLeader = true
 	if !r.leads.checked.Load() {
@@ -95,7 +94,7 @@ func (r *request) answerSeveral(result messages.OperationResult, rest []byte) er
 	return nil
 }
 
-// answerFailed replies to an append to several streams whose call has failed.
+// answerFailed translates the error of a multi-stream append's gRPC call into the reply to the client.
 func (r *request) answerFailed(err error) error {
 	kind, s := kindOf(err)
 	if kind == noStatus || kind == unauthenticated || kind == tooLarge || isUntouched(err) {
@@ -110,7 +109,7 @@ func (r *request) answerFailed(err error) error {
 	}
 
 	switch name := reason.GetReason(); {
-	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // drop the status code, which would make the client retry
+	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // use a plain error: this gRPC status would cause a retry
 		return errors.New(s.Message)
 	case name == "APPEND_CONSISTENCY_VIOLATION":
 		return r.answerSeveral(messages.WrongExpectedVersion, detailOf(s, "AppendConsistencyViolationErrorDetails"))
@@ -124,12 +123,13 @@ func (r *request) answerFailed(err error) error {
 		return lacks("appends to several streams on this server; append to each stream")
 	case name == "NOT_LEADER_NODE":
 		var other rpcpb.OtherLeader
-		// If the leader's address cannot be decoded, the client asks for gossip.
+		// Ignore a decoding error: without a leader address, the client looks one up in the cluster's member list.
 		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other)
 		r.leads.rejection.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
 			"leader-endpoint-host", other.GetLeader().GetHost(),
 			"leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
-	case kind == failed || servertext.IsUnhandledException(s.Message): // a retry would fail again, perhaps forever
+	// Report a final error rather than the timeout below, or the client might retry in vain forever.
+	case kind == failed || servertext.IsUnhandledException(s.Message):
 		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))
 	}
 
@@ -137,7 +137,7 @@ func (r *request) answerFailed(err error) error {
 	return r.answerSeveral(messages.CommitTimeout, []byte(tcpext.CallEnded.Text(s.Message)))
 }
 
-// detailOf returns the encoded detail of a status whose type has this name, or nil.
+// detailOf searches the details of a gRPC status for a message of the named type, and returns its bytes or nil.
 func detailOf(s *rpc.Status, name string) []byte {
 	for _, d := range s.Details {
 		if strings.HasSuffix(d.GetTypeUrl(), "."+name) {

@@ -23,18 +23,18 @@ const (
 	methodSession  = "/" + serviceSeveral + "/AppendSession"
 )
 
-// maxRecordsBody is the size limit that the server's web framework puts on a call with one request. No option raises
-// it. We check it before sending, because the server's error would not tell us that nothing was stored.
+// maxRecordsBody is the server's fixed size limit for a unary gRPC request, imposed by its web framework. We check it
+// before sending, because the server's own error would leave it unclear whether anything was stored.
 const maxRecordsBody = 30_000_000
 
-// severalFeatures says how a node appends to several streams.
+// severalFeatures describes a node's support for atomic appends to several streams.
 type severalFeatures struct {
-	method       string // "" if it cannot
+	method       string // the gRPC method to call; "" if the node has no usable one
 	unicodeTypes bool
 }
 
-// severalFeaturesOf chooses the method for appends to several streams, from the methods and the version that the node
-// reports.
+// severalFeaturesOf chooses the gRPC method for appends to several streams, based on the node's version and the API
+// that it advertises.
 func severalFeaturesOf(features *rpcpb.Features) *severalFeatures {
 	has := func(method string) bool {
 		return slices.ContainsFunc(features.GetMethods(), func(m *rpcpb.Features_Method) bool {
@@ -72,8 +72,8 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 
 	var m rpcpb.SeveralRequest
-	// Decode the request if the node accepts only ASCII event types, so that we can check them. Nodes that use the
-	// older gRPC method (methodSession) are all of that kind, so m is also filled when encodeSession needs it below.
+	// Servers before 26.1 accept only ASCII event types, so decode the request to validate them. The conversion for
+	// AppendSession below also needs the decoded request, but we use that method only with such servers.
 	if !f.unicodeTypes {
 		if err := proto.Unmarshal(request, &m); err != nil {
 			return nil, err
@@ -97,8 +97,8 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	return rpc.EndMessage(append(rpc.BeginMessage(nil), request...), 0), nil
 }
 
-// encodeSession encodes all requests of an AppendSession call as one body, which must be sent with a known length. The
-// server stores whatever it has when the body ends, so it could otherwise take a truncated body for a complete one.
+// encodeSession encodes all requests of an AppendSession call as one body. Send it with a known length, so that the
+// server can detect truncation. Without one, the server would store whatever has arrived when the body ends.
 func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 	var parts []*rpcpb.SessionPart
 	byName := make(map[string]*rpcpb.SessionPart)
@@ -106,7 +106,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 		stream := r.GetStream()
 		p := byName[stream]
 		if p == nil {
-			// Always set Expected. Otherwise the server's errors report it as 0.
+			// Say "any version" explicitly, or the server's errors would wrongly claim that we expected version 0.
 			p = &rpcpb.SessionPart{Stream: stream, Expected: proto.Int64(expectAny)}
 			byName[stream], parts = p, append(parts, p)
 		}
@@ -139,21 +139,21 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 // hardDeleted is the version that a failed expected-version check reports for a hard-deleted stream.
 const hardDeleted = -6
 
-// sessionConflict converts a conflict reported by AppendSession, which names at most one stream, into a list of failed
-// checks. It returns nil for other errors.
+// sessionConflict converts a version conflict from AppendSession into a list of failed expected-version checks. The
+// list has at most one entry, because the server names at most one stream. It returns nil for other errors.
 func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 	conflict := new(rpcpb.StreamConflict)
 	var err error
 	switch {
 	case reason == "STREAM_REVISION_CONFLICT":
 		err = proto.Unmarshal(detailOf(s, "StreamRevisionConflictErrorDetails"), conflict)
-	case reason == "STREAM_TOMBSTONED": // also sent if StreamExists is expected of a soft-deleted stream
+	case reason == "STREAM_TOMBSTONED": // also if the append required a soft-deleted stream to exist
 		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
 		conflict.Expected = expectAny
 		conflict.Actual = hardDeleted
 	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
-		// This is a conflict too: the append mixed already stored events with new ones. The server calls it a
-		// malfunction only because its internal error does not say which stream had the conflict.
+		// The server rejects an append that mixes already stored events with new ones. That is really a conflict. But
+		// the rejection names no stream, so the server fails to build its usual error and reports a malfunction.
 	default:
 		return nil
 	}

@@ -21,7 +21,7 @@ var ErrAccessDenied = errors.New("access denied")
 type kind uint8
 
 const (
-	noStatus  kind = iota // there is no error, or the error comes from the bridge itself
+	noStatus  kind = iota // no error, or a local one that has no gRPC or HTTP status
 	failed                // the node has rejected the request, and its text says why
 	undecided             // the node may have carried out the request
 	unauthenticated
@@ -34,7 +34,7 @@ const (
 	tooLarge
 )
 
-// kindOf classifies the error of a call, and returns its gRPC status. The status is nil for noStatus.
+// kindOf classifies the error of a gRPC call. It also returns the gRPC status, which is nil if err has none.
 func kindOf(err error) (kind, *rpc.Status) {
 	if err == nil {
 		return noStatus, nil
@@ -99,8 +99,8 @@ func RejectionText(err error) (text string, isRejected bool) {
 // rejectionOf converts an error into the generic TCP reply (NotHandled, BadRequest or NotAuthenticated) that replaces
 // the command's normal reply.
 //
-// An error of the kind undecided becomes NotHandled, after which the client retries. So a request that changes
-// something must handle that kind itself.
+// Beware that an error with an unknown outcome also becomes NotHandled, which makes the client retry. The change could
+// then be applied twice, so code that writes must deal with such errors itself.
 func rejectionOf(err error) messages.Request {
 	kind, s := kindOf(err)
 	switch kind {
@@ -120,7 +120,7 @@ func rejectionOf(err error) messages.Request {
 		if kind == notReady || isUnavailable {
 			m.Reason = pb.NotHandled_NotReady.Enum()
 		}
-		// Pass the error text to the client in AdditionalInfo. Servers use that field only for the leader's address.
+		// AdditionalInfo normally carries only a leader's address, so it is free here to pass on the error text.
 		if kind == undecided || asHTTPError(err) != nil {
 			m.AdditionalInfo = []byte(s.Message)
 		}
@@ -134,8 +134,8 @@ func rejectionOf(err error) messages.Request {
 	}
 }
 
-// leaderInfo encodes the leader's address from a "not leader" status for a NotHandled reply, or returns nil if s has no
-// address. All address fields get the HTTP address.
+// leaderInfo extracts the leader's address from a "not leader" status, and encodes it for the TCP protocol. It returns
+// nil if there is none. gRPC reports only the HTTP address, so that also stands in for the TCP addresses.
 func leaderInfo(s *rpc.Status) []byte {
 	host := s.Trailer("leader-endpoint-host")
 	number, err := strconv.ParseUint(s.Trailer("leader-endpoint-port"), 10, 16)
@@ -155,8 +155,8 @@ func leaderInfo(s *rpc.Status) []byte {
 	return info
 }
 
-// unknownOutcome returns the error for a request that the server may or may not have applied. It is for commands whose
-// TCP reply cannot express "outcome unknown". Our own client gets an error that says so. A third-party client would
+// unknownOutcome returns the error for a request that the server may or may not have applied, if the TCP protocol has
+// no reply for that. This library's client understands a protocol extension that says so. A third-party client would
 // treat any reply as a rejection, so it gets no reply and times out.
 func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	if !b.cfg.OwnClient {

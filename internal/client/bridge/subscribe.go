@@ -20,11 +20,11 @@ import (
 // subscription is the state of a running subscription to a stream, to $all or to a group.
 type subscription struct {
 	cancel    context.CancelFunc
-	done      chan struct{} // closed when the subscription's last call has stopped
+	done      chan struct{} // closed when the subscription has ended and its gRPC call has stopped
 	consumer  consumer
-	pushed    atomic.Uint64 // how many frames the client has got after the confirmation
-	joined    atomic.Bool   // the subscription has joined a group
-	confirmed bool          // the client has its confirmation; only the request's goroutine uses this field
+	pushed    atomic.Uint64 // how many events and progress markers we have pushed to the client
+	joined    atomic.Bool   // we have joined a consumer group (a persistent subscription)
+	confirmed bool          // we told the client that it is subscribed; used only by the request's goroutine
 	leaving   atomic.Bool   // the client has unsubscribed
 }
 
@@ -75,7 +75,7 @@ func (r *request) endSubscription(err error) {
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
 		if kind != unauthenticated {
-			// Wrap the error so that it never becomes NotHandled, which clients do not expect once subscribed.
+			// Wrap the error, so that it is not sent as "not handled, try again". No subscribed client expects that.
 			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
 		r.reject(r.id, err)
@@ -100,15 +100,15 @@ func (r *request) endSubscription(err error) {
 	_ = r.answer(messages.SubscriptionDropped, &m)
 }
 
-// isAboutRequest reports whether err, which must have the kind failed, says that the request itself is wrong. Other
-// errors of that kind come from a proxy or from an unhealthy node.
+// isAboutRequest reports whether a rejection blames the request itself, rather than a proxy or an unhealthy node. Call
+// it only for errors for which kindOf returns the constant failed.
 func isAboutRequest(err error) bool {
 	_, s := kindOf(err)
 	return asHTTPError(err) == nil && s.Code != rpc.Unknown && s.Code != rpc.Internal && s.Code != rpc.Unimplemented
 }
 
-// unsubscribe serves UnsubscribeFromStream. It cancels the subscription in the background, after the node has had time
-// to read its last acks.
+// unsubscribe serves UnsubscribeFromStream. It cancels the subscription in the background, after giving the node time
+// to read any acks that the client has just sent.
 func (b *Bridge) unsubscribe(f *messages.Frame) error {
 	b.announce(nil)
 
@@ -122,8 +122,8 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 			defer cancel()
 
 			written, _ := s.consumer.requests().flush(ctx) // if acks are lost, the node delivers the events again
-			// A network stall may delay the acks. So make one round trip to the node first, and only then wait for
-			// ackTime.
+			// Canceling makes the node drop unread acks, so give it time to read them. They may be stuck in a network
+			// stall, so first make a round trip to see that traffic is flowing.
 			if !written.IsZero() {
 				short, stop := context.WithTimeout(ctx, 10*ackTime) // do not keep an unsubscribing client waiting long
 				defer stop()
@@ -212,7 +212,7 @@ var errNoIndex = errors.New("the index cannot be read")
 
 // subscribe serves a subscription to a stream or to $all, with or without a filter.
 func (r *request) subscribe(ctx context.Context) error {
-	var m pb.FilteredSubscribeToStream // its first two fields are those of SubscribeToStream
+	var m pb.FilteredSubscribeToStream // also decodes a plain SubscribeToStream, whose two fields it shares
 	if err := r.unmarshal(&m); err != nil {
 		return err
 	}
@@ -233,8 +233,8 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		// Reply NotFound rather than BadRequest. After BadRequest, the client might fall back to filtering $all
-		// by itself, where the index's filter would match nothing.
+		// Reply NotFound. After BadRequest, the client might read $all and apply the filter itself. But this filter
+		// only names a secondary index, and would match no event.
 		return errNoIndex
 	}
 	return err
@@ -271,8 +271,8 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 
 		switch {
 		case r.got.Content != rpc.HasEvent || number <= last:
-		// Events were skipped, so end the call and let the client read them.
 		case number > last+1 && number != messages.DeletedNumber:
+			// The node has skipped events. End the gRPC call, so that the client fetches them with a read.
 			return false
 		default:
 			last = number
@@ -286,7 +286,7 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	// If the stream was deleted, report that instead of err, which may not mention the deletion. When the stream's name
 	// is not ASCII, the node just aborts the gRPC call (an HTTP/2 reset) without giving a reason.
 	if last == messages.DeletedNumber {
-		if r.keepsSubscription() { // the client has seen the deletion; wait until it unsubscribes
+		if r.keepsSubscription() { // this client expects no drop and saw the deletion event; let it unsubscribe
 			<-ctx.Done()
 		}
 		return errDeleted
@@ -319,13 +319,13 @@ func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve boo
 	return c, last, err
 }
 
-// subscribeToAll pushes the new events of $all, and the checkpoints of a filter, to the client. filter may be nil.
+// subscribeToAll pushes new events from $all to the client, plus the server's progress markers if there is a filter.
 func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcpb.Filter, indexName string) error {
 	if err := r.checkIndex(indexName); err != nil {
 		return err
 	}
 
-	next := endOfAll // the client already has all events before this position
+	next := endOfAll // once subscribed, where to resume; earlier events must not be pushed
 	f := new(feed)
 	if indexName != "" {
 		f.index = filter
@@ -364,8 +364,8 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			}
 
 			next = after
-			// A checkpoint is either an event's position (Commit equals Prepare) or has a Prepare of 0. TCP servers
-			// never send a Prepare of 0 like that, so we pass such a checkpoint only to our own client.
+			// A progress marker is either an event's position or has a prepare position of 0. The second form does not
+			// exist in the TCP protocol, so do not send it to third-party clients.
 			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
@@ -383,11 +383,11 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 }
 
 // startOfSubscription returns the position after which a gRPC subscription to $all starts. An interrupted subscription
-// resumes at the given position. A new one starts after the log's last event, whose position is returned as logEnd.
+// resumes at the given position. A new one starts after the log's last event, which is also returned as logEnd.
 //
-// A new subscription to a secondary index returns the same logEnd, but starts after the index's last event. The client
-// catches up to the start by reading the index, which may lag behind the log. If we started at the end of the log, the
-// client would miss the events that are not indexed yet.
+// A secondary index may lag behind the log, so a new subscription to one starts after the index's last event instead.
+// The client gets older events by reading the index. If we started at the end of the log, events that are not indexed
+// yet would be in neither that read nor the subscription. logEnd is still the end of the log.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()

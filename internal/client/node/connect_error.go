@@ -11,13 +11,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sockerr"
 )
 
-// connectError is the error of Connect when its time is over, or when further attempts are useless. It wraps the last
+// connectError is returned by Connect when it times out, or when further attempts are useless. It wraps the last
 // failure of each address.
 type connectError struct {
 	addr         string // Config.Addr; the Error method strips this address from each failure's message
 	failures     failures
 	ctxErr       error // the context's error, unless one of the failures already wraps it
-	needsTCPHint bool  // the servers may be new enough to have TCP disabled by default
+	needsTCPHint bool  // advise enabling TCP on the server, since newer versions disable it by default
 }
 
 func (d *Dialer) newConnectError(ctx context.Context, all failures) error {
@@ -51,7 +51,8 @@ func (e *connectError) Error() string {
 			continue
 		}
 
-		isRefusedByNode := f.addr != "" && sockerr.IsRefused(f.err) // a failure without an address came from gossip
+		// Failures without an address come from cluster discovery, and say nothing about a node's TCP port.
+		isRefusedByNode := f.addr != "" && sockerr.IsRefused(f.err)
 		if e.needsTCPHint && hinted < 0 && isRefusedByNode {
 			hinted = len(texts)
 		}
