@@ -66,23 +66,24 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	return Ahead{Count: len(candidates) - len(behind), End: candidates[len(candidates)-1].Event.Link.Number + 1}, nil
 }
 
-// withoutData returns a copy of the record whose Event has only the number and the data of the link, so that the copy
-// does not keep a whole page of events in memory.
+// withoutData returns a small copy of the record, which keeps only its number and its pointer to the failed event. The
+// original shares memory with all events that were read with it, and would keep them from being freed.
 func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	link := &eventstore.Event{Number: r.Event.Link.Number, Data: slices.Clone(r.Event.Link.Data)}
 	r.Event = eventstore.ResolvedEvent{Link: link}
 	return r
 }
 
-// notAfter returns the failure records whose events a listener that resumes at the checkpoint will not receive again.
-// To find out, it reads the listener's stream from the checkpoint until it has seen every record's event or the stream
-// ends. In a restart after a crash this is cheap, because the failed events are just past the checkpoint.
+// notAfter returns the failure records whose events are not found after the given checkpoint. It reads the listener's
+// stream from there, until it has seen all the failed events or the stream ends. After a crash this is cheap, because
+// the failed events are just past the checkpoint.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil
 	}
 
-	// Outside $all, identify an event by its link target, because a copy to another server can renumber the links.
+	// A stream may consist of links to events in other streams. Copying the data to another server can renumber those
+	// links. So unless we read the global log ($all), identify an event by what it links to.
 	isAll := l.cfg.Stream == eventstore.AllStreams
 	nameOf := func(r *Record) eventinfo.Name {
 		if isAll {
