@@ -71,8 +71,8 @@ func (t Target) GoString() string { return fmt.Sprintf("eventstore.Target(%q)", 
 // attribute.
 func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
-// hideUnknownHost removes the address from a connect error if the host was not found and may really be part of a
-// password in the connection string. It returns err.
+// hideUnknownHost keeps a password out of a "host not found" error, and returns err. In a mistyped connection string
+// such as tcp://admin:p@ssword, part of the password is taken for the host.
 func hideUnknownHost(connString string, err error) error {
 	var opErr *OpError
 	if errors.As(err, &opErr) {

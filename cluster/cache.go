@@ -13,7 +13,7 @@ type viewCache struct {
 	mu       sync.Mutex
 	views    []view
 	until    time.Time                 // when the cached views expire
-	expected map[*gossipRound]struct{} // discovery attempts that still expect replies from overloaded nodes
+	expected map[*gossipRound]struct{} // slow discovery attempts in progress; others wait to share their result
 	arrived  chan struct{}             // closed when expected becomes empty; nil while it is empty
 }
 
@@ -39,8 +39,8 @@ func (c *viewCache) current() []view {
 	return nil
 }
 
-// await returns the cached member lists, or nil. If other goroutines are waiting for gossip from overloaded nodes, it
-// first blocks until they stop or ctx is done, so that the caller can reuse their result instead of adding load.
+// await returns the cached member lists, or nil. Another goroutine may be fetching them from overloaded nodes right
+// now. To add no load, await first waits until all such fetches are over or ctx is done.
 func (c *viewCache) await(ctx context.Context) []view {
 	arrived := c.arrival()
 	if arrived != nil {
@@ -52,8 +52,8 @@ func (c *viewCache) await(ctx context.Context) []view {
 	return c.current()
 }
 
-// arrival returns a channel that stopExpecting closes once no discovery attempt is waiting for replies from overloaded
-// nodes any more. It returns nil if none is waiting now.
+// arrival lets a caller wait for other goroutines that are fetching the member list from overloaded nodes. It returns a
+// channel that is closed when they are all done, or nil if there are none.
 func (c *viewCache) arrival() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -61,8 +61,8 @@ func (c *viewCache) arrival() <-chan struct{} {
 	return c.arrived
 }
 
-// expect records that a gossip round is waiting for overloaded nodes, so that other callers wait for its result instead
-// of sending more requests. The code that runs the round must call stopExpecting afterward.
+// expect announces that the discovery attempt r is waiting for overloaded nodes. Other goroutines then wait to share
+// what r finds, instead of sending more requests. The caller must call stopExpecting afterward.
 func (c *viewCache) expect(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,8 +74,8 @@ func (c *viewCache) expect(r *gossipRound) {
 	c.expected[r] = struct{}{}
 }
 
-// stopExpecting records that a gossip round is no longer waiting for overloaded nodes. Once no round is waiting, it
-// unblocks the callers of await.
+// stopExpecting records that the discovery attempt r no longer waits for overloaded nodes. If it was the last one, the
+// goroutines that were waiting to share its result wake up.
 func (c *viewCache) stopExpecting(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
