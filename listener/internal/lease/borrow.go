@@ -15,7 +15,7 @@ import (
 // ErrTaken is the error of Borrow if another instance keeps the lease.
 var ErrTaken = errors.New("another instance is handling events")
 
-// loan shares the lease that Run has acquired with callers of Borrow.
+// loan lets other goroutines work under the lease that the running listener holds; see Borrow.
 type loan struct {
 	leased    context.Context //nolint:containedctx // it lasts as long as the lease
 	borrowers sync.WaitGroup
@@ -65,11 +65,11 @@ func (m *Manager) Borrow(ctx context.Context, lost func()) (done func(), err err
 	}, nil
 }
 
-// awaitLease waits until this process has the lease, on behalf of Borrow. It asks the store for the lease itself. If
-// the running listener (Manager.Run) gets the lease first, awaitLease shares that one instead.
+// awaitLease waits until this process has the lease. It tries to acquire one from the store, but if the listener
+// running in this process gets it first, awaitLease shares that one.
 //
-// A timeout can mean that another instance has the lease, or that the store is down: Acquire blocks in both cases. So
-// we return ErrTaken only if the store answers both before and after the wait.
+// It returns ErrTaken if another instance keeps the lease until the wait times out. An outage would cause the same
+// timeout, so we check that the store answers both before and after the wait.
 func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop func(), _ error) {
 	err := m.checkStore(ctx)
 	if err != nil {
@@ -99,8 +99,8 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 	return nil, nil, errkind.FromStore(fmt.Errorf("acquire the lease: %w", err))
 }
 
-// joinRun shares the lease that Manager.Run holds, and returns the lease's context. Run does not release the lease
-// until unregister is called. If Run has no lease now, both results are nil, and Run calls onAcquired once it gets one.
+// joinRun lets the caller share the running listener's lease, which is then not released until unregister is called. If
+// the listener has no lease now, both results are nil, and onAcquired is called once it gets one.
 func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -113,8 +113,8 @@ func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister
 	return m.loan.leased, m.loan.borrowers.Done
 }
 
-// acquireOwn acquires a lease for Borrow, and keeps renewing it until stop is called, even after ctx is done. The
-// second context limits only how long we wait for the lease.
+// acquireOwn acquires a lease directly from the store, and gives up when the context named waiting is done. It then
+// keeps renewing the lease until stop is called, even after ctx is done.
 func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
 	lease, err := m.cfg.Acquire(bookkeeping.Mark(waiting), m.cfg.CheckpointName(), m.cfg.Owner, m.cfg.LeaseTTL)
 	if err != nil {
@@ -131,7 +131,7 @@ func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Conte
 	leased, stopRenewing := m.startRenewing(context.WithoutCancel(ctx), lease, requested)
 	return leased, func() {
 		stopRenewing()
-		m.problems.Forget(problems.RenewFails) // forget it here, as there may be no later renewal to clear it
+		m.problems.Forget(problems.RenewFails) // drop any renewal error from Status; no later renewal may clear it
 		release(ctx, lease)
 	}, nil
 }

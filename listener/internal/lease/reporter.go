@@ -10,13 +10,13 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// waitReporter keeps the log and Status up to date while an instance waits for the lease. It collects what the store
-// says during one call of Acquire, and leaves it to explainWait to interpret that. It makes no request.
+// waitReporter tells the user, through the log and Status, why this instance is still waiting for the lease. It never
+// queries the store. It only collects what the store reports during one call of Acquire, for explainWait to interpret.
 type waitReporter struct {
 	cfg       *settings.Settings
 	tracker   *progress.Tracker
 	startedAt time.Time
-	checked   chan error    // gets each result of checkStore, an error if the store does not answer; never closed
+	checked   chan error    // results of the store's health checks (nil means healthy); never closed
 	changed   chan struct{} // wakes the run method after a call of recordOwner; never closed
 
 	mu         sync.Mutex // guards the fields below
@@ -64,7 +64,7 @@ func (w *waitReporter) recordFree() {
 	}
 }
 
-// sendCheckResult tells w.run, which reports why we lack the lease, whether the store is reachable (err is nil if so).
+// sendCheckResult passes the result of a store health check to the reporting goroutine. A nil err means healthy.
 func (w *waitReporter) sendCheckResult(ctx context.Context, err error) {
 	select {
 	case w.checked <- err:
@@ -84,8 +84,8 @@ func (w *waitReporter) facts(checkErr error) waitFacts {
 	}
 }
 
-// run publishes why the instance is waiting, until ctx is done. It does so whenever the reason changes, and also after
-// each check of the store, so that the log gets reminders. It publishes nothing before the first check.
+// run keeps the log and Status informed of why we are still waiting for the lease, until ctx is done. It starts after
+// the store's first periodic health check. It then reports each change, and sends a reminder after each check.
 func (w *waitReporter) run(ctx context.Context) {
 	var checkErr error
 	select {
@@ -117,7 +117,7 @@ func (w *waitReporter) run(ctx context.Context) {
 	}
 }
 
-// publish reports the reason for the wait as a problem of the runner, and removes the problems that it supersedes.
+// publish shows in the log and in Status why we are waiting for the lease, replacing any outdated explanation.
 func (w *waitReporter) publish(reason waitReason) {
 	list := w.tracker.Problems()
 	if reason.err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// readinessTimeout limits the duration of one readiness check. A check waits only for the events that were stored
-// before it started, so this is also how far a read model may be behind when it counts as ready.
+// readinessTimeout limits one readiness check, which waits for the listener to handle all events stored before the
+// check began. So a read model that lags by up to this much can still pass as ready.
 const readinessTimeout = 10 * time.Second
 
 // Readiness remembers whether a read model has ever caught up, apart from held events. Its checks run in the

@@ -16,25 +16,25 @@ import (
 )
 
 const (
-	// refreshTimeout limits how long Status spends on a refresh, which reads the listener's progress from the store and
-	// the server. Without partitions, it also limits a refresh in the background or for a report.
+	// refreshTimeout limits how long the Status method spends finding out how far the listener is behind. For a
+	// listener without partitions, the same limit applies to background lookups and to those for monitoring reports.
 	refreshTimeout = time.Second
-	// partitionsTimeout limits reading a partitioned listener's progress, in the background or for a report. It must
-	// suffice to load how the listener is partitioned, and then each partition's checkpoint. After a timeout we report
-	// the last known position again, so a listener that is advancing would look stalled.
+	// partitionsTimeout limits a background or monitoring lookup of how far a partitioned listener is behind. It is
+	// generous because we must load the partition layout and then every partition's checkpoint. If it were too short,
+	// we would keep showing the last known position, and a healthy listener would look stalled.
 	partitionsTimeout = 8 * time.Second
 
-	// Status caches the result of a refresh for refreshPauseFactor times the duration of that refresh, but for at least
-	// refreshInterval and at most maxRefreshPause. A change of the listener's state invalidates the cached result.
+	// Looking up the listener's lag is costly, so the result is cached until the listener's state changes or time runs
+	// out. That time is a multiple of how long the lookup took, within the minimum and maximum below.
 	refreshInterval    = time.Second
 	refreshPauseFactor = 5
 	maxRefreshPause    = 5 * time.Second
 
-	// outageWait is how long Status waits for the listener's progress to be reread while the store or the server seems
-	// to be down. It is short so that Status does not block, but a fast read that succeeds can still finish in time.
+	// outageWait is how long the Status method waits for fresh data during a suspected outage. It is too short for the
+	// caller to notice, but lets a very fast answer through if the outage is over.
 	outageWait = time.Millisecond
-	// outageMemory is how long after a failure Status still assumes an outage. It is longer than the usual interval at
-	// which a monitor calls Status, so that the monitor's next call does not block on the same outage again.
+	// outageMemory is how long we assume that the store or the server is still down after a failed request. It exceeds
+	// a typical monitoring interval, so that the monitor's next call of Status does not block on the same outage.
 	outageMemory = 5 * time.Minute
 )
 
@@ -58,8 +58,8 @@ func (v *View) Activity(ctx context.Context) progress.Activity {
 	return v.activity(ctx, v.longTimeout(), func() bool { return false })
 }
 
-// activity returns the current activity of the listener. Unless all runners are subscribed in this process, it first
-// refreshes the read model's progress from the store and the server.
+// activity returns what the listener is doing and how far it has come. If this process is receiving all the events, it
+// already knows. Otherwise it first looks up the saved checkpoint and compares it with the events on the server.
 func (v *View) activity(ctx context.Context, limit time.Duration, mustNotWait func() bool) progress.Activity {
 	if len(v.parts) == 0 {
 		v.refresh(ctx, limit, mustNotWait)
@@ -88,9 +88,9 @@ func (v *View) OwnActivity() progress.Activity {
 	return progress.Sum(v.head.Tracker, trackers)
 }
 
-// refresh reads how far the read model is behind, and stores the result in the tracker. It does nothing if the listener
-// is subscribed, another refresh is running, or the last result is still fresh. If mustNotWait returns true, the
-// refresh runs in the background, and the call waits for at most outageWait.
+// refresh updates our cached measure of how far the read model is behind. It skips that if the cache is fresh, if
+// another refresh is running, or if the listener is subscribed and so knows its own progress. If mustNotWait returns
+// true, the work moves to the background, and refresh returns almost at once.
 func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
@@ -112,8 +112,8 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		return
 	}
 
-	// Status may return before the goroutine below has read the progress. So record the read as failed for now, which
-	// keeps an old result from showing the listener as caught up. The goroutine then records the real result.
+	// We may return before the goroutine below has measured the lag. Until it has, mark the measurement as failed, so
+	// that a stale result cannot show the listener as caught up.
 	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
 	waiting, cancel := context.WithTimeout(ctx, outageWait)
@@ -121,8 +121,8 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		defer cancel()
 		defer v.refreshing.Unlock()
 
-		// The checkpoint store may be down while the event store server still works. So first compute the lag from the
-		// last known checkpoint, which needs only the server. Then try again with the stored checkpoint.
+		// The checkpoint store may be down while the event server still works. So first estimate the lag from the
+		// checkpoint that we have in memory. Then load the current checkpoint from the store, for an exact result.
 		_ = timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
 			_ = v.publish(ctx, limit, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded })
 			v.refreshNow(ctx, v.longTimeout(), &now)
@@ -142,8 +142,8 @@ func (v *View) knowsOfOutage() bool {
 
 func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == eventstore.Reconnecting }
 
-// refreshNow reads how far the read model is behind, and stores the result in the tracker. It also records whether the
-// read timed out, and how long to cache the result. v.refreshing must be locked.
+// refreshNow measures how far the read model is behind, and caches the result for Status. It also notes whether the
+// measurement timed out, which suggests an outage. v.refreshing must be locked.
 func (v *View) refreshNow(ctx context.Context, limit time.Duration, now *progress.Snapshot) {
 	start := time.Now()
 	err := v.publish(ctx, limit, now, v.loadModel)
@@ -155,7 +155,7 @@ func (v *View) refreshNow(ctx context.Context, limit time.Duration, now *progres
 	v.freshUntil = time.Now().Add(min(max(refreshInterval, refreshPauseFactor*took), maxRefreshPause))
 }
 
-// storeShare returns how much of the time of a refresh the store may use. The rest is left for the server.
+// storeShare returns the part of a time limit allowed for loading checkpoints. The rest is for reading events.
 func (v *View) storeShare(limit time.Duration) time.Duration {
 	if len(v.parts) == 0 {
 		return limit / 2
@@ -163,8 +163,8 @@ func (v *View) storeShare(limit time.Duration) time.Duration {
 	return limit * 3 / 4
 }
 
-// longTimeout returns the time limit for reading the listener's progress when no call of Status is blocked by it. That
-// applies to a read in the background, and to one for the monitoring reports of Config.Report.
+// longTimeout returns the time limit for measuring the listener's lag in the background, or for a monitoring report.
+// These can afford to take longer than a call of Status.
 func (v *View) longTimeout() time.Duration {
 	if len(v.parts) == 0 {
 		return refreshTimeout
@@ -172,8 +172,8 @@ func (v *View) longTimeout() time.Duration {
 	return partitionsTimeout
 }
 
-// publish finds out how far the read model is behind, and stores the result in the tracker. If the callback load fails,
-// it uses the last known state of the read model, so that Status.Behind still grows with new events.
+// publish measures how far the read model is behind, and makes the result visible to Status. If the given function
+// cannot load the model's progress, we use the last known one, so that Status.Behind still grows with new events.
 func (v *View) publish(
 	ctx context.Context, limit time.Duration, now *progress.Snapshot, load func(context.Context) (*progress.Model, error),
 ) error {
