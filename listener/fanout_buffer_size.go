@@ -2,25 +2,24 @@ package listener
 
 import "github.com/goeventstore/eventstore"
 
-// This file sizes the buffers of the consumers that feed listeners.
+// This file sizes the buffer that each listener gets when several share one subscription.
 //
-// A partition's buffer also receives the events of all other partitions. If it overflows, the partition must download
-// all of these events again. So we let the buffer grow far beyond the default size. Buffers share the events' data, but
-// each buffer needs its own slot per event. To bound that memory, a buffer grows only within its share of fanoutSlots,
-// and shrinks again after a burst.
+// Each partition of a listener buffers all events, and picks out its own later. After an overflow it must download them
+// all again, so we let these buffers grow far beyond the default size. The event data is shared, but every buffer needs
+// its own slot per event. To bound that memory, the buffers split a fixed budget, and shrink after a burst.
 
 const (
-	// listenerBuffer is the maximum number of events that a fan-out buffers for one listener. The consumer's limit in
-	// bytes applies too.
+	// listenerBuffer is the most events that a shared subscription buffers for one listener. The buffer's usual limit
+	// in bytes applies too.
 	listenerBuffer = 16 << 10
-	// fanoutSlots limits the combined capacity, in events, of a fan-out's listener buffers. Only buffers larger than
-	// the default size count. At the limit they take 20 MiB, not counting the data of the events.
+	// fanoutSlots is the budget, in events, for growing the listener buffers of one shared subscription. A buffer may
+	// always reach defaultConsumerBuffer. The whole budget takes 20 MiB, plus the data of the events.
 	fanoutSlots = 32 * listenerBuffer
 )
 
-// hasUsedItsShare reports whether c feeds a listener and has a full buffer that may not grow. A buffer may double only
-// if it stays within its share of the fan-out's memory. The share is fanoutSlots divided by the number of attached
-// consumers, but at least the default buffer size. Fanout.mu and c.mu must be locked.
+// hasUsedItsShare reports whether c's buffer is full, and doubling it would exceed its fair share of memory. All
+// consumers of a subscription get an equal share, but never less than the default size. The rule covers only the
+// buffers that we create for listeners, as users size their own. Fanout.mu and c.mu must be locked.
 func (c *Consumer) hasUsedItsShare() bool {
 	slots := len(c.ring)
 	if !c.feedsListener || c.stats.Buffered < slots {
@@ -31,9 +30,9 @@ func (c *Consumer) hasUsedItsShare() bool {
 	return 2*slots > share
 }
 
-// shrink reduces a listener's enlarged buffer to free its memory. It drops the newest events if they do not fit the
-// default size. So call it only if the buffer is empty or the consumer is about to be detached. A detached listener
-// reads the dropped events from the server. c.mu must be locked.
+// shrink cuts a listener's enlarged buffer back to at most the default size, dropping the newest events that don't fit.
+// So call it only if the buffer is empty, or if the listener is about to be cut off from the shared subscription. The
+// listener then reads the dropped events from the server. c.mu must be locked.
 func (c *Consumer) shrink() {
 	if !c.feedsListener || len(c.ring) <= defaultConsumerBuffer {
 		return

@@ -26,8 +26,8 @@ type streams struct {
 	disconnected bool  // the transport has no connection
 	appends      int64 // the number of appends in all queues, not counting abandoned ones
 	requests     int64 // the number of append requests in flight
-	// counted is how much we have added to Transport.waiting, so that pending appends count against Config.MaxWaiting
-	// while there is no connection. We keep it so that we can subtract it later.
+	// While we are disconnected, queued appends count toward the client's limit on waiting calls. counted is how many
+	// we have added to that count, so that we can subtract them again.
 	counted int64
 }
 
@@ -41,16 +41,15 @@ type streamQueue struct {
 	submitting uint64
 	// gathering is true while the queue is listed in streams.gathering, where it waits briefly to form a larger batch.
 	gathering bool
-	// watched is true if we watch the context of each async append in the queue, to fail the append as soon as its
-	// context is done. We start that after a failed attempt or a disconnect, because appends may then wait a long time.
+	// watched is true if canceling an async append's context fails it at once, rather than when we next look. We turn
+	// this on after a failed send or a disconnect, because appends may then sit in the queue for a long time.
 	watched bool
-	scope   orderScope    // the connection and credentials of the last request that was not pipelined
+	scope   orderScope    // the connection and credentials that pipelined requests must share to stay in order
 	failure error         // why the last attempt has failed, or nil
 	changed chan struct{} // created for waitFor to block on; closed when the queue next changes
 }
 
-// gatherTime is the longest time that an append which could be sent is delayed, so that later appends can join its
-// batch.
+// gatherTime is how long we may hold back an append that is ready to send, so that later ones can join its batch.
 const gatherTime = time.Millisecond
 
 // MetadataPrefix is the prefix of the name of the stream that has the metadata of another stream.
@@ -131,7 +130,7 @@ func (s *streams) finish(w *Write, err error) {
 	s.mu.Lock()
 	q := w.queue
 	isBatch := w.appends > 1
-	if q == nil { // the request is abandoned
+	if q == nil { // the caller gave up, and the request has already been taken off its queue
 		s.mu.Unlock()
 		return
 	}
@@ -150,9 +149,9 @@ func (s *streams) finish(w *Write, err error) {
 	}
 }
 
-// interrupt prepares the request w for a retry after a failed attempt. It fails any async append in w whose context is
-// done, and returns how many appends remain. If withdraw is true, a retry could reorder the appends, so they must
-// return to the queue instead.
+// interrupt prepares w, a request with one or more appends, for a retry after a failed attempt. It fails the async
+// appends whose context is done, and returns how many appends remain. It also reports whether a plain retry could
+// reorder them, in which case the caller must requeue them instead.
 func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
 	var expired []*Write
 	s.mu.Lock()
@@ -195,8 +194,8 @@ func (s *streams) remove(w *Write) {
 	}
 }
 
-// abandon removes an append from the queue because its caller has stopped waiting. If the append is part of a batch, it
-// stays queued, and abandon passes it to q.drop instead. It is called with streams.mu held.
+// abandon takes an append off the queue because its caller has stopped waiting. An append inside a batch can't simply
+// be removed, so it keeps its place until the batch is resolved. streams.mu must be held.
 func (q *streamQueue) abandon(w *Write) {
 	w.queue = nil
 	q.s.appends--
@@ -207,7 +206,7 @@ func (q *streamQueue) abandon(w *Write) {
 		return
 	case w.first != nil:
 		q.s.requests--
-	case q.failure != nil: // the append is not in flight, so its error reports the failure that blocked the queue
+	case q.failure != nil: // the append was stuck behind a failing request, so tell its caller why
 		w.mu.Lock()
 		w.lastErr = q.failure
 		w.mu.Unlock()
@@ -272,7 +271,7 @@ func (q *streamQueue) next() *Write {
 	}
 }
 
-// dropExpired checks n appends, starting at a. It abandons those whose context is done, and returns true if any was.
+// dropExpired abandons any of the next n appends whose context is done, and reports whether it found one.
 func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 	for ; n > 0; n-- {
 		w := a.Owner
@@ -290,8 +289,8 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 	return dropped
 }
 
-// removeOrGather handles a queue that has nothing to send now. It recycles the queue if it is empty. If appends are
-// waiting only to form a larger batch, it makes sure that the timer will send them.
+// removeOrGather handles a queue that has nothing to send right now. An empty queue is removed and kept for reuse. If
+// the queue is holding back appends to form a larger batch, we schedule a timer to send them.
 func (q *streamQueue) removeOrGather() {
 	s := q.s
 	switch {
@@ -355,8 +354,8 @@ func (s *streams) updateServer() {
 	s.t.batches.Store(s.server.Batches)
 }
 
-// setDisconnected records whether the transport is disconnected. While it is, appends may wait a long time. So they
-// count against Config.MaxWaiting, and each async append fails as soon as its context is done.
+// setDisconnected records whether the transport is disconnected. Appends can then be stuck for a long time. So we count
+// them toward the limit on waiting calls, and start watching their contexts to notice a cancellation at once.
 func (s *streams) setDisconnected(disconnected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -370,9 +369,9 @@ func (s *streams) setDisconnected(disconnected bool) {
 	}
 }
 
-// countWaiting makes each pending append count against Config.MaxWaiting while there is no connection. Transport.queue
-// already counts each request once, but a request may carry several appends. So we add the difference to
-// Transport.waiting. For example, with 5 pending appends and 2 requests, we add 3.
+// countWaiting makes every pending append count toward the limit on waiting calls while we are disconnected. Requests
+// that wait for a connection are already counted, once each, so we add only the rest. For example, with 5 pending
+// appends and 2 requests, we add 3.
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
