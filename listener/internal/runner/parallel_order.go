@@ -2,10 +2,9 @@ package runner
 
 import "container/heap"
 
-// readyQueues gives the next free worker to the key with the oldest event. The checkpoint cannot move past that event,
-// and a restart repeats everything after the checkpoint. If the keys simply took turns, the first key's second event
-// would block the checkpoint until all other keys in memory had their turn. A deployment would then repeat hundreds of
-// events.
+// readyQueues is a priority queue that gives the next free worker to whichever event queue has the oldest event. The
+// checkpoint cannot move past that event, and a restart repeats everything after the checkpoint. With round-robin, an
+// old event could wait for all other queues to take their turn, and a restart would repeat hundreds of events.
 type readyQueues struct {
 	queues       bySequence
 	lastSequence int64
@@ -21,9 +20,9 @@ func (r *readyQueues) len() int            { return len(r.queues) }
 func (r *readyQueues) add(queue *keyQueue) { heap.Push(&r.queues, queue) }
 func (r *readyQueues) next() *keyQueue     { return heap.Pop(&r.queues).(*keyQueue) }
 
-// addRetry adds a queue whose first event has failed. Most failures happen once, so the first retry keeps its position
-// in the order. Later retries go last. Otherwise a few keys whose calls keep timing out would always be the oldest, and
-// occupy all workers.
+// addRetry schedules a queue whose first event has failed. Most failures happen once, so on its first retry the event
+// keeps its place in line. After that it goes to the back. Otherwise a few events that keep timing out would always be
+// the oldest, and occupy all workers.
 func (r *readyQueues) addRetry(queue *keyQueue) {
 	first := queue.events[0]
 	if first.step.attempts > 1 {

@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// pastEndError stops a run whose checkpoint is past the end of the stream. Config.From is allowed to be past the end:
-// then the listener waits until the stream has got there.
+// pastEndError means that the saved checkpoint is past the end of the stream. It does not apply to the configured
+// starting point, Config.From: if that is past the end, the listener just waits for the stream to get there.
 type pastEndError struct {
 	checkpoint  eventstore.Checkpoint
 	wasCaughtUp bool // we had caught up earlier, so the checkpoint was within the stream then
@@ -23,14 +23,12 @@ type pastEndError struct {
 
 func (pastEndError) Error() string { return subscription.ErrBeyondEnd.Error() }
 
-// pastEndWatch records since when the checkpoint has been past the end of the stream. The time is zero while the
-// checkpoint is within the stream.
+// pastEndWatch records when we first found the checkpoint past the end of the stream. It is zero while all is well.
 type pastEndWatch struct{ since time.Time }
 
-// recheckPastEnd decides whether to subscribe again after a run has found its checkpoint past the end of the stream. If
-// so, it waits briefly and returns true. A follower of a cluster may not have the latest events yet, so only a
-// checkpoint that stays past the end for Settings.LagLimit is an error. An err that is no pastEndError is returned
-// unchanged.
+// recheckPastEnd decides whether to resubscribe after finding the checkpoint past the end of the stream. A replica may
+// just not have the latest events yet, so it normally waits briefly and returns true. It gives up with an error if the
+// problem lasts for Settings.LagLimit. Errors other than a pastEndError are returned unchanged.
 func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWatch) (again bool, _ error) {
 	var pastEnd pastEndError
 	if !errors.As(err, &pastEnd) {
@@ -65,8 +63,9 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 	return true, nil
 }
 
-// checkStored verifies that the server's history still contains the position p, which RunPatch or ReplayFailed has
-// saved under the given name. If resuming at p is unsafe, it returns eventstore.ErrHistoryChanged or a *BeyondEndError.
+// checkStored verifies that it is safe to resume from a saved position, although the server may have been restored from
+// a backup since. It returns eventstore.ErrHistoryChanged if another event is there now, or a *BeyondEndError if the
+// stream ends earlier.
 func (r *Runner) checkStored(ctx context.Context, stream, name string, p history.Point) error {
 	checkResult, err := r.cfg.History(stream).Check(ctx, p.Mark)
 	switch checkResult {

@@ -33,19 +33,20 @@ func (r *Runner) Replay(ctx context.Context) (handled int, err error) {
 type replay struct {
 	*Runner
 	sink           sink
-	point          history.Point // the position after the last replayed failure record
+	point          history.Point // how far we have got in the stream that lists skipped events
 	next           int64         // the number of the record that is expected next
 	handled        int
-	unsaved        int   // records replayed since point was saved
+	unsaved        int   // entries replayed since we last saved our position
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
 	// hasForeign means that the stream of skipped events also has an entry from another listener. We must not delete
 	// that entry, so we truncate the stream only up to it.
 	hasForeign bool
 }
 
-// run reads the failure stream, which lists the skipped events, and passes them to the handler again. It ignores
-// entries added meanwhile. With transactions, it stops at the first event after the listener's checkpoint, because the
-// listener itself will still handle that event.
+// run passes the events that the listener skipped to the handler again. It ignores any that are skipped meanwhile.
+//
+// A skip is recorded before the checkpoint moves, so after a crash the listener may still have that event ahead of it.
+// Transactional handlers must not get an event twice, so for them the replay stops at such an event.
 func (r *replay) run(ctx context.Context) (err error) {
 	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
 	if err != nil {
@@ -90,8 +91,8 @@ func (r *replay) run(ctx context.Context) (err error) {
 	return r.saveAndTruncate(ctx)
 }
 
-// load reads the checkpoint of the previous replay, so that this replay continues there. It fails if that checkpoint is
-// past the given end of the failure stream, or does not match that stream's history.
+// load finds out how far earlier calls got through the stream that lists skipped events, so that we continue there. It
+// fails if that stream now ends before that point or has a different entry there, as after a restore.
 func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	stored, err := r.stateStore.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
 	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
@@ -108,23 +109,23 @@ func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	return r.checkStored(ctx, r.failures.Stream(), r.cfg.ReplayName(), r.point)
 }
 
-// records reads the failure stream from its start.
+// records returns an iterator over the stream that lists skipped events, from its start.
 func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), eventstore.Start, r.cfg.ReadOptions())
 }
 
-// failedEvent identifies a failed event by two names: the received event, which may be a link, and the link's target.
-// The target alone is not enough, because a stream can link to it twice. The link alone is not enough, because after a
-// move to another server its number can belong to a different event.
+// failedEvent identifies a failed event, which may have arrived as a link to another event, by both link and target.
+// The target alone is not enough, because a stream can link to it twice. The link alone is not enough, because copying
+// the data to a new server can renumber links.
 type failedEvent struct{ received, target eventinfo.Name }
 
 func identify(f *skipped.Failure) failedEvent {
 	return failedEvent{received: eventinfo.Name{Stream: f.Stream, Number: f.Number}, target: eventinfo.Target(&f.Event)}
 }
 
-// newestRecords maps each failed event to the number of its newest valid failure record, reading up to the given record
-// number. Only that record is replayed. An event can have two records: a replay may record a new failure, and then stop
-// before its checkpoint has moved past the old record.
+// newestRecords finds each skipped event's newest entry in the list of failures, so that we replay the event only once.
+// It ignores obsolete entries, and those after the given number. Duplicates arise if an event fails again during a
+// replay, and we are interrupted before we can mark its old entry as done.
 func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent]int64, error) {
 	newest := make(map[failedEvent]int64)
 	for record, err := range r.records(ctx) {
@@ -138,9 +139,9 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 	return newest, nil
 }
 
-// passedByListener returns a function that gives the listener's stored checkpoint for a partition. With transactions,
-// we must not replay events after that checkpoint, because the listener will still apply them. Without transactions,
-// events may be repeated, so the function returns End.
+// passedByListener returns a lookup that says how far we may replay each partition's skipped events. With transactions,
+// the limit is the partition's checkpoint, because the listener itself will still apply later events. Without them,
+// handlers must tolerate repeats anyway, so there is no limit.
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
 	stored := []eventstore.Checkpoint{eventstore.End}
 	var err error
@@ -154,11 +155,12 @@ func (r *replay) passedByListener(ctx context.Context) (func(partition string) e
 				return at
 			}
 		}
-		return stored[0] // the event failed before partitions existed, so every partition is past it
+		return stored[0] // the event failed before the listener was partitioned, so any checkpoint will do
 	}, err
 }
 
-// warnOfOrder warns that a replayed event was handled out of order, unless it is known to be the last event of its key.
+// warnOfOrder warns that a replayed event may have overwritten the effects of newer ones. It stays quiet only if the
+// listener orders events per stream, and this is still the last event of its stream.
 func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 	name := eventinfo.Target(&f.Event)
 	end, err := r.cfg.EndOf(ctx, name.Stream)
@@ -233,8 +235,8 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 	return r.saveAndTruncate(ctx)
 }
 
-// saveAndTruncate saves the replay's checkpoint and truncates the failure stream, even if ctx is done. Truncation
-// removes the replayed records, but only up to the first record of another listener.
+// saveAndTruncate saves our progress and deletes the replayed entries from the list of skipped events, even if ctx is
+// done. Other listeners may share that list, so it deletes only up to the first entry of theirs.
 func (r *replay) saveAndTruncate(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
@@ -244,9 +246,9 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// Listeners can share the stream that lists skipped events. We normally delete replayed entries by truncating
-		// it, but must stop at an entry that another listener still needs. In that case, mark our replayed entries as
-		// invalid, so that later replays ignore them.
+		// We normally delete replayed entries by truncating the stream that lists skipped events. But another listener
+		// has an entry in it, and we must not truncate past that. So mark our replayed entries as obsolete, which makes
+		// later replays ignore them.
 		if r.hasForeign {
 			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {
