@@ -13,45 +13,45 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// One subscription of the client may use several gRPC calls in turn. When a proxy ends the current call, the bridge
-// opens another one that continues after the last event, and the client notices nothing. The bridge also replaces a
-// call after a GOAWAY, or if the call delivers nothing although the stream has new events.
+// A subscription outlives the gRPC call that carries it. When a proxy ends the call, we open another that continues
+// after the last event, and the client notices nothing. We do the same after an HTTP/2 GOAWAY, or if the call stays
+// silent although there are new events.
 //
-// If the replacement calls fail too, the bridge sends SubscriptionDropped. The client then resubscribes with backoff.
-// Third-party clients, which connect through the gateway, are treated differently; see foreign.go.
+// If the new calls fail too, we tell the client that the subscription was dropped, and it resubscribes with backoff.
+// Third-party clients would not resubscribe, so they have their own rules; see foreign.go.
 
-// feed holds the callbacks and the state with which follow serves one kind of subscription.
+// feed holds the callbacks that differ between kinds of subscription, and the state that survives a reconnect.
 type feed struct {
 	stream string        // "" for $all
-	index  *rpcpb.Filter // selects an index of $all, or nil
+	index  *rpcpb.Filter // set if the subscription is to a secondary index
 
-	// open starts a gRPC call and waits until the node has accepted the subscription. After the first such call, it
-	// also tells the client that the subscription has started.
+	// open starts a gRPC call and waits until the node has accepted the subscription. The first time only, it also
+	// confirms the subscription to the client.
 	open func(context.Context) (*call, error)
-	// push adds the frame for the reply in request.got to request.out, if that reply needs a frame. It returns false to
-	// stop the call with ErrEndedEarly.
+	// push translates the message just received from the node, and buffers the result, if any, for the client.
+	// Returning false stops the gRPC call with ErrEndedEarly.
 	push func() bool
 
-	// end is the latest point in the stream that the subscription knows of: an event number, or a commit position for
-	// $all. If the stream has grown beyond it while the gRPC call delivered nothing, the call may have missed events.
+	// end is where we last saw the stream end: an event number, or a commit position for $all. If a separate read finds
+	// a different end while the subscription stays silent, its gRPC call may be stuck.
 	end atomic.Int64
-	// silenceTimeout is how long a call may be silent before we check for missed events. It doubles when we replace a
-	// silent call, and an event resets it to silenceTime. Only follow and guard use it, and never at the same time.
+	// silenceTimeout is how long the gRPC call may be silent before we check whether it is stuck. It doubles with each
+	// reconnect for silence, and an event resets it. It needs no lock: its two goroutines never use it at once.
 	silenceTimeout time.Duration
 }
 
 const (
-	// A call counts as failed if it delivered no event and lasted less than minCallAge. The bridge gives up after
-	// maxFailures in a row, so that it needs no backoff of its own.
+	// A gRPC call counts as failed if it delivered no event and lasted less than minCallAge. After maxFailures in a row
+	// we drop the subscription, which leaves it to the client to retry with backoff.
 	minCallAge  = time.Second
 	maxFailures = 3
-	// silenceTime is how long a call may be silent before we check whether its stream has new events. If replacement
-	// calls get no events either, the time doubles up to maxSilenceTime. The silence may be normal: a filter may
-	// exclude all events, or other consumers may get them.
+	// silenceTime is how long a subscription may be silent before we look for events that it has missed, and reconnect
+	// if there are any. That can be a false alarm, as a filter may exclude the events or other consumers may get them.
+	// So if reconnecting brings no events, the time doubles, up to maxSilenceTime.
 	silenceTime    = 20 * time.Second
 	maxSilenceTime = 5 * time.Minute
-	// checkShare limits the bandwidth used to check whether a silent subscription has missed events. For $all, a check
-	// downloads the last event, which may be large. So we pause checkShare times as long as the last check took.
+	// checkShare keeps the checks on a silent subscription to about a tenth of the time: after one that took 3 s, we
+	// pause for at least 30 s. A check on $all downloads the last event, which may be large enough to hog the link.
 	checkShare = 10
 	// deliveryTime is how long we wait for a subscription to deliver an event that a separate read has already found.
 	deliveryTime = 2 * time.Second
@@ -85,7 +85,7 @@ func (r *request) follow(ctx context.Context, f *feed) error {
 	}
 }
 
-// resumes reports whether a subscription gets a new call after err. failures is the number of consecutive failed calls.
+// resumes reports whether to reconnect a subscription after err. failures counts the gRPC calls that failed in a row.
 func (r *request) resumes(ctx context.Context, f *feed, err error, failures int) bool {
 	resumes := IsInterrupted(err) && failures < maxFailures
 	if r.keepsSubscription() {
@@ -97,8 +97,8 @@ func (r *request) resumes(ctx context.Context, f *feed, err error, failures int)
 	return resumes
 }
 
-// followCall serves a subscription for the lifetime of one gRPC call. age is how long the call was open after the node
-// had confirmed it.
+// followCall serves a subscription for the lifetime of one gRPC call. age is how long that call lasted, counted from
+// the moment when the node accepted the subscription.
 func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -133,8 +133,8 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	return time.Since(startedAt), err
 }
 
-// guard watches the call of a subscription. It returns an error when the call must be replaced, because it may have
-// missed events or its connection got a GOAWAY. It returns nil when ctx is done.
+// guard watches the gRPC call that carries a subscription. It returns an error when we must reconnect, because the call
+// seems to have missed events or its connection got an HTTP/2 GOAWAY. It returns nil when ctx is done.
 func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 	s, checkedAt := r.subscription, r.now()
 	pushed := s.pushed.Load()
@@ -185,19 +185,17 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	return true
 }
 
-// endOf asks the node where the subscribed stream ends now: at which event number, or at which commit position for
-// $all. A result that differs from f.end, the last point that the subscription knows of, means that there are new
-// events.
+// endOf asks the node where the subscribed stream ends now: an event number, or a commit position for $all. Comparing
+// that with f.end shows whether there are new events. It may be called while another goroutine serves r.
 //
-// Finding the end of a secondary index is expensive. So for an index, endOf returns the commit position of the first
-// new event, or f.end if there is none. endOf can be called while another goroutine serves r.
+// For a secondary index it returns the commit position of the first new event instead, or f.end if there is none.
 func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 
 	reader := &request{Bridge: r.Bridge, sender: r.sender}
-	// For an index, look for any event after f.end, which is enough to show that the call is stuck. Asking for the last
-	// event would make the node sort the whole index.
+	// We only need to know whether there is anything new, so read forward from the end that we last saw. Asking for the
+	// last event would make the node sort the whole index.
 	if f.index != nil {
 		next, err := reader.nextInIndex(ctx, f.index, f.end.Load())
 		return next, err == nil

@@ -43,18 +43,17 @@ func (b *Bridge) HasCapacityFor(c messages.Command, limit int) bool {
 	return len(b.subscriptions) < limit
 }
 
-// keepsSubscription reports whether we must avoid dropping this subscription. That applies to a third-party client's
-// confirmed subscription to a stream or $all. A TCP server never drops those, so the client would mistake
-// SubscriptionDropped for the reply to its own unsubscribe.
+// keepsSubscription reports whether we must avoid dropping this subscription. Third-party clients take us for a real
+// TCP server, which never drops a confirmed subscription to a stream or $all. They would mistake SubscriptionDropped
+// for the reply to an unsubscribe of their own.
 func (r *request) keepsSubscription() bool {
 	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
 
-// closeGap has the gateway send a third-party client the events that its subscription skipped between the two given
-// event numbers. It returns the event number up to which the gap was filled.
+// closeGap fills a gap in a third-party client's subscription. If the node jumps from event 5 to event 9, say, we read
+// 6 to 8 and send those that still exist. It returns the event number up to which the gap was filled.
 //
-// The missing events are read with a separate request struct. Reading them with r would overwrite the event after the
-// gap, which we have received but not yet sent.
+// The read uses a separate request struct, because r still holds the unsent event that follows the gap.
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]
@@ -63,7 +62,7 @@ func (r *request) closeGap(ctx context.Context, stream string, resolve bool, las
 	return r.cfg.Foreign.CloseGap(ctx, Reader{reader}, stream, resolve, last, next)
 }
 
-// warn tells the operator of a gateway about an error that its client does not get.
+// warn logs an error that we do not pass on to a third-party client. For this library's own client it does nothing.
 func (b *Bridge) warn(ctx context.Context, message, stream string, err error) {
 	if b.cfg.Foreign != nil {
 		b.cfg.Foreign.Warn(ctx, message, stream, slog.Any("err", err))

@@ -14,11 +14,11 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// errGroupOnAll is the error with which a TCP server rejects a persistent subscription (a group) on $all.
+// errGroupOnAll imitates how a server rejects a persistent subscription to $all over the legacy TCP protocol.
 var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions to $all are only supported over gRPC through gRPC clients")
 
-// isAll reports whether the stream name of a persistent subscription refers to the whole log. Only our own client can
-// use "$all" that way. For other clients it is an ordinary stream name, as on a TCP server.
+// isAll reports whether a persistent subscription's stream name means the whole log. "$all" means that only when the
+// request comes from this library. For third-party clients it is an ordinary name, as on a real TCP server.
 func (b *Bridge) isAll(stream string) bool { return b.cfg.OwnClient && stream == "$all" }
 
 // changeGroup creates or updates a persistent subscription (a group).
@@ -67,7 +67,7 @@ func (r *request) changeGroup(ctx context.Context) error {
 	return r.change(ctx, "Update", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
 }
 
-// startAndFilter returns the gRPC options for a request that creates or updates a group on $all.
+// startAndFilter extracts the start position and filter of a persistent subscription to $all, in their gRPC form.
 func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, error) {
 	from, filter, err := tcpext.StartAndFilter(m)
 	if err != nil {
@@ -92,7 +92,7 @@ func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, erro
 	return all, nil
 }
 
-// groupSettings converts the settings in a TCP request for a group into their gRPC form.
+// groupSettings converts the settings of a persistent subscription from the TCP protocol to gRPC.
 func groupSettings(m *pb.CreatePersistentSubscription) *rpcpb.GroupSettings {
 	strategy := rpcpb.GroupSettings_DispatchToSingle
 	if m.GetPreferRoundRobin() {
@@ -137,7 +137,7 @@ func (r *request) deleteGroup(ctx context.Context) error {
 	return r.change(ctx, "Delete", m.GetEventStreamId(), m.GetSubscriptionGroupName(), &rpcpb.GroupDelete{Options: options})
 }
 
-// change calls a method that changes a group, and sends its result.
+// change calls the gRPC method Create, Update or Delete for a persistent subscription, and tells the client the result.
 func (r *request) change(ctx context.Context, method, stream, group string, m proto.Message) error {
 	err := r.unary(ctx, r.sender, serviceGroups+method, m, &rpcpb.Empty{})
 	if mayHideError(err, stream, group) {
@@ -146,9 +146,9 @@ func (r *request) change(ctx context.Context, method, stream, group string, m pr
 	return r.answerChange(err)
 }
 
-// answerChange sends the result of creating, updating or deleting a group. The three TCP replies have the same fields
-// and numbers, so one message type serves for all. The result 1 means "already exists" for a create, and "does not
-// exist" otherwise.
+// answerChange tells the client the result of creating, updating or deleting a persistent subscription. The three
+// replies are encoded alike, so we use the type for a create throughout. For an update or a delete, the client decodes
+// our AlreadyExists as "does not exist".
 func (r *request) answerChange(err error) error {
 	result, reason := pb.CreatePersistentSubscriptionCompleted_Success, ""
 	kind, status := kindOf(err)
@@ -162,7 +162,7 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
 	case isBrokenOff || mayBeApplied(err):
 		return r.unknownOutcome(status)
-	case kind == failed || kind == undecided: // the node reports an unhandled exception for settings that it rejects
+	case kind == failed || kind == undecided: // here "undecided" is an exception, which is how a node rejects settings
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:
 		return err

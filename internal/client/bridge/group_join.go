@@ -68,7 +68,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 
 		event, link := r.records()
 		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
-			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // servers leave out the count of a first delivery
+			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // like a TCP server, omit a retry count of zero
 				return messages.AppendIndexed(b, 1, event, link)
 			}
 			b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries)
@@ -84,10 +84,11 @@ func (r *request) joinGroup(ctx context.Context) error {
 	return r.follow(ctx, f)
 }
 
-// openGroup joins a group and waits for the confirmation. The caller must close the call.
+// openGroup joins a persistent subscription and waits for the node to confirm. The caller must close the returned call.
 func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
 	s := r.subscription
-	if err := r.waitForUnsubscribed(ctx); err != nil { // old consumers still count toward the group's limit
+	// A group may limit its number of consumers, and those that we are still closing would count toward that.
+	if err := r.waitForUnsubscribed(ctx); err != nil {
 		return nil, err
 	}
 	if s.confirmed {
@@ -112,7 +113,7 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	var acks *queue
 	open := func() (*call, error) {
 		acks = newQueue()
-		acks.sending = first // bypass add, so that flush does not wait for this request as if it were an ack
+		acks.sending = first // preload the join request; if queued normally, it would be waited for like an ack
 		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}
 
@@ -129,7 +130,7 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	return c, nil
 }
 
-// waitForUnsubscribed waits until the subscriptions from which the client has unsubscribed have stopped.
+// waitForUnsubscribed waits for the subscriptions that the client has canceled to finish shutting down.
 func (b *Bridge) waitForUnsubscribed(ctx context.Context) error {
 	b.mu.Lock()
 	all := slices.Collect(maps.Keys(b.unsubscribed))
@@ -241,8 +242,8 @@ func waitForAcks(ctx context.Context, queues ...*queue) error {
 	return nil
 }
 
-// waitForGroups waits until the node has had time to read the acks of all groups. It also waits until all unsubscribed
-// subscriptions have stopped. Ping calls it, so that a client can wait for both with a ping.
+// waitForGroups lets a client use a ping as a barrier. It flushes the acks of all persistent subscriptions, and pauses
+// briefly so that the node can read them. It also waits for canceled subscriptions to finish shutting down.
 func (b *Bridge) waitForGroups(ctx context.Context) error {
 	b.mu.Lock()
 	var queues []*queue

@@ -16,7 +16,7 @@ import (
 type httpError struct {
 	kind       kind
 	status     rpc.Status
-	httpStatus int  // 200 for a gRPC error; 0 if there was no HTTP reply, or a 200 reply that was not gRPC
+	httpStatus int  // 200 if the error came as a gRPC status; 0 for a non-gRPC 200, or no reply at all
 	untouched  bool // the node has certainly not carried out the request
 }
 
@@ -65,8 +65,7 @@ func errorOfStatus(reply *http.Response) *httpError {
 		code = rpc.PermissionDenied
 	case http.StatusNotFound:
 		code, advice = rpc.Unimplemented, adviceRoute
-	// Status 413 does not prove that nothing was applied: earlier requests of a bidirectional call may have got
-	// through.
+	// A streaming call can hit the size limit midway. Its earlier messages may already have been applied.
 	case http.StatusRequestEntityTooLarge:
 		e.kind = tooLarge
 		e.untouched = false
@@ -84,7 +83,7 @@ func errorOfStatus(reply *http.Response) *httpError {
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		e.kind = undecided
 		code = rpc.Unavailable
-		// A node sends Retry-After while it has not loaded its users.
+		// A node that is starting up sends Retry-After until it has loaded its user accounts.
 		if n == http.StatusServiceUnavailable && reply.Header.Get("Retry-After") != "" {
 			e.kind = notReady
 		}
@@ -97,9 +96,9 @@ func errorOfStatus(reply *http.Response) *httpError {
 	return e
 }
 
-// errorOfProxy returns an error if s may come from a proxy, since Envoy also replies with gRPC statuses. It returns nil
-// if s comes from the node, which we recognize by an "exception" trailer, by status details, or by a known message or
-// code. It also returns nil for Unauthenticated, where it does not matter who rejected the credentials.
+// errorOfProxy returns an error if a gRPC status may have been made up by a proxy, as Envoy does for its own failures.
+// It returns nil for a status from the node, which has an "exception" trailer, details, or a known message or code. It
+// also returns nil for Unauthenticated, where it does not matter who rejected the credentials.
 func errorOfProxy(s *rpc.Status) *httpError {
 	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
 	e.httpStatus = http.StatusOK
@@ -118,8 +117,8 @@ func errorOfProxy(s *rpc.Status) *httpError {
 		e.status.Message += adviceRoute
 	case s.Code == rpc.Unknown && s.Message == "Payload Too Large":
 		e.kind = tooLarge
-	// Unknown is gRPC's equivalent of the HTTP status 500, and a proxy may have sent it. So we treat it the same way:
-	// the request has failed, but it may have reached the node.
+	// The code Unknown is gRPC's counterpart of HTTP status 500, and may come from a proxy. Report a failure, but leave
+	// open whether the request reached the node.
 	case s.Code == rpc.Unknown && kind == failed:
 		e.kind = failed
 	default:
@@ -133,8 +132,8 @@ const adviceRoute = "; check that the proxy routes all gRPC methods to the serve
 // statusClientClosed is the HTTP status with which some proxies report a call that was canceled on its way.
 const statusClientClosed = 499
 
-// errorOfTransport classifies an error from net/http by its text, because net/http has no exported types for these
-// errors. If the texts change, the errors count as interruptions, which is always safe.
+// errorOfTransport classifies an error from net/http by its text, because there are no exported types to match. If a
+// text changes, we fall back to "broken off, and perhaps carried out", which is always safe to assume.
 func errorOfTransport(err error) *httpError {
 	text := err.Error()
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)
@@ -144,7 +143,7 @@ func errorOfTransport(err error) *httpError {
 	case strings.Contains(text, "REFUSED_STREAM"):
 		e.status.Code = rpc.Unavailable
 		e.status.Message = "the server or a proxy reset the call with REFUSED_STREAM"
-	// The GOAWAY came before the request was written.
+	// Both texts mean that the server began closing the connection, with a GOAWAY, before our request was written.
 	case strings.Contains(text, "graceful shutdown GOAWAY") || strings.Contains(text, "cannot rewind body"):
 		e.kind = busy
 		e.untouched = true

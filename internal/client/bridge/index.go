@@ -10,22 +10,23 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
-// We read a secondary index with the same gRPC call as a filtered $all. But real nodes treat an index differently:
+// A secondary index is read with the same gRPC call as a filtered $all, but it has quirks. Several concern positions,
+// which are two log offsets: where an event was written (prepare), and where it was committed.
 //
-//   - A node ignores the commit position at which a read starts, and uses only the prepare position.
+//   - A read starts at the given prepare offset, and ignores the commit offset.
 //   - A backward read includes the event at its start position.
-//   - A node updates the index after it has written the log, so the index can lag far behind.
-//   - A node looks up index entries in batches. A batch has as many entries as the read asks for, at most indexPage.
-//     If a scavenge has removed all events of a batch, the node wrongly reports the end of the index.
-//   - An index is sorted by prepare position, not in commit order. So a transaction's events can come too early.
+//   - The index is updated after the log, and can lag far behind.
+//   - The node looks up as many entries at a time as the read asks for, at most indexPage. If compaction has removed
+//     the events of all of them, it wrongly reports the end of the index.
+//   - Entries are sorted by prepare offset, so a transaction's events can come before others that committed earlier.
 //   - A backward read makes the node sort all earlier entries, so its cost grows with the database.
 
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// checkIndex returns an error if name is an index and the node is too old to read it reliably. Such a node silently
-// omits some or all events. For example, 25.1 and 26.0 read at most indexPage entries from the index file, and then
-// skip ahead to the entries in memory.
+// checkIndex returns an error if the node is too old to read the named secondary index reliably; "" means no index. Old
+// nodes silently omit some or all events. Versions 25.1 and 26.0, for example, read at most 2,000 entries from the
+// index file, and then skip ahead to those in memory.
 func (b *Bridge) checkIndex(name string) error {
 	if name == "" || b.Since(26, 1, 0) {
 		return nil
@@ -36,7 +37,8 @@ func (b *Bridge) checkIndex(name string) error {
 	if b.cfg.OwnClient {
 		return err
 	}
-	// Avoid BadRequest. A TCP client may react to it by filtering events itself, which finds nothing for an index.
+	// The plain error would reach a third-party client as BadRequest. It might then apply the filter itself, and find
+	// nothing, because this filter only names an index.
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
@@ -49,9 +51,9 @@ func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	// The node seeks by the prepare position alone. For a backward read, send the commit position in its place: no
-	// earlier event has a prepare position above it, so none is missed. Do the same if the prepare position is 0, which
-	// would make the node seek to the start of the index.
+	// The node seeks by the prepare offset alone. An earlier event can have a higher one than p, but never above p's
+	// commit offset, so a backward read must start there. So must a read whose prepare offset is 0, or the node would
+	// seek to the start of the index.
 	case backward || p.Prepare == 0:
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
@@ -73,7 +75,7 @@ func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, e
 	return last, nil
 }
 
-// edgeOf returns the position of the first or the last event in an index, or endOfAll if it finds none.
+// edgeOf returns the position of the first or last event in a secondary index, or -1/-1 (endOfAll) if it finds none.
 func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (edge Position, err error) {
 	var from Position
 	if last {
@@ -87,8 +89,9 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 	return r.firstEvent(ctx, filtered(inAll(from, readFlags{backward: last}), filter), indexPage)
 }
 
-// readIndex fills a page from an index. After a scavenge, a node can report the end of the index too early. So we look
-// up the index's last event (its first, when reading backward), and accept the end only if we have read past it.
+// readIndex fills a page from a secondary index. Where compaction has removed events, the node can report the end too
+// early. So we look up the index's last event (its first, going backward), and accept the end only once we have got
+// that far.
 func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
 		return err
@@ -129,8 +132,8 @@ func (r *request) nextInIndex(ctx context.Context, filter *rpcpb.Filter, after i
 	return next, err
 }
 
-// checkOrder returns an error if an index delivers the event at the given position out of order. A subscription would
-// drop such an event.
+// checkOrder returns an error if an index delivers an event out of log order. Subscriptions catch up by reading pages,
+// and would silently drop such an event as one that they have already passed.
 func (r *request) checkOrder(p *allPage, at Position) error {
 	previous := r.cursor.previous
 	r.cursor.previous = at
