@@ -13,18 +13,18 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// When a listener skips an event, it writes a failure record to its failure stream, so that ReplayFailed can apply the
-// event later. Suppose that the listener then restarts from a checkpoint before that event. It receives the event
-// again, and ReplayFailed would apply it a second time. To prevent that, the listener marks the record as obsolete
-// before it handles anything. The mark is stored in the metadata of the failure stream. If the event fails again, it
-// gets a new record.
+// This file keeps a skipped event from being applied twice.
+//
+// A listener records each event that it skips, so that Listener.ReplayFailed can apply it later. But a listener that
+// restarts from an earlier checkpoint receives the event again by itself. So it invalidates the record before it
+// handles anything. If the event fails again, it gets a new record.
 
-// invalidationsKey is the key in a failure stream's metadata under which the list of invalidations is stored.
+// invalidationsKey is the stream metadata key that says which records of skipped events must not be replayed.
 const invalidationsKey = "voidFailures"
 
-// invalidation marks some of a listener's failure records as obsolete, so that ReplayFailed ignores them. For example,
-// {Before: 7, After: c} applies to records 0 to 6 of the failure stream. Of these, it marks the ones whose failed event
-// comes after checkpoint c.
+// invalidation cancels the replay of skipped events that a listener is going to receive again. Say the listener
+// restarts at checkpoint c, when 7 failures are on record. It stores {Before: 7, After: c}. That cancels the replay of
+// events after c, but leaves alone any failures recorded from then on.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`
@@ -39,8 +39,8 @@ func (v *invalidation) concerns(listener, partition string) bool {
 
 type invalidationList []invalidation
 
-// invalidationsOf decodes the list that says which records of skipped events are obsolete. m is the metadata of the
-// stream that holds those records. The result is empty if m has no such list.
+// invalidationsOf decodes the list that says which skipped events must no longer be replayed. m is the metadata of the
+// stream in which those events are recorded. The result is empty if m has no such list.
 func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
 	_ = json.Unmarshal(m.Custom[invalidationsKey], &list) // ignore the error, because the key is usually missing
 	return list
@@ -52,7 +52,7 @@ func readInvalidations(
 	ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption,
 ) (invalidationList, error) {
 	e, err := c.ReadEvent(ctx, "$$"+stream, eventstore.End, append(slices.Clip(opts), eventstore.RawLinks())...)
-	// Treat denied access like missing metadata, because a user may have permission to read only the records.
+	// A user may be allowed to read the stream but not its metadata. Treat that as if there were no metadata.
 	if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) {
 		return nil, nil
 	}
@@ -61,20 +61,20 @@ func readInvalidations(
 	}
 
 	var m eventstore.StreamMetadata
-	_ = m.UnmarshalJSON(e.Original().Data) // if the metadata is malformed, no record counts as obsolete
+	_ = m.UnmarshalJSON(e.Original().Data) // malformed metadata just yields an empty list
 	return invalidationsOf(&m), nil
 }
 
-// covers reports whether the record with this metadata and number is obsolete.
+// covers reports whether the list cancels the replay of a skipped event, given its failure record and record number.
 func (list invalidationList) covers(r *metadata, number int64) bool {
 	return slices.ContainsFunc(list, func(v invalidation) bool {
 		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
 	})
 }
 
-// end returns an upper bound for the obsolete failure records of a listener or partition: they all have lower record
-// numbers. Callers use it to detect that more records may have become obsolete. For example, if the result rises from 5
-// to 8 between two calls, records 5 to 7 may have become obsolete in the meantime.
+// end returns how far the invalidations for a listener or partition reach. Failure records with this number or a higher
+// one are still valid. If the result rises from 5 to 8 between two calls, records 5 to 7 may have been invalidated in
+// the meantime.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -87,9 +87,9 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if another instance may have marked our new failure record as obsolete, which
-// would make ReplayFailed ignore it. Marking a new record raises the result of invalidationList.end. So the caller
-// passes that result from before it wrote the record, and we check that it is still the same.
+// checkNotInvalidated checks that the failure record that we just wrote will still be replayed. Another instance that
+// starts up may invalidate it. The caller passes how far the invalidations reached before it wrote the record. If that
+// has changed, they may now include our record, and we return ErrObsolete.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {

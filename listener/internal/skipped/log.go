@@ -54,9 +54,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// Another process may have marked our failure record as obsolete, so that ReplayFailed ignores it. That is
-		// harmless if the stored checkpoint is already past the event. The process that moved the checkpoint has then
-		// either handled the event or stored a valid record of the failure.
+		// If the stored checkpoint is already past the event, it does not matter whether our record is still valid.
+		// Whoever moved the checkpoint has either handled the event or stored a valid record of its failure.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -64,12 +63,12 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}, nil
 }
 
-// append stores a record that links to the event e. If e is a link itself, the record points to its target, because the
-// server would not resolve a link to a link.
+// append records the failure of e as a link, a small event that points to another one. If e is itself a link, we point
+// to its target, because the server does not follow a link to a link.
 func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEvent, m metadata) (err error) { //nolint:gocritic // it is only encoded
 	record := eventstore.EventData{ID: id, Type: eventinfo.LinkType, Data: []byte(eventinfo.Target(e).String())}
 	if e.Event == nil {
-		record.Data = e.Link.Data // copy the data of an unresolved link as it is, because it may be malformed
+		record.Data = e.Link.Data // copy the link verbatim; it may be malformed, and parsing it would lose its text
 	}
 	if l.isRemoved(ctx, eventinfo.Target(e)) {
 		record.Type = checkpoints.RemovedType
@@ -85,9 +84,9 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 
 // isRemoved reports whether the server has certainly removed the named event.
 //
-// A failure record is normally a link, which the server resolves to the failed event. If we return true, the caller
-// writes a plain event instead, which the server never resolves. So we return false when in doubt. For example, if the
-// stream ends before the event, we may just be reading from a follower that lags.
+// When in doubt it returns false. For a removed event we write a failure record that the server never resolves to that
+// event, even if it does exist. For example, a stream that ends before the event proves nothing, because we may be
+// reading from a replica that lags.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1,
 		l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
@@ -102,8 +101,8 @@ func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	return page.Last >= name.Number
 }
 
-// describe returns the metadata for a new record of the failed event e. If e comes from ReplayFailed, the metadata
-// keeps the stream, position and partition of the earlier record, and adds to its attempts.
+// describe returns the details to store about a failed event. If the event has failed before and this was its replay,
+// we keep its original stream, position and partition, and add up the attempts.
 func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) metadata {
 	o := e.Original()
 	m, isRecord := parseMetadata(e)
@@ -121,13 +120,11 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 	return m
 }
 
-// idOf derives a deterministic event ID for the record that says that e has failed. The server drops an append that
-// repeats an ID. So a listener that restarts before it has saved its checkpoint does not record the failure twice.
+// idOf returns the event ID under which to record that e has failed. The server drops an append that repeats an ID, so
+// we make the ID deterministic. A listener that crashes and fails on e again then does not record it twice.
 //
-// But e needs a new record if it fails again after the old one was replayed or marked obsolete, for example because the
-// listener has started over. So the ID includes values that change in those cases:
-//   - A replay (ReplayFailed) advances its own checkpoint, and removes old records by raising truncateBefore.
-//   - Marking the record as obsolete raises invalidatedEnd.
+// But once the first record has been replayed or invalidated, another failure of e needs a new record. So the ID also
+// depends on how far the records have been replayed, deleted and invalidated.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())
@@ -156,7 +153,7 @@ func (l *Log) Replayed(ctx context.Context) (eventstore.Checkpoint, error) {
 	return at, nil
 }
 
-// setCustom replaces a custom value in the metadata of the stream. value computes it from the current metadata.
+// setCustom sets one custom key in the stream's metadata. The callback computes the value from the current metadata.
 func (l *Log) setCustom(ctx context.Context, key string, value func(*eventstore.StreamMetadata) any) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err != nil {

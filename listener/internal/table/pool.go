@@ -13,7 +13,7 @@ import (
 // the database is unhealthy.
 var errPoolFull = errors.New("the connection pool is full")
 
-// do runs f in a transaction. It returns errPoolFull if ctx ends while do still waits for a connection of a full pool.
+// do runs f in a transaction. It returns errPoolFull if ctx ends during the wait for a free connection.
 func (s *Store[T]) do(ctx context.Context, f func(tx T) error) error {
 	hasStarted := false
 	err := s.db.Do(ctx, func(tx T) error {
@@ -40,8 +40,8 @@ func (s *Store[T]) isPoolFull() bool {
 	return limit > 0 && inUse >= limit
 }
 
-// slots is a semaphore that limits how many transactions the lease holders may run on one pool at a time. The limit
-// leaves one connection free, so that lease renewals and the application's queries need not wait behind a rebuild.
+// slots is a semaphore that limits how many transactions listeners may run on one connection pool at a time. It leaves
+// one connection free, so that busy listeners cannot starve lease renewals and the application's own queries.
 type slots struct {
 	taken chan struct{} // has a value for each running transaction
 	users int           // counts the transactions that run or wait; guarded by slotsMu

@@ -19,27 +19,26 @@ type statements struct {
 	lock          string // reads and locks a row, and sets the transaction's idle timeout
 
 	// Only for PostgreSQL:
-	server string // reads a string that changes whenever the database may have lost commits
-	// startTime reads the server's start time, and serves to detect lost commits if the role may not run the statement
-	// above. It detects a restart or a failover, but not the server's recovery from the crash of one of its processes.
+	server string // query for a value that changes when the server crashes, restarts or fails over
+	// startTime is a weaker form of the previous query, for database roles that may not run that one. Its result
+	// changes after a restart or a failover, but not when PostgreSQL recovers from the crash of one of its processes.
 	startTime        string
-	mayIdentify      string // reads whether the role has permission to run the server statement above
-	mayDelete        string // reads whether the role may delete rows
-	isLocked         string // reads whether another transaction has locked a row, and sets the idle timeout
+	mayIdentify      string // asks whether our database role may run the full crash detection query
+	mayDelete        string // asks whether our database role may delete rows
+	isLocked         string // tests whether a row is locked by trying to lock it, with a limit on holding that lock
 	terminateStalled string // ends a stalled session that has locked a row, and reports whether it did
 
 	// These statements run only after the transaction has locked the row:
-	save, saveWithID string // save a checkpoint, and renew the lease if its token matches
-	forget, clean    string // forget sets the checkpoint to NULL; clean deletes a row that never had a lease
+	save, saveWithID string // save a checkpoint, without or with its event ID, and renew the lease if it is ours
+	forget, clean    string // clear the checkpoint; delete the row, unless that would lose a lease's token
 	acquire, renew   string
 	release          string
 }
 
-// endedByHandler is part of the error that the save statement raises if the handler has already committed or rolled
-// back our transaction.
+// endedByHandler appears in the database's error message if the handler has committed or rolled back our transaction.
 //
-// A check in Go would be too late, because we may send COMMIT without waiting for the statement's result. So the
-// statement itself must fail. Plain SQL cannot raise an error, so it provokes one by casting this text to a number.
+// The statement that saves the checkpoint must then fail by itself. A check in Go would be too late, because we may
+// send COMMIT without waiting for its result. Plain SQL has no RAISE, so the statement casts this text to a number.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
 // These lists pair each placeholder in the statements with its SQL in one dialect.
@@ -96,9 +95,8 @@ func newStatements(quoted string, isSQLite bool) statements {
 		readRow: in(columns + named),
 		insert:  in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
 		lock:    in(columns + `, {transaction}, {idle limit}` + named + `{lock}`),
-		// This query combines two times. The server's start time changes after a failover or a restart. It stays the
-		// same if the server only recovers from a killed process, but then the time of the last statistics reset
-		// changes.
+		// The result changes whenever the server may have lost commits. A restart or a failover changes the start time.
+		// Recovery from the crash of a single backend process does not, but it resets the statistics.
 		server: in(`SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ',
 			extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()))`),
 		startTime:   in(`SELECT extract(epoch FROM pg_postmaster_start_time())::text`),
