@@ -11,9 +11,9 @@ import (
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// dialThroughBridge returns a dial function that connects c to a node over gRPC. The function starts a bridge, which
-// translates the TCP protocol to gRPC, and returns an in-memory pipe to it. The bridge stops when the pipe closes. It
-// reaches the node through the given dial function, and "to" is the network address that is dialed.
+// dialThroughBridge wraps a dial function, so that c can speak the TCP protocol to a node that we reach over gRPC. Each
+// dial starts a bridge, which translates between the two, and returns an in-memory pipe to it. The bridge stops when
+// the pipe closes. "to" is the network address that the wrapped function dials.
 func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tls.Config) dialFunc {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		cfg := bridge.Config{
@@ -56,8 +56,8 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 // node can store only a part of an append when its leader fails.
 func (d *Dialer) MayStorePartialAppends() bool { return d.hasSeenOldNode.Load() }
 
-// token gets a bearer token from Config.Token for a gRPC request. The callback may close the client, so we run it
-// through Workers.Call, which keeps Close from waiting for this request.
+// token asks the application's callback for a bearer token. If the callback closes the client, Close would wait for
+// this very request and deadlock. Workers.Call prevents that.
 func (d *Dialer) token(ctx context.Context) (token string, err error) {
 	d.Workers.Call(func() { token, err = d.Token(ctx) })
 	return token, err

@@ -12,12 +12,12 @@ import (
 )
 
 // A node that is partitioned from its cluster still answers heartbeats, reads and subscriptions, so its clients would
-// wait for new events forever. Asking a follower about the leader does not reveal the partition, because a real
-// follower keeps naming its old leader. So we detect a partition from the gossip of the other nodes.
+// wait for new events forever. Asking that node does not help: if it is a follower, it keeps naming its old leader. So
+// we detect a partition from the member lists of the other nodes.
 
 const (
-	// partitionCheckInterval is how often a client asks gossip whether its node is partitioned from the cluster. It
-	// applies to clients that do not prefer the leader, or whose leader checks give no result.
+	// partitionCheckInterval is how often a client asks the cluster whether its node has been cut off. A client that
+	// prefers the leader asks its node "do you lead?" instead, and needs this only if the answer is inconclusive.
 	partitionCheckInterval = 20 * time.Second
 	// partitionConfirmation is how long a node must look partitioned before the client leaves it. Each follower looks
 	// that way for a moment after an election, or when it has missed one round of gossip.
@@ -30,8 +30,8 @@ type partitionDetector interface {
 	Members(ctx context.Context) ([]cluster.Member, error)
 }
 
-// leaveIfPartitioned tells the supervisor to look for another node if the node of c is partitioned from its cluster.
-// ctx must be done once the client has left c.
+// leaveIfPartitioned starts a search for another node if the connected one is cut off from its cluster. The caller must
+// cancel ctx when the client stops using the connection.
 func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
 	gossip, canDetect := d.members.(partitionDetector)
 	if !canDetect || !gossip.IsCutOff(ctx, c.Addr()) {
@@ -48,23 +48,23 @@ func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
 
 	d.Logger.LogAttrs(ctx, slog.LevelWarn, "the node has lost its cluster, so the client looks for another one",
 		slog.String("addr", c.Addr()))
-	d.reportFailure(c.Addr(), rankLast) // the partitioned node's own gossip may still recommend it
+	d.reportFailure(c.Addr(), rankLast) // demote the node, or its own member list could make us pick it again
 	c.postHint(hint{})
 }
 
 // leaveIfDeposed makes the client leave a former leader that is cut off from its cluster. Subscriptions on such a node
 // get neither events nor an error. Normally we ask the node whether it leads, but the client's credentials may not
-// permit that. leaveIfDeposed covers that case by fetching the cluster's member list through gossip.
+// permit that. leaveIfDeposed covers that case by fetching the cluster's member list.
 //
-// We leave only if the member list has our node, but not as the leader. A list without our node may come from another
-// cluster that has taken over a seed's address. Following it would make us append to the wrong database.
+// If our node is missing from the list, we stay. Another cluster may have taken over one of the configured addresses,
+// and switching to its leader would make us append to the wrong database.
 func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
 	gossip, canDetect := d.members.(partitionDetector)
 	if !canDetect {
 		return
 	}
 
-	members, _ := gossip.Members(ctx) // if gossip fails, the list is empty and the client stays
+	members, _ := gossip.Members(ctx) // on failure the list is empty, so we keep the current node
 	isDeposed := slices.ContainsFunc(members, func(m cluster.Member) bool { return isNodeOf(c, m) && !isLiveLeader(m) })
 	if isDeposed {
 		d.leaveIfPartitioned(ctx, c)
@@ -78,9 +78,9 @@ func isNodeOf(c *Conn, m cluster.Member) bool {
 	return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, c.Addr())
 }
 
-// dropFormerLeader checks a connection that was made by following a redirect. If gossip says that the member at that
-// address is dead, it closes c and returns nil. A partitioned follower keeps redirecting to its old leader long after
-// that leader has gone, and the address may belong to another cluster's leader by now. c may be nil.
+// dropFormerLeader guards against a stale redirect. A follower that is cut off from its cluster keeps naming its old
+// leader, whose address may belong to another cluster by now. So if our cluster lists the node that c has reached as
+// dead, dropFormerLeader closes c and returns nil. c may be nil.
 func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 	gossip, canDetect := d.members.(partitionDetector)
 	if c == nil || !canDetect {

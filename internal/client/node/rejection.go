@@ -21,8 +21,8 @@ var (
 	ErrServerReadOnly   = errors.New("the node is read-only")
 )
 
-// errNoAnswer is the error for a TooBusy reply that carries a reason. Only the bridge to gRPC sends such a reply: it
-// has no other way to report a call that timed out, as when packets are dropped.
+// errNoAnswer reports a gRPC call that timed out, as when packets are dropped. Our gRPC adapter must express that in
+// the TCP protocol, which has no reply for it. So it sends TooBusy with a reason, which real servers never add.
 var errNoAnswer = fmt.Errorf("the call got no answer from the server, because the network has failed or %w", ErrBusy)
 
 // NotHandledError returns the error for the body of the reply NotHandled.
@@ -49,7 +49,7 @@ func NotHandledError(body []byte) error {
 	return fmt.Errorf("%w: NotHandled with reason %d", ErrProtocol, m.GetReason())
 }
 
-// withReason appends to err the text with which the bridge to gRPC explains a failed call. Servers send no such text.
+// withReason adds the reply's explanatory text to err, if there is one. Only our own gRPC adapter supplies such a text.
 func withReason(err error, reason []byte) error {
 	if len(reason) == 0 {
 		return err
@@ -76,7 +76,7 @@ func (e *redirectError) Error() string {
 
 func (e *redirectError) Unwrap() error { return e.err }
 
-// newRedirectError decodes the part of NotHandled that has the addresses of the leader. It ignores invalid addresses.
+// newRedirectError adds the leader's addresses from a server's redirect to the error. It ignores invalid addresses.
 func newRedirectError(rejection error, info []byte) error {
 	var m pb.LeaderInfo
 	if err := (messages.Reply{Command: messages.NotHandled, Body: info}).Unmarshal(&m); err != nil {
