@@ -14,9 +14,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// underived returns a scan of the events in $all that the server has yet to index or link. It applies if the listener
-// follows a user-defined index or a projection stream ($ce-, $et-), which lag behind $all. For other streams the scan
-// is empty. The parameter at is the listener's checkpoint.
+// underived works out where to look for events that are written, but cannot reach the listener yet. The server fills
+// streams such as $ce-order, and user-defined indexes, from the global log ($all) with a delay. The result describes
+// the part of the log that is still pending. It is empty if the listener reads any other kind of stream.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	if f.cfg.Index().IsUserDefined() {
 		return f.unindexed(ctx, at)
@@ -29,17 +29,17 @@ func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan,
 	return f.unlinked(ctx)
 }
 
-// unindexed returns a scan of the part of $all that a user-defined index has not processed yet. We have to estimate
-// where that part starts: the server does not report an index's progress, and $all does not show which events belong in
-// the index. We assume that the user-defined index is as far along as the built-in index $idx-all.
+// unindexed estimates which part of the global log the listener's user-defined index has yet to process. The server
+// does not report the progress of an index, and the log does not show which events belong in one. So as a stand-in, we
+// use the last event of the built-in index $idx-all, and assume that both indexes are equally far along.
 func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	s, err := f.scanOfLog(ctx, f.cfg.Index())
 	if err != nil {
 		return s, err
 	}
 
-	// Select events by the listener's filter alone. The user's predicate Config.Pick expects only events of the
-	// user-defined index that the listener follows. This scan of $all also returns others, so it must not call Pick.
+	// This search also returns events that will never be in the listener's index. The user's Config.Pick callback does
+	// not expect those, so do not call it. Apply only the listener's filter.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil
 	}
@@ -49,15 +49,15 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound) || errors.As(err, new(*eventstore.ServerError)):
-		// The index is empty, or reading it fails after a scavenge. Scan from the listener's checkpoint instead.
+		// $idx-all is empty, or unreadable since the server purged deleted events. Start at our own checkpoint.
 		s.from = at
 		err = nil
 	}
 	return s, err
 }
 
-// lastIndexed returns the last event of $idx-all. Reading the index backward is expensive, because the server sorts all
-// of it. So we first look up the log's newest event in the index, and read backward only if it is missing.
+// lastIndexed returns the newest event that the server has added to $idx-all, its built-in index over the whole log.
+// Reading that backward makes the server sort it all, so first check if the log's newest event is already indexed.
 func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	call := f.cfg.Call()
 	inIndex := eventstore.StreamPrefix(index.All)
@@ -74,9 +74,9 @@ func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, err
 	return indexed, err
 }
 
-// unlinked returns the range of $all that is still unprocessed by the projection that writes the followed stream. The
-// range starts after the event for which the projection wrote its last link, or at the projection's own checkpoint if
-// that is later, as it can be for a quiet stream.
+// unlinked returns the part of the global log that may hold events still to be added to the listener's stream. A server
+// job, called a projection, reads the log and appends links to streams such as $ce-order. We learn how far it has read
+// from its newest link, or from its own checkpoint, which can be later if the stream is quiet.
 func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
 	if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -92,8 +92,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		return s, err
 	}
 
-	// Select the events that the projection will link into the followed stream, and that pass the listener's filter. Do
-	// not call the user's predicate Config.Pick: it may inspect an event's link, and these events have none yet.
+	// Look for events that the server will later add to the listener's stream as links, and that pass our filter. Do
+	// not call the user's Config.Pick callback: it may inspect the link, which does not exist yet.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil
@@ -103,7 +103,7 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 
 	opts := []eventstore.ReadOption{f.cfg.Call(), eventstore.RawLinks()}
 	saved, err := f.cfg.Client.LastEvent(ctx, "$projections-"+index.ProjectionOf(f.cfg.Stream)+"-checkpoint", opts...)
-	if err == nil { // the checkpoint only shortens the scan, so an error does not matter
+	if err == nil { // the projection's checkpoint only lets us search less of the log, so we can do without it
 		s.from, _ = causeOf(saved.Original())
 	}
 
@@ -112,28 +112,28 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		return s, nil
 	case errors.Is(err, eventstore.ErrEventNotFound):
-		// Truncation removed the last link that the projection wrote, so we do not know where to start. Scan nothing.
+		// The stream was truncated, so no entry shows how far the server has filled it. Report nothing as pending.
 		return scan{}, nil
 	case err != nil:
 		return s, err
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	if !hasCause { // a projection stores its $all position in each link; this has none, so no projection wrote it
+	if !hasCause { // the entry has no log position in its metadata, so no projection on the server wrote it
 		return scan{}, nil
 	}
 	s.from = ordering.Later(s.from, cause)
 	return s, nil
 }
 
-// scanOfLog returns a scan of the whole $all stream. Its filter matches every event of the given index, and maybe more.
+// scanOfLog prepares a search of the global log for events that belong in index x. It may match other events too.
 func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
 	filter := x.Superset()
 	end, err := f.cfg.EndOf(ctx, eventstore.AllStreams)
 	return scan{stream: eventstore.AllStreams, filter: &filter, end: end}, err
 }
 
-// getsLink reports whether a system projection with its default settings links an event to the followed stream.
+// getsLink reports whether the server, with default settings, would list e in the listener's $ce- or $et- stream.
 func (f *finder) getsLink(e *eventstore.Event) bool {
 	category, isCategory := strings.CutPrefix(f.cfg.Stream, "$ce-")
 	if isCategory {
@@ -142,7 +142,7 @@ func (f *finder) getsLink(e *eventstore.Event) bool {
 	return f.cfg.Stream == "$et-"+e.Type && !index.IsLeftOut(e.Stream, e.Type)
 }
 
-// storedAt returns when an event was stored. For a link of a projection, that is the time of its target.
+// storedAt returns when an event was written. For a link that the server generated, it uses the original event's time.
 func (f *finder) storedAt(e *eventstore.ResolvedEvent) time.Time {
 	if e.Event != nil && f.getsLink(e.Event) {
 		return e.Event.Created
@@ -150,8 +150,8 @@ func (f *finder) storedAt(e *eventstore.ResolvedEvent) time.Time {
 	return e.Original().Created
 }
 
-// causeOf returns how far a projection had read $all when it wrote e, which is a link or the projection's checkpoint.
-// ok is false if the metadata of e has no such position.
+// causeOf returns how far the server had read the global log when it generated e. Its projections, the jobs that fill
+// streams such as $ce-order, put that position in their links and checkpoints. ok is false if e has none.
 func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
 	tag := struct {
 		Commit  int64 `json:"$c"`

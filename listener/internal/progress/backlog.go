@@ -20,14 +20,14 @@ import (
 type backlog struct {
 	taken  int       // number of events received from the subscription and not handled yet
 	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
-	oldest time.Time // write time of the oldest unhandled event received, or of the last event if all are handled
+	oldest time.Time // when the oldest of those events was written; if none is left, when the last one was
 
-	// first is the position of the oldest event that was received but not handled. If we have read the progress from
-	// the store instead (see RecordMeasurement), it is the position before which all events are handled.
+	// first marks where the unhandled events begin. While we are subscribed, it is the checkpoint of the oldest event
+	// received but not handled. Otherwise it comes from the last measurement; see RecordMeasurement.
 	first eventstore.Checkpoint
-	end   eventstore.Checkpoint // end of the stream when it was last read; Start if it was not read
+	end   eventstore.Checkpoint // the last known end of the stream; the zero value if unknown
 
-	isEmpty bool // the listener is not subscribed, and we found no unhandled event when we last looked
+	isEmpty bool // while unsubscribed: our last search of the server found no unhandled event
 }
 
 // Model says which events a read model has.
@@ -78,8 +78,8 @@ func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 }
 
 // describeBacklog fills in the fields of s that say how far behind the listener is, such as Lag, Behind and Progress.
-// If this instance is not handling the events itself, its own s.Checkpoint and s.Held may be out of date. So they can
-// be overwritten with the values that we last read from the store. t.mu must be locked.
+// If another instance is handling the events, our own checkpoint and list of postponed events may be stale. It then
+// replaces them in s with what we last read from the store. t.mu must be locked.
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
@@ -157,8 +157,7 @@ func (t *Tracker) AddTaken(e *eventstore.ResolvedEvent) {
 	}
 }
 
-// passed returns the position before which every event has been handled or filtered out, for Activity.Passed. t.mu must
-// be locked.
+// passed returns the position before which every event has been handled or filtered out. t.mu must be locked.
 func (t *Tracker) passed() eventstore.Checkpoint {
 	if t.sub == nil {
 		return cmp.Or(t.backlog.first, t.now.At.Checkpoint)
@@ -188,10 +187,9 @@ func (t *Tracker) RecordNoBacklog() {
 	}
 }
 
-// useSource sets the tracker's subscription; nil means that the runner has unsubscribed. It resets the backlog, except
-// for two values that Status needs to keep showing the lag. One is the end of the stream, as last seen by the old
-// subscription. The other is the time of the oldest unhandled event, if the listener was still behind. t.mu must be
-// locked.
+// useSource switches the tracker to a new subscription, or to none if sub is nil. It discards what we knew about
+// pending events, except for two things that Status needs to keep showing the lag. One is the last known end of the
+// stream. The other is the time of the oldest unhandled event, if there was one. t.mu must be locked.
 func (t *Tracker) useSource(sub settings.Source) {
 	next := backlog{oldest: t.backlog.oldest}
 	hasCaughtUp := t.backlog.isEmpty
@@ -224,16 +222,16 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// Read the end of the stream only while the listener is behind. The lag (Status.Behind) briefly drops to 0
-		// between two live events, even if more are waiting, so we also ask IsBehind, which covers that moment. A read
-		// skipped by mistake would leave us with an outdated end of the stream, and so understate the lag.
+		// Ask for the end of the stream only if the listener is behind. Skipping the read by mistake would understate
+		// the lag, so check in two ways. The first can see no lag in the instant between two handler calls. The second
+		// also looks at the events that are waiting in the buffer.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
-			err := invoke.Handler(func() (err error) { // the client's hooks can panic
+			err := invoke.Handler(func() (err error) { // turns a panic in a user's client hook into an error
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)
 				return err
 			})
 			if err != nil {
-				continue // skip this sample; the subscription reports errors of the stream itself
+				continue // skip this sample; if the stream is unreadable, the subscription will report that
 			}
 		}
 

@@ -9,19 +9,18 @@ import (
 )
 
 // unhealthyAfter is how long the lag must grow, or the event store be unreachable, before this instance counts as
-// unhealthy and another instance should try.
+// unhealthy. An unhealthy instance offers its work to the others.
 const unhealthyAfter = 2 * time.Minute
 
-// lagSample is one sample of how far a runner is behind. WatchEnd takes such samples periodically.
+// lagSample is one periodic measurement of how far a listener, or one of its partitions, is behind.
 type lagSample struct {
-	at, left float64       // offset of the checkpoint, and its distance to the end of the stream
+	at, left float64       // how much is before and after the checkpoint: events of a stream, or bytes of $all
 	age      time.Duration // age of the oldest unhandled event
 }
 
-// recordTrend takes one sample of the listener's speed and lag, if it is subscribed. The lag samples in t.trend let
-// IsUnhealthy see whether the listener keeps falling behind. We append a sample if an event has been waiting for at
-// least one sampling period (endInterval). Otherwise the listener is keeping up, and we clear t.trend. t.mu must be
-// locked.
+// recordTrend updates the history from which we tell whether a subscribed listener keeps falling behind. If an event
+// has gone unhandled for a whole sampling period, it appends the current lag to t.trend. Otherwise the listener is
+// keeping up, and the history is cleared. It also samples the listener's speed. t.mu must be locked.
 func (t *Tracker) recordTrend() {
 	if t.sub == nil {
 		return
@@ -40,20 +39,20 @@ func (t *Tracker) recordTrend() {
 	t.trend = t.trend[max(0, len(t.trend)-trendLength):]
 }
 
-// trendLength is the number of lag samples that span unhealthyAfter.
+// trendLength is how many lag samples we keep: enough to look back over the period after which we count as unhealthy.
 const trendLength = int(unhealthyAfter/endInterval) + 1
 
-// hasLagGrown reports whether the lag has grown from the oldest sample in t.trend to the newest. Comparing only recent
-// samples would mislead: if events arrive in bursts, the lag shrinks between two bursts although the runner never
-// catches up. t.mu must be locked.
+// hasLagGrown reports whether the lag has grown over the whole sampled period, which is up to two minutes. A shorter
+// view would mislead: the lag shrinks between bursts of events even if the listener never catches up. t.mu must be
+// locked.
 func (t *Tracker) hasLagGrown() bool {
 	return len(t.trend) > 0 && t.trend[len(t.trend)-1].left > t.trend[0].left
 }
 
-// hasOldEvents reports whether an event has been waiting for more than a moment. Held events do not count. t.mu must be
-// locked.
+// hasOldEvents reports whether an event has gone unhandled for at least one sampling period. Events that were postponed
+// after a handler failure do not count. t.mu must be locked.
 func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {
-	// isBusy is also false between two calls of the handler, so check too that the subscription's buffer is empty.
+	// A listener that is not busy may just be between two handler calls. It is idle only if nothing is buffered either.
 	isIdle := stats.Live && stats.Buffered == 0 && !t.backlog.isBusy
 	return !isIdle && time.Since(t.backlog.oldest) >= endInterval
 }
