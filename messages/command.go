@@ -69,7 +69,7 @@ const (
 	ClientIdentified Command = 0xF6
 )
 
-// These commands are not part of the TCP protocol. Hooks see them as the names of some gRPC operations.
+// These codes are not in the TCP protocol. They exist so that the client's hooks can identify gRPC-only operations.
 const (
 	appendStreams Command = 0xE0 // stands for a call of eventstore.Client.AppendStreams
 	// getGroupInfo names the operation that reads the settings of a persistent subscription group.

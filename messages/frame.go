@@ -180,7 +180,7 @@ type Reader struct {
 	start, end      int   // buf[start:end] has been read from r, but not yet returned as frames
 	baseSize        int   // the initial size of buf, to which it shrinks after a large frame
 	emptyReads      int   // number of consecutive reads that returned no bytes and no error
-	nothingReturned bool  // no frame has arrived yet, so the peer may be speaking another protocol
+	nothingReturned bool  // no frame has arrived yet, so a framing error may mean that the peer uses another protocol
 	err             error // the first error, which all later calls return
 }
 
@@ -314,8 +314,8 @@ func (r *Reader) fill() {
 	}
 }
 
-// guessProtocol returns a hint for an error text if the first bytes of the connection look like HTTP, TLS or SSH. It
-// returns "" otherwise, and always once a frame has arrived.
+// guessProtocol returns a hint to add to an error if the peer seems to speak HTTP, TLS or SSH, and "" otherwise. It
+// judges only the first bytes of a connection, because one whole frame shows that the protocol is right.
 func (r *Reader) guessProtocol(b []byte) string {
 	if !r.nothingReturned || len(b) < 3 {
 		return ""

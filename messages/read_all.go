@@ -67,7 +67,7 @@ type AllPage struct {
 	EndOfStream bool // only in a filtered page, which may be empty before the end
 
 	body   []byte         // the encoded page, from which events are decoded on demand
-	record *ResolvedEvent // the event that Each decodes into, kept to avoid an allocation per page
+	record *ResolvedEvent // scratch space for iterating over events, kept to avoid an allocation per page
 }
 
 // Decode decodes a page. m refers to the memory of body.

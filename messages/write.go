@@ -179,7 +179,7 @@ func (m *AppendCompleted) Decode(b []byte) error {
 // decodeSuccess is the fast path of Decode for the most frequent reply: a successful append, with its fields in order
 // and no extra bytes. It returns false for any other reply, and m may then be partly set.
 func (m *AppendCompleted) decodeSuccess(b []byte) bool {
-	var v [5]uint64 // the values of fields 3 to 7
+	var v [5]uint64 // protobuf fields 3 to 7: First, Last, Prepare, Commit and CurrentVersion
 	if len(b) < 2 || b[0] != 1<<3|wire.Varint || b[1] != byte(Success) {
 		return false
 	}

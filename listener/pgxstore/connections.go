@@ -16,7 +16,7 @@ type connections interface {
 	release(ctx context.Context, conn *pgxpool.Conn)
 }
 
-// pooled hands out any connection of a pool.
+// pooled takes connections from a pool in the ordinary way, whether they are new or have been used before.
 type pooled struct{ pool *pgxpool.Pool }
 
 func (p pooled) acquire(ctx context.Context) (*pgxpool.Conn, error) { return p.pool.Acquire(ctx) }
@@ -48,13 +48,13 @@ func canCopy(pool *pgxpool.Pool) bool {
 	return !options.IsValid() || options.IsZero()
 }
 
-// fresh hands out connections that have no old prepared statements, because those may be outdated. It takes the
-// connections from the application's pool, and closes them after use. We use it if we cannot create a private pool.
+// fresh is a source of connections for a retry that must avoid old ones, whose prepared statements a migration may have
+// invalidated. It gets new connections from the application's pool, and closes them after use. It is the fallback for
+// when we cannot create a private pool.
 type fresh struct{ pool *pgxpool.Pool }
 
-// acquire makes the pool open a new connection, and returns it. Another waiting caller may get the new connection
-// first. We then get an old one, whose outdated statements would make a good event fail again. So acquire closes each
-// old connection that it gets and tries again, up to MaxConns times.
+// acquire makes the pool open a new connection, and returns it. Another goroutine may get that one first, leaving us an
+// old one whose prepared statements may be stale. We then close it and try again, up to MaxConns times.
 func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	start := time.Now()
 	stopHolding := f.holdIdle(ctx)
@@ -70,19 +70,19 @@ func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return f.pool.Acquire(ctx)
 }
 
-// release closes the connection instead of reusing it. Behind a pooler such as PgBouncer, we may have deallocated its
-// prepared statements, including the named ones that the application relies on.
+// release closes the connection. If it leads to a pooler such as PgBouncer, we may have run DEALLOCATE ALL to drop
+// stale statements. That also drops the ones that the application has prepared and relies on.
 func (f fresh) release(ctx context.Context, conn *pgxpool.Conn) {
 	_ = conn.Conn().Close(ctx)
 	release(f.pool, conn)
 }
 
-// holdTime is how long holdIdle may keep the idle connections out of the pool. The limit prevents a deadlock: another
-// caller may take the pool's only free slot and then wait for a second connection, while we wait for that slot.
+// holdTime limits how long we hoard a pool's idle connections to force it to open a new one. Another goroutine may get
+// the new one, and then wait for a second. Without the limit, it and we would wait for each other forever.
 const holdTime = time.Second
 
-// holdIdle takes all idle connections, so that the pool has to open a new one for the next caller. If the pool is at
-// its maximum size, holdIdle closes one of them. The others are released by stop, or after holdTime.
+// holdIdle takes all idle connections, so that the pool has to open a new one for the next caller. If the pool is full,
+// it closes one to make room. The rest go back when the returned function is called, or after holdTime.
 func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 	idle := f.pool.AcquireAllIdle(ctx)
 	stat := f.pool.Stat()
@@ -104,12 +104,12 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 	}
 }
 
-// isFresh reports whether a connection responds, and has no statement that was prepared before the given time. It asks
-// the server, because pgx exposes neither the age of a connection nor what the application has prepared on it.
+// isFresh reports whether a connection responds, and has no prepared statement from before the given time, which might
+// be stale. It asks the server, because pgx exposes neither a connection's age nor what was prepared on it.
 //
-// A responding connection to a pooler such as PgBouncer always counts as fresh. We recognize one by a backend process
-// ID that differs from the one announced at connect time. Its old statements do no harm, because the transaction begins
-// by deallocating them (see withoutPoolersStatements).
+// Behind a pooler such as PgBouncer, old statements do no harm, because our transaction begins by deallocating them. So
+// there it is enough that the connection responds. A pooler gives itself away by announcing a process ID at connect
+// time that differs from the backend's.
 func isFresh(ctx context.Context, conn *pgx.Conn, since time.Time) bool {
 	const query = `SELECT pg_backend_pid(),
 		EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < now() - $1::float8 * interval '1 s')`

@@ -31,7 +31,7 @@ func (d Dialect) String() string {
 	return fmt.Sprintf("Dialect(%d)", int(d))
 }
 
-// database adapts a *sql.DB to the driver interface of package table, which implements the store's SQL.
+// database adapts a *sql.DB to table.Database. The store's logic is in package table, and is shared with pgxstore.
 type database struct{ db sqltx.DB }
 
 func newDatabase(db *sql.DB, d Dialect) (database, error) {
@@ -64,9 +64,9 @@ func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 			return err
 		}
 
-		// f returned ErrTxDone, but that may be about another transaction. To find out whether f has ended tx, roll tx
-		// back: Rollback returns ErrTxDone only if tx has already ended. If ctx is canceled, that may have ended tx, so
-		// we do not blame f.
+		// Did f commit or roll back our transaction, or is the error about some other one? We have to roll back anyway,
+		// and Rollback returns ErrTxDone only if ours has already ended. Canceling ctx also ends a transaction, so do
+		// not blame f in that case.
 		failure := tx.Rollback()
 		if errors.Is(failure, sql.ErrTxDone) && ctx.Err() == nil {
 			return sqltx.NotBusy{Err: table.ErrEnded}

@@ -83,14 +83,14 @@ func (s *suite) verify(ctx context.Context, c check) (err error) {
 	return err
 }
 
-// trial is one run of a check. Its assertions may be called in any goroutine, and the first that fails cancels ctx.
+// trial is one attempt at a subtest. Its assertions work in any goroutine, and the first that fails cancels ctx.
 type trial struct {
 	*suite
 	*require.Assertions
 	ctx    context.Context //nolint:containedctx // a trial lasts no longer than this context
 	cancel context.CancelCauseFunc
-	// name is the checkpoint name, unique to this trial. The trial's listeners also follow a stream of this name, to
-	// which try has appended one event on each of the two test servers.
+	// name is a unique checkpoint name. It also names the stream that the test's listeners read. That stream has one
+	// event on the normal test server, and a different one on the server that simulates a restored backup.
 	name       string
 	ttl        time.Duration  // the TTL of the leases that may expire during the check
 	ruleText   atomic.Value   // a string with the rule that is being tested
@@ -111,7 +111,7 @@ func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
 	f.Assertions = require.New(f)
 	result := make(chan error, 1)
 	go func() {
-		f.together(1, func(int, listener.Store) { c.run(f) }) // in its own goroutine, which a failed assertion exits
+		f.together(1, func(int, listener.Store) { c.run(f) }) // a failed assertion must not Goexit this goroutine
 		err := context.Cause(ctx)
 		f.cancel(nil)
 		f.goroutines.Wait()
@@ -137,7 +137,7 @@ func (f *trial) Errorf(format string, args ...any) {
 
 func (*trial) FailNow() { runtime.Goexit() }
 
-// together calls work in n goroutines, half of them with each store, and waits for them.
+// together runs a function in n goroutines and waits. They alternate between the two instances of the store under test.
 func (f *trial) together(n int, work func(i int, s listener.Store)) {
 	var all sync.WaitGroup
 	for i := range n {

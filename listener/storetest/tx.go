@@ -43,9 +43,8 @@ func (e Effects[T]) checks(s listener.Store) []check {
 	)
 }
 
-// put runs a transaction that saves the given checkpoint. In the same transaction it calls e.Put to write the
-// checkpoint's text as application data, as a handler would write a row. Before the commit it calls then(tx), and an
-// error from that callback fails the transaction.
+// put imitates a handler's transaction. It saves the given checkpoint, and writes the checkpoint's text to the read
+// model as its data. The callback runs just before the commit, and can fail the transaction by returning an error.
 func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next eventstore.Checkpoint, then func(T) error) error {
 	f.True(is[listener.TxStore[T]](s), "the lease of a TxStore[T] must be a TxStore[T] too, but %T is not", s)
 	return s.(listener.TxStore[T]).InTx(ctx, f.name, func(tx T, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -61,12 +60,12 @@ func (e Effects[T]) suffixes(f *trial, s listener.Store) {
 	})
 }
 
-// commit is a callback for put that lets the transaction commit.
+// commit is a transaction callback that does nothing, so that the transaction commits.
 func commit[T any](T) error           { return nil }
 func errOf(_ string, err error) error { return err }
 
-// has asserts that a transaction of another process finds the wanted checkpoint both in the store and in the read
-// model. The transaction changes nothing.
+// has is an assertion: both the stored checkpoint and the read model's data must equal the wanted checkpoint. It reads
+// them in a transaction through a second instance of the store, as another process would, and changes nothing.
 func (e Effects[T]) has(f *trial, want eventstore.Checkpoint) {
 	f.loads(f.store, want, nil)
 	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -133,8 +132,8 @@ func (e Effects[T]) isolation(f *trial) {
 	e.has(f, eventstore.At(20))
 }
 
-// listen returns a builder of listeners. Their handler first calls the given callback, and then writes the checkpoint
-// of its event to the read model.
+// listen returns a builder of transactional listeners. For each event, they call the given callback, and then write the
+// event's checkpoint to the read model as data.
 func (e Effects[T]) listen(f *trial, s listener.Store, before func(T) error) builder {
 	return func(c *eventstore.Client, cfg listener.Config) (*listener.Listener, error) {
 		return listener.NewTx(c, cfg, s.(listener.TxStore[T]), func(ctx context.Context, tx T, event eventstore.ResolvedEvent) error {
@@ -153,8 +152,8 @@ func (e Effects[T]) ids(f *trial, s listener.Store) {
 	})
 }
 
-// retrying wraps a store and repeats a failed Acquire, as a listener does. Acquire is allowed to fail while a long
-// transaction uses the store's only connection.
+// retrying is a store wrapper that repeats a failed Acquire, as a listener does. Even a correct store may fail there
+// while a long transaction occupies its only connection.
 type retrying struct{ listener.Store }
 
 func (s retrying) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
