@@ -98,7 +98,7 @@ func (d *gossipDocument) writeGuarantees() guarantees {
 		if err == nil && isAtLeast2310 {
 			newer++
 		} else if m.EndPointIP == "" && !slices.Contains([]string{"Leader", "PreLeader", "Follower"}, m.State) {
-			older++ // the member's JSON keys and state name show that it is older than 20.6
+			older++ // before 20.6, which introduced the key httpEndPointIp and these state names
 		}
 	}
 	return guarantees{whole: nodes > 0 && newer == nodes, ordered: nodes > 0 && older == nodes}

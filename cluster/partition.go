@@ -14,9 +14,9 @@ var leaderless = []string{"Initializing", "Unknown", "DiscoverLeader", "PreRepli
 func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 	isNode := func(m Member) bool { return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, addr) }
 
-	// Decide only from a node whose member list has a leader, because a node that is itself cut off reports all others
-	// as dead. The list must also contain the node at addr. Otherwise it may come from another cluster that has taken
-	// over a seed's address, and we would move a healthy reader to that other database.
+	// Trust only a member list that has a leader, because a node that is itself cut off reports all others as dead. The
+	// list must also contain addr, or it may come from another cluster that took over the address we asked. Our caller
+	// would then abandon a healthy node and reconnect to the wrong database.
 	canDecide := func(v view) bool { return hasLeader(v) && slices.ContainsFunc(v.members, isNode) }
 	views, _ := g.collectViews(ctx, canDecide)
 
@@ -27,9 +27,9 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
-	// The node is missing from every member list that has a leader. It may be dead, because a cluster drops dead
-	// members after a while. We assume so only if addr came from gossip. An address from elsewhere, such as a redirect,
-	// may just be another name for a healthy member.
+	// No trustworthy list has the node. If our cluster has a leader, it may have dropped the node as long dead. We
+	// conclude that only if we got addr from a member list ourselves. An address from a redirect, say, may just be
+	// another name for a healthy member.
 	_, isFromGossip := g.connectionHealth(addr)
 	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })
 }

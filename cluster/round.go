@@ -49,11 +49,11 @@ func (g *Gossip) newLongRound() *gossipRound {
 	return g.newRound(max(g.cfg.Timeout, g.cfg.MaxTimeout), new(busyNodes))
 }
 
-// runWithRepeats asks the nodes for their member lists (views), and saves in g the server capabilities that the last
-// reply reports. It runs one attempt with a long timeout and, in parallel, repeated attempts with a short timeout.
-// Without the short ones, one hanging request could hide a newly started node until Config.MaxTimeout.
+// runWithRepeats asks the nodes for their member lists, and updates what g knows about the servers' capabilities. The
+// first attempt has a long timeout and asks each node only once. So while one of its requests hangs, it would miss a
+// node that has just started. To find such a node, we run retries with a short timeout alongside it.
 //
-// It returns as soon as a short attempt succeeds, or the long attempt succeeds or fails.
+// It returns as soon as a retry succeeds, or the first attempt ends.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -81,21 +81,20 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 	return views, nil
 }
 
-// repeatShortRounds asks the nodes for their member lists (views) again and again, until it gets some or ctx is done.
-// It starts one attempt per Config.Timeout. Each request also times out after Config.Timeout, rather than after the
-// longer Config.MaxTimeout.
+// repeatShortRounds retries discovery once per Config.Timeout, until it gets a member list or ctx is done. It waits
+// only that long for each node, because the first attempt is still running and gives slow nodes more time.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
 	// Start the first retry slightly later than Config.Timeout. If a node answers the original request just in time, we
 	// then send no needless requests.
 	next := time.Now().Add(g.cfg.Timeout + g.cfg.Timeout/10)
 	for len(views) == 0 && pause.For(ctx, time.Until(next)) == nil {
 		next = time.Now().Add(g.cfg.Timeout)
-		if g.cache.arrival() != nil { // another round is waiting for overloaded nodes, so add no load
+		if g.cache.arrival() != nil { // some attempt has found the nodes overloaded, so skip this retry
 			continue
 		}
 
 		short := g.newRound(g.cfg.Timeout, busy)
-		views, _ = short.run(ctx, isEnough) // ignore errors: the concurrent long-timeout round reports its own
+		views, _ = short.run(ctx, isEnough) // on failure, the caller reports the error of its own, first attempt
 		g.cache.stopExpecting(short)
 	}
 	return views
@@ -113,8 +112,8 @@ type gossipRound struct {
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
 	named   []string      // addresses from the configuration or DNS, trusted to be in our cluster
 
-	// busy holds the nodes that we began a TLS handshake with and that have not replied yet. Handshakes are what
-	// overloads a node, so concurrent retries share this set to limit their requests to such nodes.
+	// busy holds the nodes that have not replied since we began a TLS handshake with them. Handshakes are what
+	// overloads a node. So a discovery attempt shares this set with its retries, which mostly leave those nodes alone.
 	busy *busyNodes
 	// hasAskedBusy is set once we have asked one of the nodes in busy. We ask no second one, so as not to add load to
 	// nodes that may be overloaded.
@@ -154,7 +153,7 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	}
 
 	start, timeout := time.Now(), r.g.cfg.Timeout
-	var timeUp <-chan time.Time // set at the first member list; limits the wait for one that isEnough accepts
+	var timeUp <-chan time.Time // once we have an unsatisfactory reply, ends the wait for a better one
 	for next := r.askNext(requests); r.running > 0; next = r.askNext(requests) {
 		select {
 		case <-next:
@@ -180,9 +179,9 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	return r.views, nil
 }
 
-// timeLeft returns how long discovery waits for a better gossip reply after the first one. Normally that is the rest of
-// the timeout. If the timeout has already expired, the network is slow, so the other nodes get a whole new timeout.
-// Without that extra time, the first reply would always win, even an outdated one from a node that is cut off.
+// timeLeft returns how long to wait for a better member list after the first one arrives. Normally that is the rest of
+// the timeout. On a network so slow that none is left, the other nodes get a whole new timeout. Otherwise the first
+// reply would always win, even an outdated one from a node that is cut off.
 func timeLeft(start time.Time, timeout time.Duration) time.Duration {
 	left := timeout - time.Since(start)
 	if left <= 0 {
@@ -218,8 +217,8 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// No request was started, so poll again soon. Waiting for a reply is not enough: mustPause can change without one,
-	// because it counts an unanswered node as overloaded only from the moment its TLS handshake begins.
+	// We cannot ask anyone now, but check again soon even if no reply arrives. A node that we asked earlier may start
+	// its TLS handshake in the meantime, and that can change our verdict on whether the nodes are overloaded.
 	return time.After(busyDelay)
 }
 
@@ -233,12 +232,12 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 
 	switch {
 	case a.err != nil:
-		// If a DNS lookup failed but still found nodes, we do not count its error as temporary. A temporary error would
-		// make the client retry even if all of these nodes fail permanently with ErrRefused.
+		// A DNS lookup can return valid records along with an error for invalid ones. That error is no reason to retry:
+		// if all nodes found reject us for good, the client should give up.
 		isPermanent := len(a.seeds) > 0 || errors.Is(a.err, ErrRefused)
 		r.hasTemporaryFailure = r.hasTemporaryFailure || !isPermanent
 		r.failures = append(r.failures, a.err)
-	case len(a.members) == 0: // a successful DNS lookup has no members
+	case len(a.members) == 0: // not a node's reply but a DNS result, whose addresses we queued above
 	case slices.Contains(r.named, a.from.dial) || r.g.isSameCluster(a.from, a.view):
 		r.views = append(r.views, a.view)
 		return true
@@ -252,7 +251,7 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 }
 
 // failure returns the error for a discovery attempt that was canceled or got no usable member list. The error matches
-// ErrNoGossip, and matches ErrRefused only if another attempt cannot succeed.
+// ErrNoGossip. It matches ErrRefused only if retrying is pointless.
 func (r *gossipRound) failure(ctx context.Context) error {
 	err := errors.Join(r.failures...)
 	if err == nil && ctx.Err() == nil { // no node was asked, and no lookup has failed
@@ -262,7 +261,8 @@ func (r *gossipRound) failure(ctx context.Context) error {
 		err = errors.Join(ctx.Err(), err)
 	}
 
-	if r.hasTemporaryFailure || len(r.asked) == 0 || ctx.Err() != nil { // the next attempt may succeed
+	// Callers stop retrying on ErrRefused. If a retry could still succeed, hide any such error from a single node.
+	if r.hasTemporaryFailure || len(r.asked) == 0 || ctx.Err() != nil {
 		err = hideRefused{err}
 	}
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)

@@ -12,14 +12,14 @@ import (
 // heartbeat reply to show that it is alive. It is half of a server's default heartbeat timeout.
 const earlyReplyInterval = 500 * time.Millisecond
 
-// timedReader reads the socket and records when bytes arrive, so that neither the client nor the server considers the
-// connection dead during a long transfer. Only the read loop uses it.
+// timedReader keeps a long download from being mistaken for a dead connection. As it reads the socket, it notes that
+// the server is alive, and sends heartbeat replies to show that the client is too. Only the read loop uses it.
 type timedReader struct {
 	c *Conn
-	// writes is the value of Conn.writes when we last looked. A higher value shows that the client has sent something
-	// since. When we queue a heartbeat reply ourselves, we add one in advance, so that its write does not count.
+	// writes is the number of socket writes that we have accounted for. If the connection's count is higher, the client
+	// has sent something new. We count our own heartbeat replies in advance, so that they do not delay the next one.
 	writes     int64
-	quietSince time.Duration // when the client began to receive data without sending any
+	quietSince time.Duration // when we last noticed the client sending anything, measured from Conn.epoch
 }
 
 func newTimedReader(c *Conn) *timedReader {
@@ -44,12 +44,11 @@ func (r *timedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// recordArrival records that the server is alive. Any byte proves that, even if it does not complete a frame.
+// recordArrival notes that the server is alive, which any byte proves, and sends a sign of life back if one is due.
 //
-// It also proves to the server that the client is alive. The server sends a heartbeat to a silent client, and closes
-// the connection if nothing comes back. On a slow network, that heartbeat waits behind a large frame or many small
-// frames, and would arrive too late. So a client that only receives sends a heartbeat reply without being asked. Unlike
-// a HeartbeatRequest, a reply adds nothing to what the server has to send.
+// The server sends a heartbeat to a silent client, and hangs up if nothing comes back. On a slow network, that
+// heartbeat can be stuck behind other data until it is too late. So a client that has only been receiving sends a
+// heartbeat reply without being asked. A heartbeat request would do too, but would give the server even more to send.
 func (r *timedReader) recordArrival() {
 	c := r.c
 	now, writes := c.now(), c.writes.Load()

@@ -14,7 +14,7 @@ import (
 // States of the heartbeat:
 //
 //	idle    -> pending  nothing arrived for HeartbeatInterval: a HeartbeatRequest is queued
-//	pending -> idle     a byte arrives, whatever it belongs to, or the process was suspended
+//	pending -> idle     any byte arrives, or our process was suspended, so the silence proves nothing
 //	pending -> lost     heartbeatDeadline has passed: the connection terminates
 //
 // The loop never sleeps for longer than Config.Timeout. So a request that is sent while it sleeps cannot time out
@@ -45,7 +45,8 @@ func (c *Conn) clockLoop() {
 			continue
 		}
 
-		// Check whether the pending heartbeat has been answered, or is overdue.
+		// Note whether we are busy handling data rather than waiting for it. If so, the reply to a heartbeat may be
+		// unread in the socket, and must not count as overdue. The counter is odd only while we are in a socket read.
 		if sequence := c.readSequence.Load(); sequence != lastSequence || sequence%2 == 0 {
 			lastBusy, lastSequence = now, sequence
 		}
@@ -96,10 +97,9 @@ func (c *Conn) waitFor(timer *time.Timer) bool {
 // writeTimeout returns how long one socket write may block before the server counts as stuck.
 func (c *Conn) writeTimeout() time.Duration { return max(c.cfg.Timeout, c.cfg.HeartbeatTimeout) }
 
-// heartbeatDeadline returns when the reply to the pending heartbeat must have arrived. The timeout starts when the
-// heartbeat is written, not when it is queued. It restarts while the read loop is busy, since the reply may already be
-// in the socket. After a large write, we allow at least writeTimeout, because the network and the server must process
-// that data before the heartbeat.
+// heartbeatDeadline returns when the reply to the pending heartbeat is overdue. The timeout runs from when it was
+// written, not queued. Being busy with earlier frames restarts it, since the reply may be unread in the socket. After a
+// large write, we allow at least writeTimeout, because the network and the server must get through that data first.
 func (c *Conn) heartbeatDeadline(now, queued, lastRead, lastBusy time.Duration) time.Duration {
 	written := time.Duration(c.heartbeatWritten.Load())
 	if written < queued {
@@ -144,8 +144,8 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 		}
 
 		for _, ticket := range due {
-			// Over gRPC, we write to an in-process protocol translator (the bridge) rather than to a real socket. Ask
-			// the bridge whether it still has the request, which then has not been sent to the server.
+			// Over gRPC, we write to an in-process protocol translator, the bridge, instead of a socket. A request that
+			// is still waiting there has not been sent to the server, although we have written it.
 			bridge, isBridge := c.nc.(interface{ Holds(id messages.ID) bool })
 			isHeld := isBridge && bridge.Holds(c.table.id(ticket))
 

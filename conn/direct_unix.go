@@ -12,7 +12,7 @@ import (
 type direct struct {
 	socket  syscall.RawConn
 	attempt func(fd uintptr) bool // makes one write system call; stored here to avoid allocating a closure per write
-	b       []byte                // the bytes for attempt to write
+	b       []byte                // input of the function above: the bytes to write
 	n       int                   // how many bytes attempt has written; negative after an error
 }
 
@@ -40,7 +40,7 @@ func newDirect(nc net.Conn) *direct {
 func (d *direct) write(b []byte) int {
 	d.b = b
 	d.n = 0
-	_ = d.socket.Write(d.attempt) // ignore errors: the write loop also gets them if the socket is closed
+	_ = d.socket.Write(d.attempt) // fails only on a closed socket, which the background writer will report
 	d.b = nil
 	return max(d.n, 0)
 }

@@ -100,9 +100,9 @@ const (
 	exchange             // the request is registered for any number of replies, until Forget is called
 )
 
-// identifyTicket is the request number of IdentifyClient, and becomes part of its correlation ID. Its bytes are CR LF
-// pairs, because an HTTP server waits for the end of a line before it replies with an error. That immediate error lets
-// Dial report that the address is an HTTP port.
+// identifyTicket is the request number of the first request on a connection. If we have dialed an HTTP port by mistake,
+// the server says nothing until it sees the end of a line. So this number's bytes are CR LF pairs. They provoke an
+// immediate HTTP error, from which Dial can explain the mistake.
 const identifyTicket Ticket = 0x0a0d0a0d0a0d0a0d
 
 // table tracks the requests in flight, so that a reply can be matched to its request by correlation ID. The ID consists
@@ -120,9 +120,9 @@ type table struct {
 type entry struct {
 	waiter    Waiter // receives the reply; nil in a free slot
 	ticket    Ticket
-	deadline  time.Duration // when the request times out, on the connection's clock; unset without a timeout
+	deadline  time.Duration // when the request times out, measured from Conn.epoch; 0 without a timeout
 	endOffset int64         // the request counts as written once Conn.written reaches this offset
-	received  int64         // value of Conn.received when the request was queued
+	received  int64         // bytes received before the request was queued; tells a slow reply from silence
 	size      int32         // size of the request's frame in bytes
 	mode      mode
 	unsent    bool // the request was still being sent at its last deadline, so it gets another timeout
@@ -216,11 +216,11 @@ func (t *table) all() iter.Seq[*entry] {
 	}
 }
 
-// due returns the tickets of the requests that have timed out, ordered by deadline. It also returns when to check
-// again: at the earliest remaining deadline, but no later than the given upper limit.
+// due returns the requests that have timed out, ordered by deadline. It also returns when to check again: at the
+// earliest remaining deadline, but no later than the given limit.
 //
-// due scans the whole table. While replies arrive, that happens about once per Config.Timeout. When many requests time
-// out in a row, we avoid one scan per request by making the next check wait at least 1 ms per 1,000 entries.
+// due scans the whole table. That is rare while replies are prompt, because the next deadline is almost a full timeout
+// away. To avoid a scan per request when many time out in a row, the next check waits at least 1 ms per 1,000 entries.
 func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration) {
 	next = before
 	var overdue []entry
@@ -246,13 +246,12 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
-// expire handles a request whose deadline has passed. Normally it removes the request, and returns its Waiter (reply
-// handler) and an ErrTimeout. If the request has completed in the meantime, both results are nil.
+// expire handles a request whose deadline has passed. Normally it removes the request, and returns its Waiter and an
+// ErrTimeout to report. It returns nil, nil if there is nothing to report, as when the reply has just arrived.
 //
-// If the Waiter implements Patient, slow sending does not cause a timeout. The deadline moves to now+more instead:
-//   - While the request is not fully written, expire returns the Waiter and an UnsentError to pass to Patient.Unsent.
-//   - Once such a late request is written, the deadline moves one last time, so that the server has the whole timeout
-//     to reply. Both results are nil.
+// Some requests should not time out just because sending is slow. Their Waiters implement Patient. While such a request
+// is not fully written, expire extends its deadline and returns an UnsentError, so that the Waiter can decide whether
+// to go on. Once it is written, expire silently extends the deadline one last time, to give the server a full timeout.
 //
 // Set isHeld if the request still waits in our TCP-to-gRPC adapter. Such a request counts as not written.
 func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
@@ -396,8 +395,9 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 	c.out.signal()
 
-	// Call sendTime only after the request is queued. It caches the time until the next socket write, and only a queued
-	// request guarantees such a write. Without one, the cached time would go stale and shorten a later timeout.
+	// Take the time only now that the request is queued. sendTime caches its result, and only a socket write clears
+	// that cache. Had queuing failed, no write might follow, and the stale time would shorten a later request's
+	// timeout.
 	var deadline time.Duration
 	if m == timed {
 		deadline = c.sendTime() + c.cfg.Timeout

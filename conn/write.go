@@ -10,9 +10,10 @@ import (
 )
 
 const (
-	splitInterval   = 256 << 10 // heartbeats and reads can overtake queued requests about once per this many bytes
-	writeChunk      = 64 << 10  // maximum bytes per write, so that we see progress even if the server reads slowly
-	maxReusedBuffer = 1 << 20   // write buffers up to this size are reused, and larger buffers are released
+	// splitInterval is roughly how many bytes of queued requests we write before letting heartbeats and reads cut in.
+	splitInterval   = 256 << 10
+	writeChunk      = 64 << 10 // maximum bytes per write, so that we see progress even if the server reads slowly
+	maxReusedBuffer = 1 << 20  // write buffers up to this size are reused, and larger buffers are released
 )
 
 // ErrStuck means that the server has stopped reading what the client sends.
@@ -28,8 +29,8 @@ type outbox struct {
 	unflushed       []byte // bytes that the socket did not accept from Flush; the write loop writes them first
 	spare           []byte // an empty buffer that takes new requests while Flush writes
 	busy            bool   // the write loop or Flush is writing
-	// sendTime is a cached clock reading from which we compute the deadlines of queued requests. It is reset to 0 when
-	// a write starts, and set when the next request needs a deadline.
+	// sendTime is when the timeouts of the queued requests start. They share one reading because the clock is slow to
+	// read. Each write resets it to 0, so that the next batch takes a fresh one.
 	sendTime time.Duration
 	total    int64         // bytes of all requests ever queued, except for priority frames
 	wake     chan struct{} // wakes the write loop; its capacity is 1, so that senders never block
@@ -93,8 +94,8 @@ func (o *outbox) signal() {
 	}
 }
 
-// writeLoop writes the outbox to the socket until the connection terminates. If the server stops reading, the write
-// blocks until the clock loop closes the socket.
+// writeLoop writes queued frames to the socket until the connection terminates. If the server stops reading, it blocks
+// until the goroutine that watches timeouts closes the socket.
 func (c *Conn) writeLoop() {
 	var frames, priority []byte
 	var splits []int
@@ -220,8 +221,8 @@ func (c *Conn) terminateAfterReading(writeErr error) {
 	}
 }
 
-// write writes b to the socket in chunks, and records its progress so that the clock loop can detect a server that
-// stops reading. It adds the byte count to the given counter, if there is one. It returns false if a write fails.
+// write writes b to the socket in chunks, and notes when each one starts, so that a stalled write can be timed out. It
+// adds the byte count to the given counter, if there is one. It returns false if a write fails.
 func (c *Conn) write(b []byte, written *atomic.Int64) bool {
 	for len(b) > 0 {
 		n := min(len(b), writeChunk)

@@ -16,9 +16,9 @@ type conditionError struct {
 
 func (e *conditionError) Error() string { return e.reason }
 
-// checkConditions evaluates the If-Match and If-None-Match headers of a request according to RFC 9110, and returns a
-// *conditionError if the request must not proceed. now identifies the account's current state, and responses must use
-// it as their ETag. Its sequence is -1 if the account does not exist.
+// checkConditions evaluates the If-Match and If-None-Match headers according to RFC 9110, and returns a *conditionError
+// if the request must not proceed. The token identifies the account's current version, and responses must use it as
+// their ETag. Its Sequence field is -1 if the account does not exist.
 func checkConditions(r *http.Request, now eventsrc.Token) error {
 	if header := r.Header.Values("If-Match"); header != nil {
 		found, valid := findETag(header, now, strongOnly)

@@ -25,7 +25,7 @@ type Bid struct {
 
 var lotEvents = typed.NewRegistry[Bid](typed.JSON[Bid]("bid-placed"))
 
-// auction serves a page for each lot.
+// auction serves a web page for each item on sale, where people place bids and watch them arrive.
 type auction struct {
 	client *eventstore.Client
 	lots   *atomicstore.Store[Bid]
@@ -103,7 +103,8 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 		Stream: "lot-" + r.PathValue("lot"),
 		From:   from,
 		OnNotice: func(n subscription.Notice) {
-			if n.Kind == subscription.NoticeBeyond { // the page shows bids that the server has lost
+			// The browser shows bids that the database no longer has, as after a restore. Make it reload.
+			if n.Kind == subscription.NoticeBeyond {
 				_, _ = fmt.Fprint(w, "event: reload\ndata:\n\n")
 				_ = out.Flush()
 			}

@@ -48,7 +48,7 @@ func (b *bank) next() (account string, e eventstore.EventData) {
 		return b.event(opened, i, 0)
 	}
 
-	if b.closing < 0 && b.left == 1 { // the last two events close an account
+	if b.closing < 0 && b.left == 1 { // two events to go, counting this one: empty an account, then close it
 		b.closing = len(b.balance) - 1
 	}
 	if i := b.closing; i >= 0 {

@@ -24,7 +24,7 @@ type disk struct {
 }
 
 var (
-	accountBucket = []byte("accounts") // maps account names to JSON; its sequence counts the applied events
+	accountBucket = []byte("accounts") // account name to JSON; the bucket's built-in counter counts the applied events
 	runBucket     = []byte("run")      // holds the run's settings as JSON, under planKey
 	planKey       = []byte("plan")
 )
@@ -57,9 +57,9 @@ func openDisk(dir string) (*disk, error) {
 	return &disk{db, checkpoints}, nil
 }
 
-// startOrResume returns the stored settings of the run, and the number of events that the read model has handled. If no
-// settings are stored, it stores p. set holds the names of the flags that the user set. If one of those flags
-// contradicts the stored settings, startOrResume returns an error.
+// startOrResume returns the settings of the run, and how many events are already in the balances. On a first run it
+// stores the given settings, and later it returns the stored ones. It fails if the user has set a flag that contradicts
+// them. The map holds the names of the flags that were set.
 func (d *disk) startOrResume(p plan, set map[string]bool) (stored plan, projected int, err error) {
 	stored = p
 	err = d.Update(func(tx *bbolt.Tx) error {
@@ -103,8 +103,8 @@ func (d *disk) applied() (n int, err error) {
 	return n, err
 }
 
-// follow applies the events of all accounts to the read model, and returns once it contains p.Events of them. Because
-// the accounts and the checkpoint are stored in the same transaction, each event is applied exactly once.
+// follow applies events to the stored balances, and returns once all events of the run are applied. It saves the
+// balances and its position in the log in one transaction, so each event is applied exactly once.
 func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) error {
 	applied, err := d.applied()
 	if err != nil || applied == p.Events { // an earlier run may have handled all events

@@ -25,8 +25,8 @@ var nights = listener.Rows[*pgxstore.Tx]{
 	},
 }
 
-// openForJob opens the calendar for the flags -verify and -repair. It creates no table or index, because even CREATE
-// INDEX IF NOT EXISTS can block the running listener.
+// openForJob opens the SQL table of reservations for a one-off -verify or -repair run. It creates no table or index,
+// because even CREATE INDEX IF NOT EXISTS can block a running service's updates.
 func openForJob(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool) (*calendar, error) {
 	store, err := pgxstore.New(ctx, pool, "checkpoints")
 	if err != nil {
@@ -37,7 +37,7 @@ func openForJob(ctx context.Context, client *eventstore.Client, pool *pgxpool.Po
 	return &calendar{pool: pool, listener: l}, err
 }
 
-// verify prints each stream whose calendar rows differ from its events or cannot be checked, and fails if there is any.
+// verify compares each room's SQL rows with its events. It lists wrong or uncheckable rooms, and fails if it finds one.
 func (c *calendar) verify(ctx context.Context) error {
 	findings := 0
 	for difference, err := range listener.Verify(ctx, c.listener, nights) {

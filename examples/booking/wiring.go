@@ -11,8 +11,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// openStore returns the checkpoint store for all listeners of the process. Give it a connection pool of its own, so
-// that a rebuild of the calendar and the queries do not wait for each other.
+// openStore returns the checkpoint store for all listeners of the process. Give it a connection pool of its own.
+// Otherwise user queries would compete for connections with a rebuild of the calendar table.
 func openStore(ctx context.Context, ownPool *pgxpool.Pool) (*pgxstore.Store, error) {
 	err := pgxstore.CreateTable(ctx, ownPool, "checkpoints")
 	if err != nil {
@@ -21,8 +21,8 @@ func openStore(ctx context.Context, ownPool *pgxpool.Pool) (*pgxstore.Store, err
 	return pgxstore.New(ctx, ownPool, "checkpoints")
 }
 
-// newListener returns the listener that keeps the calendar up to date. The listener's name ends in the same version as
-// the table nights_v1.
+// newListener returns the listener that keeps the table nights_v1 up to date. Its progress is saved under its name, so
+// change the version in both names together: a new table must be filled from the first event.
 func newListener(client *eventstore.Client, store *pgxstore.Store) (*listener.Listener, error) {
 	cfg := listener.Config{Name: "calendar-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("room"), Report: true}
 	cfg.OnFailure = listener.RetryThenHold(5) // no room depends on another
