@@ -103,9 +103,9 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, skip to the last scenario, which simply rebuilds the read model a second later. A handler
-		// that uses the clock or random numbers fails every scenario, but only that one names the real cause. So if it
-		// finds a mistake too, its error wins. It comes last because it has to wait for that second to pass.
+		// After a failure, run only the last scenario, which catches handlers that use the clock or random numbers.
+		// Such a handler fails the other scenarios too, but with a misleading error, so prefer this scenario's finding.
+		// It comes last because it has to wait until the clock has advanced by a second.
 		if first != nil && s.kind != later {
 			continue
 		}
@@ -179,8 +179,8 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 	return nil
 }
 
-// try empties the read model and rebuilds it with the events delivered in one particular way, which any error names. If
-// the handler is at fault, the error also tells the user how to fix it.
+// try runs one test scenario, such as a crash or a rollback, starting from an empty read model. If the scenario fails,
+// the error says which one it was. If the handler is at fault, the error also tells the user how to fix it.
 func (c *checker) try(ctx context.Context, s schedule) error {
 	err := c.startOver(ctx)
 	if err != nil {

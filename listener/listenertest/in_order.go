@@ -8,9 +8,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// This file has the test scenarios that deliver the events in their original order. Tracking our progress in a variable
-// would be simpler, but they save and load real checkpoints. A store may write out an in-memory read model only when it
-// saves a checkpoint, and the user's OnInit hook may change the stored checkpoint.
+// This file has the test scenarios that deliver the events in their original order. They save and load real
+// checkpoints, because a simple counter would bypass user code that affects the result. For example, a store may
+// persist an in-memory read model only when it saves a checkpoint. Or an OnInit hook may change where to resume.
 
 // step delivers one group of events. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error

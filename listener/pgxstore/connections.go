@@ -70,15 +70,15 @@ func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return f.pool.Acquire(ctx)
 }
 
-// release closes the connection. If it leads to a pooler such as PgBouncer, we may have run DEALLOCATE ALL to drop
-// stale statements. That also drops the ones that the application has prepared and relies on.
+// release closes the connection, so that the application cannot get it from the pool again. Behind a pooler such as
+// PgBouncer, our retry may have run DEALLOCATE ALL on it. The application would find its prepared statements gone.
 func (f fresh) release(ctx context.Context, conn *pgxpool.Conn) {
 	_ = conn.Conn().Close(ctx)
 	release(f.pool, conn)
 }
 
-// holdTime limits how long we hoard a pool's idle connections to force it to open a new one. Another goroutine may get
-// the new one, and then wait for a second. Without the limit, it and we would wait for each other forever.
+// holdTime limits how long we keep a pool's idle connections checked out to force it to open a new one. Without a limit
+// we could deadlock: another goroutine might take the new connection, and keep it while waiting for one of ours.
 const holdTime = time.Second
 
 // holdIdle takes all idle connections, so that the pool has to open a new one for the next caller. If the pool is full,

@@ -111,7 +111,8 @@ func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
 	f.Assertions = require.New(f)
 	result := make(chan error, 1)
 	go func() {
-		f.together(1, func(int, listener.Store) { c.run(f) }) // a failed assertion must not Goexit this goroutine
+		// A failed assertion calls runtime.Goexit, so run the check in yet another goroutine and wait for it.
+		f.together(1, func(int, listener.Store) { c.run(f) })
 		err := context.Cause(ctx)
 		f.cancel(nil)
 		f.goroutines.Wait()

@@ -143,8 +143,8 @@ func (w *Waits) checkFollows(stream string) error {
 	return err
 }
 
-// waitForEvent waits until the checkpoint of the listener, or of each relevant partition, is past an event. A
-// checkpoint also passes skipped and removed events, so it then confirms that this one was handled.
+// waitForEvent waits until the listener has handled an event. First we wait for the checkpoint to pass the event, in
+// each relevant partition. Then we make sure that the event was really handled, and not skipped or deleted unread.
 func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
@@ -253,9 +253,9 @@ func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*even
 		case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 			return &page.Events[0], nil
 		case page.Last >= name.Number:
-			// The event was written, but is unreadable, so it was probably removed. If its whole stream is missing,
-			// though, the append may be reviving a deleted stream. That takes the server a moment, so retry briefly,
-			// unless the listener has already received the event.
+			// The event was written but cannot be read, so it was probably deleted. However, writing to a deleted
+			// stream brings it back, and for a moment the server still reports "stream not found". So retry briefly on
+			// that error. If the listener remembers receiving the event, we rely on that and need no retry.
 			_, isKnown := g.lookUpRecent(name, time.Time{})
 			if err == nil || isKnown || time.Since(start) >= restoreTimeout {
 				return nil, errDeleted
