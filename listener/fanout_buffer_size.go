@@ -12,14 +12,15 @@ const (
 	// listenerBuffer is the most events that a shared subscription buffers for one listener. The buffer's usual limit
 	// in bytes applies too.
 	listenerBuffer = 16 << 10
-	// fanoutSlots is the budget, in events, for growing the listener buffers of one shared subscription. A buffer may
-	// always reach defaultConsumerBuffer. The whole budget takes 20 MiB, plus the data of the events.
+	// fanoutSlots is how many events the listener buffers of one shared subscription may hold in total. However many
+	// buffers there are, each may still grow to the default size. A slot takes 40 bytes, so the total is 20 MiB, not
+	// counting the data of the events.
 	fanoutSlots = 32 * listenerBuffer
 )
 
-// hasUsedItsShare reports whether c's buffer is full, and doubling it would exceed its fair share of memory. All
-// consumers of a subscription get an equal share, but never less than the default size. The rule covers only the
-// buffers that we create for listeners, as users size their own. Fanout.mu and c.mu must be locked.
+// hasUsedItsShare reports whether c's buffer is full and may not double in size again. Each consumer is allowed an
+// equal part of the fanoutSlots budget, or the default size if that is more. The limit applies only to buffers that
+// this package creates internally, not to those whose size the user chose. Fanout.mu and c.mu must be locked.
 func (c *Consumer) hasUsedItsShare() bool {
 	slots := len(c.ring)
 	if !c.feedsListener || c.stats.Buffered < slots {

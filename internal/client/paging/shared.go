@@ -61,8 +61,9 @@ const (
 	// maxKinds caps the cache of page measurements, keyed by stream category and filter. On overflow it is cleared.
 	maxKinds = 1000
 
-	// To limit the bytes in flight, we assume that each event has at least minEventCost bytes. A lost connection may
-	// mean that we guessed too low, so we raise the guess, up to maxEventCost, until lossTime has passed.
+	// To limit the bytes in flight, we must guess event sizes in advance. We never guess less than minEventCost. The
+	// server drops a connection when too much data piles up, so each lost connection raises that minimum, up to
+	// maxEventCost. It returns to normal once lossTime has passed without another loss.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
@@ -112,10 +113,10 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk briefly caps the page size that any Reader of the client may choose at count events. It is called when a
-// read has cut its page to that size, because a larger reply may have broken the connection.
-//
-// Only a tiny count, a sign of huge events, sets the cap. For other events, the limit on bytes in flight is enough.
+// recordShrunk is called when a read retries with a smaller page, because a large reply may have broken the connection.
+// The argument is the new page size. If it is tiny, the events are probably huge, and other reads could break the
+// connection again. So for a short time, no Reader of this client may choose a larger page. Ordinary events need no
+// such cap, because the limit on bytes in flight is enough.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,8 @@ const (
 	pageBytes = 4 << 20
 	// pageTime is the target time for transferring or handling one page. It limits how far pages grow.
 	pageTime = time.Second
-	// growth is the largest factor from one page size to the next, and from events consumed to gRPC read-ahead.
+	// growth limits how fast a read ramps up. A page may be at most 16 times as large as the previous one. Over gRPC,
+	// we also prefetch at most 16 events for each event that the caller has handled.
 	growth = 16
 )
 
@@ -23,13 +24,13 @@ type sample struct {
 	count      int64         // how many events were requested
 	eventBytes int64         // the average size of an event; 0 until we have seen an event
 	eventTime  time.Duration // the fetch time per event or the caller's handling time per event, whichever is longer
-	mayGrow    bool          // the next page may be larger: this one came well within the timeout, without shrinking
+	mayGrow    bool          // this page arrived quickly and wasn't retried at a smaller size, so the next may grow
 }
 
-// nextCount returns how many events the next page should have, at most limit. usual is the default page size.
+// nextCount returns how many events to request for the next page, at most limit. usual is the default page size.
 //
-// We normally grow to no more events than we expect to fetch and handle within pageTime. But network latency alone can
-// make a small page look slow. So up to the default size, that estimate never stops the count from doubling.
+// While reads go well, pages get larger, up to what we expect to fetch and handle within pageTime. But network latency
+// can make a small page look slow. So a small page may double in spite of that estimate, up to the default size.
 func (s *sample) nextCount(usual, limit int64) int64 {
 	n := min(s.count, usual)
 	if s.mayGrow {

@@ -45,8 +45,8 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 
 // waitFor blocks until the appends now in the named queue have completed. An empty name means all queues.
 //
-// If sentOnly is set, it returns as soon as they have been sent, unless they may have to be sent again. That can happen
-// while the queue is retrying, or has sent an append before the one that it must follow was acknowledged.
+// If sentOnly is set, it is enough that the appends have been sent. The exception is a queue that is retrying or
+// pipelining. A sent append may then need to be sent again, so we still wait for it to complete.
 //
 // While the client is disconnected, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {

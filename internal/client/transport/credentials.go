@@ -2,9 +2,9 @@ package transport
 
 import "context"
 
-// checkCredentials returns an error if the server cannot accept the given credentials, or the client's own if nil.
-// Servers since 20.6 reject very long logins and passwords. Only for those do we wait for a connection and check the
-// server's version. Otherwise we return at once.
+// checkCredentials returns an error if the server cannot accept a call's credentials. Pass nil to check the client's
+// defaults. Most credentials suit every server version, so it usually returns at once. But servers since 20.6 reject
+// some, such as very long passwords. Given such credentials, it waits for a connection and checks the version.
 func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
 	credentials := t.credentials.Or(ofCall)
 	if !t.dialer.NeedsOldServer(credentials) {
