@@ -43,10 +43,10 @@ type replay struct {
 	hasForeign bool
 }
 
-// run passes the events that the listener skipped to the handler again. It ignores any that are skipped meanwhile.
+// run gives the handler another try at the events that were skipped after a failure. It ignores any skipped meanwhile.
 //
-// A skip is recorded before the checkpoint moves, so after a crash the listener may still have that event ahead of it.
-// Transactional handlers must not get an event twice, so for them the replay stops at such an event.
+// A listener can crash after recording a skip, but before saving its checkpoint. It will then receive that event again.
+// If the handler is transactional, the replay stops before such an event, so that it is not applied twice.
 func (r *replay) run(ctx context.Context) (err error) {
 	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
 	if err != nil {
@@ -91,8 +91,8 @@ func (r *replay) run(ctx context.Context) (err error) {
 	return r.saveAndTruncate(ctx)
 }
 
-// load finds out how far earlier calls got through the stream that lists skipped events, so that we continue there. It
-// fails if that stream now ends before that point or has a different entry there, as after a restore.
+// load finds the position where the last replay stopped in the stream that lists skipped events. It fails if that
+// position is no longer valid, for example because the server was restored from a backup.
 func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	stored, err := r.stateStore.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
 	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
@@ -139,9 +139,11 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 	return newest, nil
 }
 
-// passedByListener returns a lookup that says how far we may replay each partition's skipped events. With transactions,
-// the limit is the partition's checkpoint, because the listener itself will still apply later events. Without them,
-// handlers must tolerate repeats anyway, so there is no limit.
+// passedByListener returns a function that gives the position up to which a partition's skipped events may be replayed.
+//
+// For a transactional handler, that is the partition's checkpoint. The listener will receive every later event, even
+// one that it skipped just before a crash. Replaying that event too would apply it twice. Other handlers must tolerate
+// repeats anyway, so they have no limit.
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
 	stored := []eventstore.Checkpoint{eventstore.End}
 	var err error

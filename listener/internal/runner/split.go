@@ -34,9 +34,11 @@ func (r *run) split(ctx context.Context) error {
 	}
 	epoch := slices.Max(epochs) + 2
 
-	// Without leases, another instance may be creating the partitions too. If it has finished, we might overwrite their
-	// progress. So check that the listener is still unpartitioned, now that we have chosen our epoch. An instance that
-	// finishes after this check is safe. Its epoch is at least as high as ours, and we overwrite only lower ones.
+	// Without leases, another instance may have just created the partitions and started them. We would overwrite their
+	// progress, so check that the listener is still unpartitioned.
+	//
+	// Check only after choosing the epoch, the generation number for our partitions. An instance that chooses later
+	// gets at least the same number, and we overwrite only partitions with a lower one.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -76,9 +78,9 @@ func (r *run) split(ctx context.Context) error {
 	return nil
 }
 
-// storedEpochs returns the stored epoch (generation number) of each partition, or 0 if nothing is stored for it. A
-// state that this release cannot fully decode is not an error. The new partitions have not run yet, so it must be a
-// leftover from old ones, and we will overwrite it.
+// storedEpochs returns each partition's stored generation number, or 0 if it has none. It accepts a state that this
+// release cannot fully decode. The listener is only now being partitioned, so such a state is left over from an earlier
+// partitioning, and we will overwrite it.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
@@ -108,14 +110,14 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch increments a new partition's stored epoch (generation number), and reloads its state. A partition must do
-// this before it commits any events.
+// raiseEpoch increments a new partition's stored generation number, and reloads its state. A partition must do this
+// before it commits any events.
 //
-// The danger is a database failover that loses the record saying that the listener is partitioned. The partitions would
-// be created again at the old position, and events that we had committed would be applied twice.
+// A database failover could lose the record that says the listener is partitioned. The partitions would then be created
+// again at the old position, and repeat whatever we commit. So we must not commit once that record is lost.
 //
-// If that record is already lost, the reload notices. If it is lost later, our increment is lost too, because we wrote
-// it afterwards. Every commit checks the epoch, so ours then fail.
+// A failover loses only the most recent writes. If it loses that record, it also loses our later increment, without
+// which our commits are refused. If the failover came before the increment, the reload finds the record missing.
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
