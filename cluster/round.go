@@ -232,8 +232,8 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 
 	switch {
 	case a.err != nil:
-		// A DNS lookup can return valid records along with an error for invalid ones. That error is no reason to retry:
-		// if all nodes found reject us for good, the client should give up.
+		// A DNS lookup can find some addresses and still report an error about invalid records. Do not count that error
+		// as temporary. Whether a retry can help depends on how the nodes at those addresses answer.
 		isPermanent := len(a.seeds) > 0 || errors.Is(a.err, ErrRefused)
 		r.hasTemporaryFailure = r.hasTemporaryFailure || !isPermanent
 		r.failures = append(r.failures, a.err)
@@ -261,7 +261,8 @@ func (r *gossipRound) failure(ctx context.Context) error {
 		err = errors.Join(ctx.Err(), err)
 	}
 
-	// Callers stop retrying on ErrRefused. If a retry could still succeed, hide any such error from a single node.
+	// If even one node refused us, err matches ErrRefused, which makes callers give up. Hide that match if a retry
+	// could still succeed, for example because another node merely timed out.
 	if r.hasTemporaryFailure || len(r.asked) == 0 || ctx.Err() != nil {
 		err = hideRefused{err}
 	}

@@ -16,8 +16,8 @@ const earlyReplyInterval = 500 * time.Millisecond
 // the server is alive, and sends heartbeat replies to show that the client is too. Only the read loop uses it.
 type timedReader struct {
 	c *Conn
-	// writes is the number of socket writes that we have accounted for. If the connection's count is higher, the client
-	// has sent something new. We count our own heartbeat replies in advance, so that they do not delay the next one.
+	// writes is how many socket writes the connection had made when we last looked. If its count is higher now, the
+	// client has sent something in the meantime.
 	writes     int64
 	quietSince time.Duration // when we last noticed the client sending anything, measured from Conn.epoch
 }
@@ -62,6 +62,7 @@ func (r *timedReader) recordArrival() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.out.appendPriority(messages.HeartbeatResponse, c.table.id(c.NextTicket()))
+		// Count this reply's write now, or we would later take it for new traffic and restart the quiet period.
 		r.writes = writes + 1
 		r.quietSince = now
 	}

@@ -216,11 +216,10 @@ func (t *table) all() iter.Seq[*entry] {
 	}
 }
 
-// due returns the requests that have timed out, ordered by deadline. It also returns when to check again: at the
-// earliest remaining deadline, but no later than the given limit.
+// due returns the requests that have timed out, ordered by deadline. It also returns when to check again, which is
+// normally the earliest remaining deadline. The second argument is an upper bound for that time.
 //
-// due scans the whole table. That is rare while replies are prompt, because the next deadline is almost a full timeout
-// away. To avoid a scan per request when many time out in a row, the next check waits at least 1 ms per 1,000 entries.
+// Each check scans the whole table. While replies are prompt, no request gets near its deadline, so checks are rare.
 func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration) {
 	next = before
 	var overdue []entry
@@ -243,6 +242,7 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 		due = append(due, overdue[i].ticket)
 	}
 
+	// When many requests time out in a row, avoid a scan for each: wait at least 1 ms per 1,000 entries.
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
@@ -395,9 +395,8 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 	c.out.signal()
 
-	// Take the time only now that the request is queued. sendTime caches its result, and only a socket write clears
-	// that cache. Had queuing failed, no write might follow, and the stale time would shorten a later request's
-	// timeout.
+	// Call sendTime only once the request is queued, so that a socket write is sure to follow. sendTime caches the
+	// current time until the next write. If that time stayed cached for long, a later request would time out early.
 	var deadline time.Duration
 	if m == timed {
 		deadline = c.sendTime() + c.cfg.Timeout

@@ -29,8 +29,8 @@ type outbox struct {
 	unflushed       []byte // bytes that the socket did not accept from Flush; the write loop writes them first
 	spare           []byte // an empty buffer that takes new requests while Flush writes
 	busy            bool   // the write loop or Flush is writing
-	// sendTime is when the timeouts of the queued requests start. They share one reading because the clock is slow to
-	// read. Each write resets it to 0, so that the next batch takes a fresh one.
+	// sendTime caches the current time, because asking the clock for every request is slow. Requests that are queued
+	// together count their timeouts from it. It is reset to 0 when they leave the queue.
 	sendTime time.Duration
 	total    int64         // bytes of all requests ever queued, except for priority frames
 	wake     chan struct{} // wakes the write loop; its capacity is 1, so that senders never block

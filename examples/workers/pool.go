@@ -29,7 +29,7 @@ type message struct {
 	err     error // why the worker exited; nil for status 0
 }
 
-// workerExited marks the final message for each worker. The parent makes it up when the worker's process has exited.
+// workerExited is the message.kind that reports a worker's exit. No worker prints it; the parent process sends it.
 const workerExited = ""
 
 // runWorkers runs two worker processes, and calls write once both have joined the consumer group. It kills the first

@@ -131,9 +131,9 @@ type Queue[T any] struct {
 	// we are still waiting to resend other appends.
 	lastFailed bool
 
-	// stored remembers where in the stream recent pipelined appends landed, sorted by call order. If a resent append
-	// lands after one that was called later, or the reverse, this shows it. Only appends without an exact expected
-	// version are tracked, and only for as long as a pending append needs them.
+	// stored lists the event numbers that recent pipelined appends got, in the order in which the appends were made.
+	// The numbers should rise, which lets us spot a resent append that landed out of order. Only appends with a
+	// wildcard expected version are listed, and only while a pending append may need the comparison.
 	stored []storedAppend
 }
 
@@ -223,18 +223,18 @@ func (q *Queue[T]) Send(n int) (follows bool) {
 	return follows
 }
 
-// maySend reports whether a waiting append, which may be nil, can be sent now. With nothing in flight, it always can.
-// Otherwise it can if it is allowed to overtake the appends in flight, or is sure not to. There are two exceptions. A
-// metadata write must stay behind all earlier appends, and everything waits while there are appends to resend.
+// maySend reports whether a waiting append can be sent now without risk to the order of appends. It accepts nil.
 func (q *Queue[T]) maySend(a *Append[T]) bool {
 	switch {
 	case a == nil:
 		return false
 	case q.sent == 0:
 		return true
+	// Nothing may pass appends that have to be resent, and a metadata write may not pass any append.
 	case q.draining || a.Metadata:
 		return false
 	}
+	// Other appends are in flight. Send this one if its order does not matter, or if the server will keep the order.
 	return q.mayOvertake(a) || q.mayFollow(a)
 }
 

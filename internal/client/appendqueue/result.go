@@ -130,9 +130,11 @@ type storedAppend struct {
 	number   int64
 }
 
-// confirmOrder reports whether a pipelined append, stored at the given event number, landed in call order. If so, it
-// records the position for later checks. The server enforces order only for exact expected versions, so we check the
-// rest here. An append that was never resent always passes, because the server keeps requests in order.
+// confirmOrder checks an append's event number against those of the appends made before and after it. If they are in
+// order, it records the number for later checks and returns true.
+//
+// Given a wildcard expected version, the server stores appends as they arrive. So a resent append can land behind a
+// newer one. An append that was sent only once cannot be out of place, and always passes.
 func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int {
 		return cmp.Compare(m.sequence, sequence)

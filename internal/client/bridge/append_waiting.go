@@ -9,8 +9,8 @@ import (
 
 // waitingAppends is the backlog of appends that cannot be sent until an earlier gRPC call has finished.
 //
-// There is no backpressure: we keep reading requests however long the backlog gets. It stays bounded because clients
-// limit their requests in flight. Retries add nothing, as this library extends the timeout of an append that is here.
+// We keep accepting appends however long the backlog gets, and rely on clients to limit their requests in flight. Our
+// own client does not fill the backlog with retries: while an append waits in it, the client extends the timeout.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}

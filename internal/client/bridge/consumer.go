@@ -85,8 +85,8 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 		return false
 	}
 
-	// This is far more than the node lets be outstanding, so the client must be letting messages time out without an
-	// ack. Start afresh, or the map would grow forever.
+	// We are tracking far more unacknowledged messages than the node allows. So the client must be letting messages
+	// time out instead of acking them. Forget them all, or the map would grow forever.
 	if len(c.held) >= c.limit {
 		clear(c.held)
 		clear(c.copies)
@@ -140,8 +140,8 @@ const (
 // finish prepares for a planned reconnect. The node redelivers whatever is unacknowledged when a gRPC call ends. So
 // finish waits until the client has acked or nacked everything, and then gives the node time to read the acks.
 //
-// A busy client may never get there. After finishTime, we wait only for the messages that it had when we began. Newer
-// ones may be redelivered, but will be among the old ones at the next reconnect, and are waited for then.
+// New messages keep arriving meanwhile, so a busy client may never be done. After finishTime, we stop waiting for these
+// new messages and let the node redeliver them. The next planned reconnect does wait for them.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()

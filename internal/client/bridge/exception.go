@@ -17,7 +17,8 @@ var errAfterRejection = rpc.NewStatus(rpc.Aborted, "the node has failed the call
 
 func (e *expectedExceptions) add() { e.count.Add(1) }
 
-// take reports whether an exception can be blamed on an earlier "not leader" reply. Each reply excuses only one.
+// take reports whether the node still owes us a spurious "unhandled exception" error, and if so counts it as received.
+// A node sends one such error after each append call that it fails with "not leader".
 func (e *expectedExceptions) take() bool {
 	for count := e.count.Load(); count > 0; count = e.count.Load() {
 		if e.count.CompareAndSwap(count, count-1) {

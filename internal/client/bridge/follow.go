@@ -35,8 +35,8 @@ type feed struct {
 	// end is where we last saw the stream end: an event number, or a commit position for $all. If a separate read finds
 	// a different end while the subscription stays silent, its gRPC call may be stuck.
 	end atomic.Int64
-	// silenceTimeout is how long the gRPC call may be silent before we check whether it is stuck. It doubles with each
-	// reconnect for silence, and an event resets it. It needs no lock: its two goroutines never use it at once.
+	// silenceTimeout is how long the gRPC call may be silent before we check whether it is stuck. It doubles each time
+	// we replace a call that seemed stuck, and goes back to its initial value when an event arrives.
 	silenceTimeout time.Duration
 }
 
@@ -125,7 +125,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	r.subscription.consumer.leave()
 	c.close()
 	cancel(nil)
-	<-guarded
+	<-guarded // wait for the goroutine above, because it uses f.silenceTimeout without a lock
 
 	if errors.Is(err, errMoved) {
 		return max(time.Since(startedAt), minCallAge), err

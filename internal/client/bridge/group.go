@@ -162,7 +162,8 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
 	case isBrokenOff || mayBeApplied(err):
 		return r.unknownOutcome(status)
-	case kind == failed || kind == undecided: // here "undecided" is an exception, which is how a node rejects settings
+	// A node rejects bad settings by throwing an exception. We class that as undecided, but here it means failure.
+	case kind == failed || kind == undecided:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:
 		return err

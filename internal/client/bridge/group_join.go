@@ -113,7 +113,8 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	var acks *queue
 	open := func() (*call, error) {
 		acks = newQueue()
-		acks.sending = first // preload the join request; if queued normally, it would be waited for like an ack
+		// Preload the join request. If queued, it would count as an ack, and needlessly delay anyone flushing acks.
+		acks.sending = first
 		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}
 

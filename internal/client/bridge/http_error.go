@@ -14,9 +14,11 @@ import (
 // status that may come from a proxy, a reset stream, or an invalid reply. The status field holds the code that the gRPC
 // specification assigns to that cause.
 type httpError struct {
-	kind       kind
-	status     rpc.Status
-	httpStatus int  // 200 if the error came as a gRPC status; 0 for a non-gRPC 200, or no reply at all
+	kind   kind
+	status rpc.Status
+	// httpStatus is the reply's HTTP status code, or 0 if there was no reply. A 200 reply that is not gRPC is also
+	// stored as 0, so that 200 always means that the error came as a gRPC status.
+	httpStatus int
 	untouched  bool // the node has certainly not carried out the request
 }
 

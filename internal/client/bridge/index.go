@@ -37,8 +37,8 @@ func (b *Bridge) checkIndex(name string) error {
 	if b.cfg.OwnClient {
 		return err
 	}
-	// The plain error would reach a third-party client as BadRequest. It might then apply the filter itself, and find
-	// nothing, because this filter only names an index.
+	// A client asks for an index by filtering on a special stream prefix, such as "$idx-all". Avoid the usual
+	// BadRequest here: a third-party client might fall back to filtering by that prefix itself, and find nothing.
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
@@ -51,9 +51,9 @@ func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	// The node seeks by the prepare offset alone. An earlier event can have a higher one than p, but never above p's
-	// commit offset, so a backward read must start there. So must a read whose prepare offset is 0, or the node would
-	// seek to the start of the index.
+	// The node seeks by the prepare offset alone, which is where an event was written. In two cases, send the commit
+	// offset in its place. A backward read would otherwise miss events that were written after p but committed before
+	// it. And a prepare offset of 0 would take the node to the start of the index.
 	case backward || p.Prepare == 0:
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
