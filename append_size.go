@@ -37,11 +37,12 @@ func (e *EventData) encodedSize() int64 {
 // fieldSize returns the size of a protobuf field with n bytes and a tag of one byte.
 func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 
-// checkStreamsSize returns an error if an AppendStreams request cannot fit into a frame. Event metadata is JSON, but is
-// sent as protobuf, which can be smaller. So a second, slower estimate counts only its strings, which are always sent.
+// checkStreamsSize returns an error if an AppendStreams request cannot fit into a network frame.
 func checkStreamsSize(appends []StreamAppend) error {
 	size := streamsSize(appends, func(metadata []byte) int { return len(metadata) })
 	if size > messages.MaxFrame {
+		// We measured the metadata as JSON, but it is sent as protobuf, which can be smaller. Before we reject the
+		// request, count only the strings in the JSON. That is slower, but any encoding must include them.
 		size = streamsSize(appends, jsonTextSize)
 	}
 	return checkRequestSize(size)
@@ -53,8 +54,8 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	for _, s := range appends {
 		for i := range s.Events {
 			e := &s.Events[i]
-			// The server adds these two keys to an event's metadata, so a copy of a stored event can have them. We
-			// strip them before sending. Assume that every event has them, so that we never overestimate.
+			// Metadata copied from a stored event can contain two $schema keys, which the server added and we never
+			// send. Subtract their size without looking for them: the estimate may be too low, but never too high.
 			schemaKeys := len("$schema.name") + len(e.Type) + len("$schema.format") + len("Bytes")
 			size += int64(fixed + len(s.Stream) + len(e.Type) + len(e.Data) + max(0, metadataSize(e.Metadata)-schemaKeys))
 		}

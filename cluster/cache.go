@@ -74,8 +74,8 @@ func (c *viewCache) expect(r *gossipRound) {
 	c.expected[r] = struct{}{}
 }
 
-// stopExpecting records that the discovery attempt r no longer waits for overloaded nodes. If it was the last one, the
-// goroutines that were waiting to share its result wake up.
+// stopExpecting tells other goroutines not to wait for the result of the discovery attempt r any longer. Once no
+// attempt is left to wait for, they wake up, and either use the cache or send their own requests.
 func (c *viewCache) stopExpecting(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

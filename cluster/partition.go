@@ -27,9 +27,9 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
-	// No trustworthy list has the node. If our cluster has a leader, it may have dropped the node as long dead. We
-	// conclude that only if we got addr from a member list ourselves. An address from a redirect, say, may just be
-	// another name for a healthy member.
+	// No member list has both a leader and this node. The cluster may have dropped the node as long dead. But addr may
+	// also be an alias of a healthy member, for example if it came from a redirect. So report the node as cut off only
+	// if we took addr from a member list, and our cluster now has a leader without it.
 	_, isFromGossip := g.connectionHealth(addr)
 	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })
 }
