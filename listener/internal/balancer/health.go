@@ -11,8 +11,8 @@ import (
 )
 
 // An instance that cannot keep up, or cannot reach the event store, hands all its partitions to the other instances.
-// Suppose a rolling deployment replaces a slow version of the program with a faster one. The rollout waits for the
-// first new pod to be ready, which requires every partition to catch up. On slow pods, that might never happen.
+// Otherwise a rolling deployment of a faster version could stall. A new pod is ready only once the whole read model has
+// caught up, including the partitions on the slow old pods. Handing those to the new pod lets them catch up.
 //
 // But a handover also removes capacity when it is needed most. So it happens only if canOthersTakeOver agrees,
 // typically because another instance has shown that it is healthier.
@@ -31,16 +31,16 @@ func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
 
-	// An overloaded instance gives away all its partitions, so make sure that the machine is at fault. If just one of
-	// several partitions lags, it has a hot key and would be as slow elsewhere. Giving up would only waste this
-	// machine. So require two lagging partitions, or one if we have no more. Requiring all would be too strict, because
-	// even a slow machine keeps up with a quiet partition. The drawback is that two hot keys can look like an overload.
+	// An overloaded instance gives away all its partitions, which helps only if the machine itself is too slow. If just
+	// one of several partitions lags, it probably has a hot key and would lag on any machine.
 	lagging := 0
 	for _, partition := range share {
 		if !partition.KeepsUp() {
 			lagging++
 		}
 	}
+	// Require two lagging partitions, unless we run only one. Two hot keys can fool this test. But requiring all to lag
+	// would be too strict, because even a slow machine keeps up with a quiet partition.
 	c.isOverloaded = isUnhealthy && lagging >= min(2, len(share))
 
 	switch {
@@ -101,8 +101,8 @@ func (b *balancer) shedsPartitions() bool {
 // canOthersTakeOver reports whether it makes sense to give all our partitions to the other instances. Those that cannot
 // reach the event store do not count. It returns true in two cases:
 //   - Another instance is healthier than this one.
-//   - The other instances are enough to run one partition each. We would then be keeping a spare instance idle. It may
-//     well be healthier, but it cannot show that until it gets a partition.
+//   - There are at least as many other instances as partitions, so one of them sits idle while we keep ours. That one
+//     may well be healthier, but it cannot show that until it gets some work.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {

@@ -131,7 +131,7 @@ func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Conte
 	leased, stopRenewing := m.startRenewing(context.WithoutCancel(ctx), lease, requested)
 	return leased, func() {
 		stopRenewing()
-		m.problems.Forget(problems.RenewFails) // drop any renewal error from Status; no later renewal may clear it
+		m.problems.Forget(problems.RenewFails) // renewals end here, so their last error could linger in Status
 		release(ctx, lease)
 	}, nil
 }

@@ -14,9 +14,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// underived works out where to look for events that are written, but cannot reach the listener yet. The server fills
-// streams such as $ce-order, and user-defined indexes, from the global log ($all) with a delay. The result describes
-// the part of the log that is still pending. It is empty if the listener reads any other kind of stream.
+// underived returns the range of the global log, $all, whose events may still be on their way to the listener.
+//
+// The server builds some event sources from that log in the background, so they lag behind it. We check user-defined
+// indexes, and the streams that collect events by category ($ce-) or type ($et-). For all others, the range is empty.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	if f.cfg.Index().IsUserDefined() {
 		return f.unindexed(ctx, at)
@@ -49,15 +50,17 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound) || errors.As(err, new(*eventstore.ServerError)):
-		// $idx-all is empty, or unreadable since the server purged deleted events. Start at our own checkpoint.
+		// We cannot tell how far indexing has got, so search everything after the listener's checkpoint. This happens
+		// if the server's index is empty, or if a purge of deleted events has left it unreadable.
 		s.from = at
 		err = nil
 	}
 	return s, err
 }
 
-// lastIndexed returns the newest event that the server has added to $idx-all, its built-in index over the whole log.
-// Reading that backward makes the server sort it all, so first check if the log's newest event is already indexed.
+// lastIndexed returns the newest event in $idx-all, the server's built-in index over the whole log. Asking for it
+// directly is slow, because the server sorts the entire index to answer. So we first try a shortcut: if the log's
+// newest event is already indexed, that is the one.
 func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	call := f.cfg.Call()
 	inIndex := eventstore.StreamPrefix(index.All)
@@ -112,14 +115,16 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		return s, nil
 	case errors.Is(err, eventstore.ErrEventNotFound):
-		// The stream was truncated, so no entry shows how far the server has filled it. Report nothing as pending.
+		// The stream was emptied. Without its last event we cannot tell where to start searching, so search nothing.
 		return scan{}, nil
 	case err != nil:
 		return s, err
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	if !hasCause { // the entry has no log position in its metadata, so no projection on the server wrote it
+	// The server stamps every link that it generates with a log position. If this link has none, someone else writes
+	// the stream. We then expect no further links from the server, so there is nothing to search for.
+	if !hasCause {
 		return scan{}, nil
 	}
 	s.from = ordering.Later(s.from, cause)
@@ -150,8 +155,8 @@ func (f *finder) storedAt(e *eventstore.ResolvedEvent) time.Time {
 	return e.Original().Created
 }
 
-// causeOf returns how far the server had read the global log when it generated e. Its projections, the jobs that fill
-// streams such as $ce-order, put that position in their links and checkpoints. ok is false if e has none.
+// causeOf returns the position in the global log that is stored in e's metadata, if there is one. The server has
+// background jobs that read the log and write events of their own. In those events, they note how far they have read.
 func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
 	tag := struct {
 		Commit  int64 `json:"$c"`

@@ -20,7 +20,7 @@ import (
 type backlog struct {
 	taken  int       // number of events received from the subscription and not handled yet
 	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
-	oldest time.Time // when the oldest of those events was written; if none is left, when the last one was
+	oldest time.Time // when the oldest unhandled event was written; until we receive it, when the previous one was
 
 	// first marks where the unhandled events begin. While we are subscribed, it is the checkpoint of the oldest event
 	// received but not handled. Otherwise it comes from the last measurement; see RecordMeasurement.
@@ -222,9 +222,9 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// Ask for the end of the stream only if the listener is behind. Skipping the read by mistake would understate
-		// the lag, so check in two ways. The first can see no lag in the instant between two handler calls. The second
-		// also looks at the events that are waiting in the buffer.
+		// To save requests, fetch the end of the stream only while the listener is behind. Status alone is not a safe
+		// test: between two handler calls it may wrongly report no lag, and we would record too small a backlog.
+		// IsBehind covers that moment, because it also looks at buffered events.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // turns a panic in a user's client hook into an error
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)

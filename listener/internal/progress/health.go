@@ -14,7 +14,7 @@ const unhealthyAfter = 2 * time.Minute
 
 // lagSample is one periodic measurement of how far a listener, or one of its partitions, is behind.
 type lagSample struct {
-	at, left float64       // how much is before and after the checkpoint: events of a stream, or bytes of $all
+	at, left float64       // distance covered and distance to go, in events, or in bytes if reading the global log
 	age      time.Duration // age of the oldest unhandled event
 }
 

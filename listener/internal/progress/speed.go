@@ -81,10 +81,9 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 }
 
 // remaining estimates how long the listener needs to catch up, or returns 0 if there is no estimate.
-//
-// The arguments give only the distance left. The speed comes from the periodic samples, because the end of the stream
-// is fetched only once per sample. In between, even a listener that is falling behind seems to gain on it.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
+	// Measure the speed between two samples, not up to the present. We fetch the end of the stream only when sampling,
+	// so it seems to stand still afterward. Even a listener that is falling behind would appear to be catching up.
 	gained := v.older.left - v.last.left
 	left := offsetOf(end) - offsetOf(at)
 	if gained <= 0 || left <= 0 || time.Since(v.last.time) > speedWindow {

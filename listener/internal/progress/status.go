@@ -114,8 +114,8 @@ func (t *Tracker) status() Status {
 }
 
 // disconnectedFor returns how long the event store has been unreachable, or 0. We count that time as lag, so that a
-// listener does not look caught up during an outage. A subscription shared by several readers, such as partitions,
-// would hide the outage: it tells them only after it has reconnected.
+// listener does not look caught up during an outage. It relies on our periodic check of the connection, because a
+// subscription that is shared between partitions reports an outage only once it is over.
 func (s *Status) disconnectedFor() time.Duration {
 	if s.Problem != problems.ServerFails.String() {
 		return 0

@@ -28,9 +28,9 @@ var (
 		"read from the leader, or try again later")
 )
 
-// scan is a cache shared by the transactions that rebuild a read model's rows, one stream at a time. It holds the
-// listener's checkpoints as first loaded, and the positions of all newer events. It also lists the streams in which the
-// listener has skipped a failed event.
+// scan works out which events of a stream the listener has applied, so that we can rebuild its rows from just those. To
+// do that, it loads the listener's checkpoints and tracks the events that come after them in the log. It also tracks
+// which streams have an event that was skipped after a failure. We reuse all this from one stream to the next.
 //
 // It is valid for one connection only, because the next connection may lead to another node or a restored backup.
 type scan struct {
@@ -44,7 +44,7 @@ type scan struct {
 
 	endOptions []eventstore.ReadOption
 
-	// end is how far we have read $all. Up to there, we know every new event, and every one that the listener skipped.
+	// end is how far we have read the global log. The tail and skipped fields are up to date as of this position.
 	end        eventstore.Checkpoint
 	endReadAt  time.Time
 	searchedTo eventstore.Checkpoint // how far back we have searched $all; zero once we have searched all of it
@@ -124,9 +124,10 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// We lock and read only a partition's own checkpoint, so it must tell us if a database failover has undone the
-		// partitioning. It does once the partition has started, because the failover then undoes its first write too.
-		// Before that, we could rebuild rows from an obsolete checkpoint without noticing, so refuse.
+		// Refuse a partition that has not yet updated its checkpoint. A database failover can lose recent writes,
+		// including the one that divided the listener into partitions. This checkpoint would then be obsolete but look
+		// unchanged, and our transaction reads no other. If the partition has updated it, we are safe: the failover
+		// loses that later write too, and we see the checkpoint revert.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -168,12 +169,13 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 		return errNodeLags
 	}
 
-	// We have no event ID to compare, so just check that the server's log is long enough. An exclusive checkpoint names
-	// an event that was already read, so the log must include it. Any other is just a position that the log must reach.
+	// We have no event ID to compare, so just check that the server's log reaches the checkpoint.
 	end, err := s.cfg.EndOf(ctx, eventstore.AllStreams)
 	if err != nil {
 		return err
 	}
+	// If the checkpoint means "after event X", the log must contain X, so we compare with its last event. But "at
+	// position P" can validly lie beyond the last event, so for that we need the true end of the log.
 	if !at.Checkpoint.Exclusive() {
 		end, err = log.End(ctx, at.Checkpoint)
 		if err != nil {
@@ -203,7 +205,8 @@ func (s *scan) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// readNew catches up with the log: it notes the events written since the last call, and any that the listener skipped.
+// readNew brings s up to date with the server. It adds newly written events to s.tail. If the listener has given up on
+// a failing event since the last call, it also adds that event's stream to s.skipped.
 func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
 	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)

@@ -66,8 +66,9 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 }
 
 // listStreams reads $all to find the streams that the listener follows, except those created after Verify was called.
-// We finish the list before we verify any stream. Verifying one needs proof that its last event is visible in $all, and
-// this pass provides that without a second search.
+//
+// $all can lag behind a stream, and we may verify a stream only once its last event has arrived there. So we finish
+// this pass first, and note the events that we see. That saves searching $all for them later.
 func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
