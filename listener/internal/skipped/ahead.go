@@ -74,9 +74,9 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter returns the failure records whose events are not found after the given checkpoint. It reads the listener's
-// stream from there, until it has seen all the failed events or the stream ends. After a crash this is cheap, because
-// the failed events are just past the checkpoint.
+// notAfter takes records of skipped events, and returns those whose events the listener will not receive again when it
+// resumes at the checkpoint. To find out, it reads ahead until it has seen every skipped event or the stream ends. That
+// is quick when a listener resumes after a crash, because the skipped events lie just past its last checkpoint.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil

@@ -22,13 +22,12 @@ import (
 // invalidationsKey is the stream metadata key that says which records of skipped events must not be replayed.
 const invalidationsKey = "voidFailures"
 
-// invalidation cancels the replay of skipped events that a listener is going to receive again. Say the listener
-// restarts at checkpoint c, when 7 failures are on record. It stores {Before: 7, After: c}. That cancels the replay of
-// events after c, but leaves alone any failures recorded from then on.
+// invalidation cancels entries in the list of skipped events that await a replay. A listener that restarts receives all
+// events after its checkpoint again, so replaying them as well would apply them twice.
 type invalidation struct {
 	Listener  string                `json:"listener"`
-	Before    int64                 `json:"before"`
-	After     eventstore.Checkpoint `json:"after"`
+	Before    int64                 `json:"before"`             // only entries numbered below this, not newer ones
+	After     eventstore.Checkpoint `json:"after"`              // only entries for events after this checkpoint
 	Partition string                `json:"partition,omitzero"` // empty for all partitions
 }
 
@@ -65,16 +64,17 @@ func readInvalidations(
 	return invalidationsOf(&m), nil
 }
 
-// covers reports whether the list cancels the replay of a skipped event, given its failure record and record number.
+// covers reports whether a skipped event must no longer be replayed, because a restarted listener receives it anyway.
+// The arguments are the contents and the sequence number of its entry in the log of skipped events.
 func (list invalidationList) covers(r *metadata, number int64) bool {
 	return slices.ContainsFunc(list, func(v invalidation) bool {
 		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
 	})
 }
 
-// end returns how far the invalidations for a listener or partition reach. Failure records with this number or a higher
-// one are still valid. If the result rises from 5 to 8 between two calls, records 5 to 7 may have been invalidated in
-// the meantime.
+// end returns a sequence number in the log of skipped events, from which on no entry has been canceled. A listener or
+// partition that restarts cancels its entries for events that it will receive again, which raises this number. So
+// callers compare two results to learn whether a new entry may have been canceled in between.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -87,9 +87,9 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated checks that the failure record that we just wrote will still be replayed. Another instance that
-// starts up may invalidate it. The caller passes how far the invalidations reached before it wrote the record. If that
-// has changed, they may now include our record, and we return ErrObsolete.
+// checkNotInvalidated returns ErrObsolete if the replay of an event that we just skipped may have been canceled. An
+// instance that starts up cancels the replay of events that it will receive anyway. We detect that by a change in the
+// result of the end method. The expected argument is its result from before we recorded the event.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {

@@ -54,8 +54,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// If the stored checkpoint is already past the event, it does not matter whether our record is still valid.
-		// Whoever moved the checkpoint has either handled the event or stored a valid record of its failure.
+		// We listed the event for a later replay, but another instance may have canceled that. This is harmless if the
+		// checkpoint is already past the event: whoever moved it has handled the event, or made sure that it is listed.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -82,11 +82,8 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	return err
 }
 
-// isRemoved reports whether the server has certainly removed the named event.
-//
-// When in doubt it returns false. For a removed event we write a failure record that the server never resolves to that
-// event, even if it does exist. For example, a stream that ends before the event proves nothing, because we may be
-// reading from a replica that lags.
+// isRemoved reports whether the server has certainly removed the named event. When in doubt it returns false, because a
+// wrong true would leave the record of the event's failure without a working link to the event.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1,
 		l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
@@ -98,7 +95,7 @@ func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 		return false
 	}
-	return page.Last >= name.Number
+	return page.Last >= name.Number // a stream that ends before the event may just be a replica that lags
 }
 
 // describe returns the details to store about a failed event. If the event has failed before and this was its replay,

@@ -30,7 +30,7 @@ type statements struct {
 
 	// These statements run only after the transaction has locked the row:
 	save, saveWithID string // save a checkpoint, without or with its event ID, and renew the lease if it is ours
-	forget, clean    string // clear the checkpoint; delete the row, unless that would lose a lease's token
+	forget, clean    string // forget sets the checkpoint to NULL; clean deletes the row if it was never leased
 	acquire, renew   string
 	release          string
 }
@@ -111,7 +111,7 @@ func newStatements(quoted string, isSQLite bool) statements {
 		save:       in(insert + orUpdate),
 		saveWithID: in(insert + `, (?, ?, 0)` + orUpdate),
 		forget:     in(`UPDATE {table} SET checkpoint = NULL WHERE name = ? AND checkpoint IS NOT NULL`),
-		clean:      in(`DELETE` + named + ` AND token = 0`),
+		clean:      in(`DELETE` + named + ` AND token = 0`), // keeps the fencing token of a row that was leased
 		acquire:    in(`UPDATE {table} SET owner = ?, token = ?, expires = {now} + ? WHERE name = ?`),
 		renew:      in(`UPDATE {table} SET expires = {now} + ? WHERE name = ?`),
 		release:    in(`UPDATE {table} SET owner = '', expires = 0 WHERE name = ?`),

@@ -37,8 +37,8 @@ func (w *writeLock) lock(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// We owe the application some time in which it can write to the database. It was free to do so since our last
-	// unlock, so deduct that time. Sleep only once the debt has grown to a full pause.
+	// SQLite allows one writer at a time, so we take breaks to let the application write. w.owed is how much break time
+	// is due, and idle time since our last write counts toward it. Sleep only once a full pause is due.
 	w.owed = max(0, w.owed-time.Since(w.since))
 	if w.owed >= pauseTime {
 		if err := pause.For(ctx, pauseTime); err != nil {
@@ -52,7 +52,8 @@ func (w *writeLock) lock(ctx context.Context) error {
 	return nil
 }
 
-// unlock unlocks the mutex. The longer it was held, the more time we owe the application for its own writes.
+// unlock unlocks the mutex. While we held it, our writes kept the application from writing to SQLite. To make up for
+// that, we add a fraction of that time to the break that a later call to lock will take.
 func (w *writeLock) unlock() {
 	w.owed += time.Since(w.since) / workPerPause
 	w.since = time.Now()

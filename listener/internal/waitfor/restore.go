@@ -18,19 +18,19 @@ import (
 // before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
 // checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed notes which WaitFor calls the listener's checkpoint has caught up with. A checkpoint from before a
-// restore from a backup proves nothing, so it returns the calls whose checkpoint must still be verified.
-//
-// The mark argument identifies the event to look up on the server for that purpose. It is zero if none is needed.
+// recordPassed notes which blocked WaitFor calls have had their event passed by the listener's checkpoint. It returns
+// those that cannot finish yet, because the server may have been restored from a backup since that checkpoint. To rule
+// that out, the caller checks that the server still has the last event before the checkpoint. The mark argument
+// identifies that event, or is zero if there is none to look up.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// Keep the earliest checkpoint that we have seen beyond the awaited position, because we must verify that the
-		// server's log reaches it. The checkpoint keeps advancing, and we may be asking a replica that lags. That
-		// replica might never catch up with the newest value.
+		// A restore from a backup shortens the server's log, so we will check that the log still extends to the
+		// checkpoint. Use the first checkpoint that passed the awaited event, and not the latest. We may be asking a
+		// replica that lags, and it might never catch up with a moving target.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
 			w.mark = mark
@@ -39,7 +39,8 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 			w.end = w.at
 		}
 		if !w.isOver() || !w.mark.IsZero() {
-			// Treat the stream as empty, so that the wait cannot end until the server confirms the checkpoint.
+			// A restore from a backup may have cut the stream short of the checkpoint. Forget how far we thought the
+			// stream reached, which keeps this call blocked until we have asked the server.
 			w.end = eventstore.Start
 			unchecked = append(unchecked, w)
 		}
@@ -47,11 +48,11 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 	return unchecked
 }
 
-// checkWithinStream verifies that no restore from a backup has invalidated the checkpoints that WaitFor calls rely on.
-// A checkpoint is valid if the server still has the event just before it.
+// checkWithinStream guards against a restore from a backup, which can leave a checkpoint past unhandled events. For
+// each blocked caller in the list, it checks that the server still has the last event before the listener's checkpoint.
 //
-// Each partition has its own checkpoint, so there can be many events to look up. Usually we have just read most of them
-// while searching for the awaited events. Those are true in isMarkRead, and need no second request.
+// With a checkpoint per partition, that could take many requests. But we have usually just read most of those events
+// for another purpose. isMarkRead is the set of events already read, and we do not fetch them again.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
@@ -73,11 +74,10 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies that the checkpoints of some WaitFor calls have survived any restore from a backup. These
-// checkpoints all follow the same event, which the mark argument identifies. They are valid if the server still has
-// that event. If it was removed, or none is given, we check only that no checkpoint is beyond the end of the stream.
-//
-// On success, it records in each element of the list how far the stream is known to reach.
+// checkWaiters checks that no restore from a backup has erased events that the listener's checkpoint has passed. It
+// asks the server for the last such event, which the mark argument identifies. If that event was deleted, or none is
+// given, it checks only that the checkpoint is not beyond the end of the stream. The list holds the blocked callers
+// that need this answer. On success, it sets their end fields, which lets them finish.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
@@ -91,7 +91,7 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark histo
 	switch verdict {
 	case history.Changed:
 		for _, w := range list {
-			w.passedBy = eventstore.Start // forget it, so that we check again once an operator has fixed the checkpoint
+			w.passedBy = eventstore.Start // discard this invalid checkpoint, so that we can pick up a corrected one
 		}
 		return fmt.Errorf("%w; %s", err, advice)
 	case history.Same:
