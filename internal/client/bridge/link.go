@@ -24,7 +24,7 @@ type link struct {
 
 	// Only Write uses these fields. net/http calls it from one goroutine at a time.
 	out               frameScanner
-	reset, resetEarly map[uint32]bool // IDs of streams we have reset: the newest batch and the one before
+	reset, resetEarly map[uint32]bool // IDs of HTTP/2 streams that we have canceled: recent ones, and older ones
 }
 
 // HTTP/2 constants from RFC 9113.
@@ -38,11 +38,11 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets is how many IDs of reset HTTP/2 streams we collect per batch. Only the latest two batches are kept.
+// maxResets limits how many canceled HTTP/2 streams we remember. We keep two maps of up to this many IDs.
 //
-// We need the IDs to drop late WINDOW_UPDATE frames, which make some servers hang up. net/http sends such a frame when
-// we read a response body, and we start no read after canceling a call. So late frames come soon after the reset, and
-// older IDs are safe to forget.
+// Some servers hang up if they get a WINDOW_UPDATE frame for a canceled stream, so we filter those frames out by ID.
+// Only a read of the response body that was already running when we canceled can cause such a frame. It therefore
+// follows within moments, and old IDs are safe to forget.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {

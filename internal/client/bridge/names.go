@@ -38,11 +38,11 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain retries a gRPC call that got HTTP 500 for a non-ASCII name. On success, the caller must close the new call.
+// openAgain retries a gRPC call that failed with HTTP 500. On success, the caller must close the new call.
 //
-// The 500 is either a general failure, or an error that the node could not encode because it contains the name. To tell
-// which, openAgain first reads a stream with an ASCII name. If that works but the retry gets 500 again, the name is to
-// blame. It then returns its last argument, the caller's guess at the real error.
+// A node cannot send an error that mentions a non-ASCII stream or group name, and sends a bare 500 instead. But a 500
+// can also mean an outage, so we first check that an unrelated read works. If the retry still gets a 500, we blame the
+// name. The caller passes its guess at the real error as the last argument, and we return that.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err

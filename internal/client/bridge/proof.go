@@ -22,8 +22,8 @@ type pageProof struct {
 	isLastPage bool // the page reaches the end of the stream or the log
 }
 
-// isEnough reports whether we already know that the page continues the same history as the previous one. If not, a
-// proxy may have switched servers, and the page must wait until we have ruled that out. Only isEnough decides this.
+// isEnough reports whether a page of a long read may be sent without waiting for a health check. That check detects if
+// a proxy has switched us to a server with different events. All rules for skipping the wait belong here.
 func (p pageProof) isEnough(part tcpext.Part) bool {
 	// Reads through Client.Pager get a stricter rule below. We recognize them because no other multi-page read asks for
 	// the stream's last event number.
@@ -31,8 +31,8 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 	switch {
 	case !part.Continues:
 		return true
-	// After the last page, a Pager's caller combines what it has read with other results, such as a subscription's
-	// events. All of it must come from one server, so this page always waits until we have confirmed that.
+	// A Pager's caller may read old events to the end, and then go on with live ones from a subscription. If the server
+	// was replaced, the two may not fit together. So always verify the server before we send the last page.
 	case isOfPager && p.isLastPage:
 		return false
 	}
@@ -63,15 +63,16 @@ func (r *request) recordOverlap() {
 // reread this event to verify that the server has the same log. size is the event's encoded size, including any link.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
-	// Forget the ID of a large event, so that it is not downloaded again just to verify that the log is unchanged.
-	// Asking the server whether it has restarted can be faster. Without an ID, a page on a new gRPC call does that.
+	// We normally detect a replaced server by downloading this event again and comparing its ID. For a large event, it
+	// can be faster to ask the server whether it has restarted. Clearing the ID selects that method.
 	if size >= mark.LargeRecord {
 		r.lastID = uuid.Nil
 	}
 }
 
-// historyID returns the ID by which we compare an event across servers. For a link, it prefers the target's ID, like
-// package mark. A program may derive link IDs from event numbers, so they can match even though the logs differ.
+// historyID returns the ID that we compare to tell whether two servers hold the same event. For a link, which points to
+// another event, we use that event's ID if we have it. A link's own ID may be computed from its event number, so two
+// links to different events can have the same ID.
 func historyID(e *rpc.Event) uuid.UUID {
 	if e.HasEvent {
 		return e.Event.ID

@@ -72,8 +72,8 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 
 	var m rpcpb.SeveralRequest
-	// Servers before 26.1 accept only ASCII event types, so decode the request to validate them. The conversion for
-	// AppendSession below also needs the decoded request, but we use that method only with such servers.
+	// Servers before 26.1 accept only ASCII event types, and some also need the request in an older format. Decode it
+	// so that we can check and convert it below. Newer servers get the bytes as they are.
 	if !f.unicodeTypes {
 		if err := proto.Unmarshal(request, &m); err != nil {
 			return nil, err
@@ -147,7 +147,7 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 	switch {
 	case reason == "STREAM_REVISION_CONFLICT":
 		err = proto.Unmarshal(detailOf(s, "StreamRevisionConflictErrorDetails"), conflict)
-	case reason == "STREAM_TOMBSTONED": // also if the append required a soft-deleted stream to exist
+	case reason == "STREAM_TOMBSTONED": // the stream is hard-deleted, or is soft-deleted but was expected to exist
 		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
 		conflict.Expected = expectAny
 		conflict.Actual = hardDeleted

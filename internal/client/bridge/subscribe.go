@@ -75,7 +75,8 @@ func (r *request) endSubscription(err error) {
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
 		if kind != unauthenticated {
-			// Wrap the error, so that it is not sent as "not handled, try again". No subscribed client expects that.
+			// A temporary failure would normally go out as "not handled, try again". A client does not expect that
+			// reply once it is subscribed, so convert the error to one that goes out as BadRequest.
 			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
 		r.reject(r.id, err)
@@ -233,8 +234,9 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		// Reply NotFound. After BadRequest, the client might read $all and apply the filter itself. But this filter
-		// only names a secondary index, and would match no event.
+		// The client asked for a secondary index, which is done by sending a special filter. Reply NotFound, because it
+		// may take BadRequest to mean "filters are not supported". It would then apply that filter to the log itself,
+		// and silently find nothing.
 		return errNoIndex
 	}
 	return err
@@ -286,7 +288,9 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	// If the stream was deleted, report that instead of err, which may not mention the deletion. When the stream's name
 	// is not ASCII, the node just aborts the gRPC call (an HTTP/2 reset) without giving a reason.
 	if last == messages.DeletedNumber {
-		if r.keepsSubscription() { // this client expects no drop and saw the deletion event; let it unsubscribe
+		// A third-party client does not expect the server to end its subscription. It has already been told of the
+		// deletion, so wait for it to unsubscribe.
+		if r.keepsSubscription() {
 			<-ctx.Done()
 		}
 		return errDeleted
@@ -325,7 +329,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 		return err
 	}
 
-	next := endOfAll // once subscribed, where to resume; earlier events must not be pushed
+	// next is the log position from which the client still needs events. We resume there after an interruption, and
+	// skip anything earlier. The initial value is only a placeholder until we have subscribed.
+	next := endOfAll
 	f := new(feed)
 	if indexName != "" {
 		f.index = filter
@@ -364,8 +370,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			}
 
 			next = after
-			// A progress marker is either an event's position or has a prepare position of 0. The second form does not
-			// exist in the TCP protocol, so do not send it to third-party clients.
+			// The server reports how far it has scanned the log as a pair of offsets. They are equal if they point at
+			// an event. While catching up, it sends (offset, 0) instead. Third-party clients speak the TCP protocol,
+			// which lacks that form, so they get only the reports that point at an event.
 			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
