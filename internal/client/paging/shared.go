@@ -62,8 +62,8 @@ const (
 	maxKinds = 1000
 
 	// To limit the bytes in flight, we must guess event sizes in advance. We never guess less than minEventCost. The
-	// server drops a connection when too much data piles up, so each lost connection raises that minimum, up to
-	// maxEventCost. It returns to normal once lossTime has passed without another loss.
+	// server drops a connection when too much data piles up, so losing one with pages in flight raises that minimum,
+	// up to maxEventCost. It returns to normal once lossTime has passed without another loss.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute

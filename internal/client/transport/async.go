@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// async is the state of a call that runs in the background, with no goroutine blocked on it. So the transport, not the
-// caller, frees the call's share of the concurrency limits when it ends. Canceling its context ends it too.
+// async is the state of a call that runs in the background, and needs no goroutine to wait for it. So the transport,
+// not the caller, frees the call's share of the concurrency limits when it ends. Canceling its context ends it too.
 type async struct {
 	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned
 	state atomic.Uint32   // a combination of the bits below

@@ -46,7 +46,8 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 // waitFor blocks until the appends now in the named queue have completed. An empty name means all queues.
 //
 // If sentOnly is set, it is enough that the appends have been sent. The exception is a queue that is retrying or
-// pipelining. A sent append may then need to be sent again, so we still wait for it to complete.
+// pipelining. A sent append may then need to be sent again, so we still wait for it to complete. Pipelining means that
+// an append was sent without waiting for the reply to an earlier one that it must follow.
 //
 // While the client is disconnected, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {

@@ -31,8 +31,8 @@ func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
 }
 
 const (
-	// orderProbes is how many appends we send to test whether a server handles them in order. By default, a server
-	// spreads appends over four threads. With this many, they won't all finish in order by chance.
+	// orderProbes is how many appends we send to test whether a server handles them in order. By default, an old
+	// server spreads them over four threads. With this many appends, they won't all finish in order by chance.
 	orderProbes = 256
 	// orderAttempts is the most times that we run the ordering test while its result is inconclusive.
 	orderAttempts = 3
