@@ -2,7 +2,7 @@ package transport
 
 import "context"
 
-// checkCredentials returns an error if the server cannot accept a call's credentials. Pass nil to check the client's
+// checkCredentials returns an error if the server cannot parse a call's credentials. Pass nil to check the client's
 // defaults. Most credentials suit every server version, so it usually returns at once. But servers since 20.6 reject
 // some, such as very long passwords. Given such credentials, it waits for a connection and checks the version.
 func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {

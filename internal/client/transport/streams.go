@@ -41,8 +41,8 @@ type streamQueue struct {
 	submitting uint64
 	// gathering is true while the queue is listed in streams.gathering, where it waits briefly to form a larger batch.
 	gathering bool
-	// We normally notice that an async append was canceled only when we are about to send it. After a failed send or a
-	// disconnect, that can take a long time. So we then set watched, which makes a canceled append fail at once.
+	// We normally notice that an async append was canceled only when we send it or wait for it. After a failed send or
+	// a disconnect, that can take a long time. So we then set watched, which makes a canceled append fail at once.
 	watched bool
 	scope   orderScope    // the connection and credentials that pipelined requests must share to stay in order
 	failure error         // why the last attempt has failed, or nil
