@@ -205,7 +205,7 @@ func (s *scan) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// readNew brings s up to date with the server. It adds newly written events to s.tail. If the listener has given up on
+// readNew brings s up to date with the server. It adds newly written events to s.tail. If the listener has skipped
 // a failing event since the last call, it also adds that event's stream to s.skipped.
 func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
