@@ -57,7 +57,7 @@ func check(ctx context.Context, m Model, schedules func(*checker) []schedule) er
 	}
 
 	c := &checker{model: m}
-	err := c.restart(ctx) // start a listener before we empty any tables, because it may create them
+	err := c.restart(ctx) // initialize a listener before we empty any tables, because that may create them
 	if err != nil {
 		return fmt.Errorf("listenertest: %w", err)
 	}

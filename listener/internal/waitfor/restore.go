@@ -52,7 +52,7 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 // each blocked caller in the list, it checks that the server still has the last event before the listener's checkpoint.
 //
 // With a checkpoint per partition, that could take many requests. But we have usually just read most of those events
-// for another purpose. isMarkRead is the set of events already read, and we do not fetch them again.
+// for another purpose. isMarkRead is true for the events already read, and we do not fetch them again.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {

@@ -150,7 +150,7 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
-		// The event is gone from the server, but a running subscription may have received it in time. Extend the
+		// If the event is gone from its stream, a running subscription may still have received it in time. Extend the
 		// deadline, so that the handler can still get to it.
 		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed {
 			w.giveUpAt = w.giveUpAt.Add(missingTimeout)
@@ -173,8 +173,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	return err
 }
 
-// newWaiter reads the named event from the server, and returns the initial state of a wait for it. It fails if the
-// listener does not receive events of that type. The result is a template, to be copied for each partition.
+// newWaiter reads the named event from the server, and returns the initial state of a wait for it. It may reject
+// an event whose type the listener does not receive. The result is a template, to be copied for each partition.
 func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
 	w := &waiter{event: name}
 	if name.Stream == g.cfg.Stream && !g.cfg.SelectsEvents() && g.cfg.Partitions == 0 {
