@@ -43,8 +43,8 @@ func (m *membership) view(in checkpoints.Layout) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }
 
-// isConfirmed reports whether our cached partition layout and membership records are still current, at the cost of one
-// read. One instance reads all of that data and publishes a checksum, which we compare with our own. The result is
+// isConfirmed reports whether our cached partition layout and membership records still seem current, at the cost of
+// one read. One instance reads all of that data and publishes a checksum, which we compare with our own. The result is
 // false if that instance's record has expired, or if we are that instance.
 func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
 	index := m.observer()

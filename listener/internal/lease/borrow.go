@@ -113,8 +113,8 @@ func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister
 	return m.loan.leased, m.loan.borrowers.Done
 }
 
-// acquireOwn acquires a lease directly from the store, and gives up when the context named waiting is done. It then
-// keeps renewing the lease until stop is called, even after ctx is done.
+// acquireOwn acquires a lease directly from the store, and gives up when the context named waiting is done. On
+// success it keeps renewing the lease until stop is called, even after ctx is done.
 func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
 	lease, err := m.cfg.Acquire(bookkeeping.Mark(waiting), m.cfg.CheckpointName(), m.cfg.Owner, m.cfg.LeaseTTL)
 	if err != nil {
