@@ -12,7 +12,7 @@ import (
 
 // A long read can span several gRPC calls, and a proxy may send the next call to a server with different events. To
 // detect that, a new call starts one event early where it can. If it first returns the event that ended the previous
-// page, the history is the same. Otherwise we spend a round trip on checking that the server process has not changed.
+// page, the history matches up to there. Otherwise we spend a round trip on checking that the server was not replaced.
 
 // pageProof holds the facts from which we decide whether a page comes from the same event log as the previous page. A
 // proxy may have switched to another server in between.
@@ -42,8 +42,8 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 // confirmNode runs before a page is sent, and keeps a long read from mixing pages from different servers.
 //
 // If the read had to continue on a new gRPC call, a proxy may have routed that call elsewhere. So confirmNode starts a
-// health check, which verifies that the server's process IDs still match those we saw earlier. It waits for the result,
-// unless the page is already known to be safe.
+// health check, which verifies that the cluster still has a server process that we saw earlier. It waits for the
+// result, unless the page is already known to be safe.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
 		r.cursor.probe = r.health.askForProbe()
@@ -54,7 +54,7 @@ func (r *request) confirmNode(ctx context.Context) error {
 	return r.health.waitForAnswer(ctx, r.cursor.probe)
 }
 
-// recordOverlap notes whether the event just reread has the same ID as before, which shows that the log is unchanged.
+// recordOverlap notes whether the event just reread has the same ID as before. If so, the log matches up to there.
 func (r *request) recordOverlap() {
 	r.proof.overlaps = r.part.PreviousID != uuid.Nil && r.part.PreviousID == historyID(&r.got.Event)
 }
@@ -64,7 +64,7 @@ func (r *request) recordOverlap() {
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
 	// We normally detect a replaced server by downloading this event again and comparing its ID. For a large event, it
-	// can be faster to ask the server whether it has restarted. Clearing the ID selects that method.
+	// can be faster to ask which server processes are running. Clearing the ID selects that method.
 	if size >= mark.LargeRecord {
 		r.lastID = uuid.Nil
 	}
