@@ -164,7 +164,7 @@ func (v *View) storeShare(limit time.Duration) time.Duration {
 }
 
 // longTimeout returns the time limit for measuring the listener's lag in the background, or for a monitoring report.
-// These can afford to take longer than a call of Status.
+// With partitions, these may take longer than a call of Status.
 func (v *View) longTimeout() time.Duration {
 	if len(v.parts) == 0 {
 		return refreshTimeout

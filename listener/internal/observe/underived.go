@@ -122,8 +122,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	// The server stamps every link that it generates with a log position. If this link has none, someone else writes
-	// the stream. We then expect no further links from the server, so there is nothing to search for.
+	// The server stamps each link that it adds to this stream with a log position. If this link has none, someone else
+	// wrote it. We then expect no further links from the server, so there is nothing to search for.
 	if !hasCause {
 		return scan{}, nil
 	}

@@ -78,8 +78,8 @@ func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 }
 
 // describeBacklog fills in the fields of s that say how far behind the listener is, such as Lag, Behind and Progress.
-// If another instance is handling the events, our own checkpoint and list of postponed events may be stale. It then
-// replaces them in s with what we last read from the store. t.mu must be locked.
+// If this instance is not handling the events, our own checkpoint and list of postponed events may be stale. It can
+// then replace them in s with what we last read from the store. t.mu must be locked.
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1

@@ -9,7 +9,7 @@ import (
 )
 
 // unhealthyAfter is how long the lag must grow, or the event store be unreachable, before this instance counts as
-// unhealthy. An unhealthy instance offers its work to the others.
+// unhealthy. An unhealthy instance may offer its work to the others.
 const unhealthyAfter = 2 * time.Minute
 
 // lagSample is one periodic measurement of how far a listener, or one of its partitions, is behind.
