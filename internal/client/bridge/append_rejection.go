@@ -18,7 +18,7 @@ type failureStage uint8
 
 const (
 	beforeCall failureStage = iota // in checkNode, before the append was sent
-	atOpening                      // instead of a response: the gRPC call failed before it delivered any reply
+	atOpening                      // while we waited for the gRPC call's response headers, or in those headers
 	inReply                        // in the reply to this append
 	atEnd                          // in the status with which the whole gRPC call ended
 )
