@@ -102,7 +102,7 @@ func (c *consumer) ack(ids ...uuid.UUID) {
 }
 
 // answer records that the client has acked or nacked messages. It returns the queue for forwarding that to the node, or
-// nil while no gRPC call is open. A nack asks for the message again, so it must no longer be filtered as a duplicate.
+// nil while no gRPC call is open. A nack may ask for the message again, so we stop filtering it as a duplicate.
 func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -32,8 +32,8 @@ type feed struct {
 	// Returning false stops the gRPC call with ErrEndedEarly.
 	push func() bool
 
-	// end is where we last saw the stream end: an event number, or a commit position for $all. If a separate read finds
-	// a different end while the subscription stays silent, its gRPC call may be stuck.
+	// end is the latest known point in the stream: an event number, or a commit position for $all. If a separate read
+	// finds a different end while the subscription stays silent, its gRPC call may be stuck.
 	end atomic.Int64
 	// silenceTimeout is how long the gRPC call may be silent before we check whether it is stuck. It doubles each time
 	// we replace a call that seemed stuck, and goes back to its initial value when an event arrives.
@@ -194,7 +194,7 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	defer cancel()
 
 	reader := &request{Bridge: r.Bridge, sender: r.sender}
-	// We only need to know whether there is anything new, so read forward from the end that we last saw. Asking for the
+	// For an index, any new event is enough, so read forward from the latest point that we know of. Asking for the
 	// last event would make the node sort the whole index.
 	if f.index != nil {
 		next, err := reader.nextInIndex(ctx, f.index, f.end.Load())
