@@ -119,7 +119,7 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 
 // readWithLock makes one attempt to read at a position in $all that may be invalid. Such a read can make a server
 // before 25.0 return wrong stream names later, so we send as few as possible. Goroutines try the position one at a
-// time, until one succeeds. After maxRejections rejections in total, the rest fail without sending a request.
+// time, until one succeeds. After maxRejections rejections on one connection, the rest fail without a request.
 func (h historyCheck) readWithLock(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
