@@ -261,8 +261,8 @@ func (r *gossipRound) failure(ctx context.Context) error {
 		err = errors.Join(ctx.Err(), err)
 	}
 
-	// If even one node refused us, err matches ErrRefused, which makes callers give up. Hide that match if a retry
-	// could still succeed, for example because another node merely timed out.
+	// If even one node has a wrong port or TLS setting, err matches ErrRefused, which makes callers give up. Hide that
+	// match if a retry could still succeed, for example because another node merely timed out.
 	if r.hasTemporaryFailure || len(r.asked) == 0 || ctx.Err() != nil {
 		err = hideRefused{err}
 	}

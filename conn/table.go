@@ -251,7 +251,8 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 //
 // Some requests should not time out just because sending is slow. Their Waiters implement Patient. While such a request
 // is not fully written, expire extends its deadline and returns an UnsentError, so that the Waiter can decide whether
-// to go on. Once it is written, expire silently extends the deadline one last time, to give the server a full timeout.
+// to go on. Once such a late request is written, expire silently extends the deadline one last time, to give the server
+// a full timeout.
 //
 // Set isHeld if the request still waits in our TCP-to-gRPC adapter. Such a request counts as not written.
 func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
