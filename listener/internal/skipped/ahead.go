@@ -66,7 +66,7 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	return Ahead{Count: len(candidates) - len(behind), End: candidates[len(candidates)-1].Event.Link.Number + 1}, nil
 }
 
-// withoutData returns a small copy of the record, which keeps only its number and its pointer to the failed event. The
+// withoutData returns a copy of the record whose Event keeps only its number and its pointer to the failed event. The
 // original shares memory with all events that were read with it, and would keep them from being freed.
 func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	link := &eventstore.Event{Number: r.Event.Link.Number, Data: slices.Clone(r.Event.Link.Data)}

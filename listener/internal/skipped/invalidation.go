@@ -72,8 +72,8 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 	})
 }
 
-// end returns a sequence number in the log of skipped events, from which on no entry has been canceled. A listener or
-// partition that restarts cancels its entries for events that it will receive again, which raises this number. So
+// end returns a sequence number in the log of skipped events, above all canceled entries of this listener or partition.
+// A listener that restarts cancels its entries for events that it will receive again, which can raise this number. So
 // callers compare two results to learn whether a new entry may have been canceled in between.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {

@@ -118,7 +118,7 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 }
 
 // idOf returns the event ID under which to record that e has failed. The server drops an append that repeats an ID, so
-// we make the ID deterministic. A listener that crashes and fails on e again then does not record it twice.
+// we make the ID deterministic. Retrying the append, for example after a lost reply, then adds no second record.
 //
 // But once the first record has been replayed or invalidated, another failure of e needs a new record. So the ID also
 // depends on how far the records have been replayed, deleted and invalidated.
