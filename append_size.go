@@ -8,9 +8,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Copying the events of a huge write could kill a process that has a memory limit. So the functions in this file first
-// add up their sizes, and reject a write that cannot fit into one network frame. They never overestimate. A write that
-// is too large only with uncounted parts, such as the credentials, fails later, when it is encoded.
+// The functions in this file reject an oversized write before we copy its events, which could exhaust a memory limit.
+// They never overestimate the size, so a write that fits into a network frame always passes. They can underestimate it,
+// for example by ignoring the credentials. An oversized write that slips through fails later, when it is encoded.
 
 // checkEvents validates the events of an append or a transaction and returns their total encoded size.
 func checkEvents(events []EventData) (size int64, err error) {
@@ -54,8 +54,8 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	for _, s := range appends {
 		for i := range s.Events {
 			e := &s.Events[i]
-			// Metadata copied from a stored event can contain two $schema keys, which the server added and we never
-			// send. Subtract their size without looking for them: the estimate may be too low, but never too high.
+			// We strip these two keys from the metadata, because the server adds them itself. Counting them could make
+			// us reject a request that fits. So assume that every event has them, and subtract their size.
 			schemaKeys := len("$schema.name") + len(e.Type) + len("$schema.format") + len("Bytes")
 			size += int64(fixed + len(s.Stream) + len(e.Type) + len(e.Data) + max(0, metadataSize(e.Metadata)-schemaKeys))
 		}

@@ -10,24 +10,23 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// These constants decide when we conclude that no record starts at a position in $all. Most servers report that like a
-// temporary failure, and the message varies by version. So we require repeated rejections from a server that can still
-// read its newest and its oldest event. We test both because old events may be in separate archive storage, which can
-// fail on its own.
+// A read of $all fails if its start position is in the middle of a record. On most servers, the error looks like that
+// of a temporary failure, and its text varies by version. So we blame the position only after several failed reads, and
+// only if the server is otherwise working.
 const (
 	maxRejections  = 5                      // a log position counts as invalid once this many reads at it are rejected
 	rejectionPause = 150 * time.Millisecond // minimum time between a rejection and the next read at that position
 
-	// rejectionLifetime is how long the rejections of a position are remembered. A long failure of the server can look
-	// like an invalid position, so no position counts as invalid forever.
+	// rejectionLifetime is how long we remember that the server rejected reads at a position. The real cause may have
+	// been a long outage, so we eventually give the position another chance.
 	rejectionLifetime = time.Minute
 )
 
-// positionChecks limits reads at a position in $all that may point into the middle of a record. Such a read is harmful:
-// afterwards, a server before 25.0 can return an event with the wrong stream name, to any client.
+// positionChecks keeps the client from sending many reads at an invalid position in $all. The server rejects such a
+// read, but a version before 25.0 can afterwards return an event with the wrong stream name, to any client.
 //
-// So goroutines that want to read at the same position take turns, and share a count of the server's rejections. They
-// stop trying at maxRejections. The count is dropped when a read succeeds, or after rejectionLifetime.
+// So goroutines that want to read at the same position take turns, and all give up after maxRejections rejections in
+// total. The count is dropped when a read succeeds, or after rejectionLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
 	entries map[positionKey]*positionCheck
@@ -43,7 +42,7 @@ type positionCheck struct {
 	key    positionKey
 	expiry *time.Timer
 
-	// lock makes goroutines take turns at reading at key.at, because reads at a bad position can harm the server. It
+	// lock allows one read of this position at a time, so that many goroutines cannot together exceed maxRejections. It
 	// also guards the fields below. Send to acquire it, and receive to release it.
 	lock       chan struct{}
 	isAccepted bool // a read has succeeded, so this log position is valid and readers need not take turns
@@ -76,8 +75,8 @@ func (s *positionChecks) remove(p *positionCheck) {
 	}
 }
 
-// readAll reads the first event of $all at or after a checkpoint. If the server keeps rejecting the checkpoint, we
-// conclude that it points into the middle of a record. The error then matches ErrHistoryChanged.
+// readAll reads the first event of $all at or after a checkpoint. If the server keeps rejecting the checkpoint, no
+// record starts there. One did when the checkpoint was taken, so the error matches ErrHistoryChanged.
 func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOption) (Page, error) {
 	for attempt := 1; ; attempt++ {
 		page, rejection, err := h.readWithLock(ctx, at, opts)
@@ -98,8 +97,8 @@ func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// lockPosition waits for our turn to read at a position in $all, and returns the results of earlier reads there. The
-// caller must end its turn by receiving from the result's lock field.
+// lockPosition locks and returns the count of rejected reads at a position in $all. Goroutines share it so that they do
+// not each retry an invalid position. The caller must unlock it by receiving from its lock field.
 func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {
@@ -117,9 +116,9 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 	}
 }
 
-// readWithLock makes one attempt to read at a position in $all that may be invalid. Such a read can make a server
-// before 25.0 return wrong stream names later, so we send as few as possible. Goroutines try the position one at a
-// time, until one succeeds. After maxRejections rejections on one connection, the rest fail without a request.
+// readWithLock makes one attempt to read at a position in $all that may be invalid. Invalid reads can corrupt the later
+// replies of a server before 25.0. So only one goroutine tries at a time, until the position proves valid. Once it has
+// been rejected maxRejections times on this connection, readWithLock fails without asking the server.
 func (h historyCheck) readWithLock(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
@@ -155,9 +154,9 @@ func (h historyCheck) readWithLock(
 	return page, rejection, err
 }
 
-// readPosition reads one event of $all at a checkpoint. The page is empty if the log ends before it. If the server
-// refuses, readPosition reads both ends of the log to rule out a general failure. If that works, the checkpoint is
-// probably at fault, and the refusal is returned as the second result with a nil error.
+// readPosition reads one event of $all at a checkpoint. The page is empty if the checkpoint is past the end of the log.
+// If the server refuses this read but can serve others, the checkpoint is probably invalid. That refusal is returned as
+// the second result, with a nil error.
 func (h historyCheck) readPosition(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
@@ -174,6 +173,7 @@ func (h historyCheck) readPosition(
 		return Page{}, nil, nil
 	}
 
+	// Try the oldest event too, because old events may be in separate archive storage, which can fail on its own.
 	if _, err := h.c.ReadPage(ctx, AllStreams, Start, 1, opts...); err != nil {
 		return page, nil, failure
 	}

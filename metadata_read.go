@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Servers read metadata and settings with a lenient parser. The client must accept the same input, because an ACL that
-// it fails to parse would be lost the next time it changes the metadata.
+// Servers read metadata and settings with a lenient parser, and we must accept the same input. We update metadata by
+// reading it and writing it back, so an ACL that we could not parse would be lost.
 
 // readEvent parses a metadata event into m as leniently as servers do. If servers ignore the event, the error says why.
 func (m *StreamMetadata) readEvent(e *Event) error {
@@ -56,8 +56,8 @@ func strictValue(m *streammeta.Member) string {
 	return string(quoted)
 }
 
-// readEvent parses an event of the $settings stream into s, as leniently as a server does. If a server would ignore the
-// event as invalid, it returns an error that says why.
+// readEvent parses an event of the $settings stream into s. It tolerates the malformed JSON that servers tolerate. If
+// even a server would ignore the event, it returns an error that says why.
 func (s *SystemSettings) readEvent(e *Event) error {
 	lists := map[string]**ACL{"$userStreamAcl": &s.UserStreams, "$systemStreamAcl": &s.SystemStreams}
 	for _, member := range streammeta.Members(e.Data) {
