@@ -11,11 +11,10 @@ import (
 )
 
 // An instance that cannot keep up, or cannot reach the event store, hands all its partitions to the other instances.
-// Otherwise a rolling deployment of a faster version could stall. A new pod is ready only once the whole read model has
-// caught up, including the partitions on the slow old pods. Handing those to the new pod lets them catch up.
+// That removes capacity when it is needed most, so canOthersTakeOver first checks that it is likely to help.
 //
-// But a handover also removes capacity when it is needed most. So it happens only if canOthersTakeOver agrees,
-// typically because another instance has shown that it is healthier.
+// Rolling deployments depend on this. Suppose the old pods are too slow, and the new version is faster. A new pod is
+// not ready until every partition has caught up. If the old pods kept their partitions, that might never happen.
 
 // condition is how well this instance is doing.
 type condition struct {
@@ -31,16 +30,16 @@ func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
 
-	// An overloaded instance gives away all its partitions, which helps only if the machine itself is too slow. If just
-	// one of several partitions lags, it probably has a hot key and would lag on any machine.
+	// Count the lagging partitions, to tell a slow machine from a hot key. A hot key slows down just one partition, and
+	// would do so on any machine. That is not overload, and giving away all our partitions would not help.
 	lagging := 0
 	for _, partition := range share {
 		if !partition.KeepsUp() {
 			lagging++
 		}
 	}
-	// Require two lagging partitions, unless we run only one. Two hot keys can fool this test. But requiring all to lag
-	// would be too strict, because even a slow machine keeps up with a quiet partition.
+	// We count as overloaded if at least two partitions lag, or our only one does. Two hot keys cause a false alarm.
+	// But we cannot wait for every partition to lag, because even a slow machine keeps up with a quiet one.
 	c.isOverloaded = isUnhealthy && lagging >= min(2, len(share))
 
 	switch {
@@ -57,7 +56,7 @@ func (c *condition) update(all, share []*progress.Tracker) {
 func (c *condition) wasUnhealthy() bool { return time.Since(c.unhealthyAt) < timing.HandoverPeriod }
 
 // severity rates this instance's health, so that struggling instances can hand their partitions to healthier ones. An
-// instance counts as healthy only once it has caught up. Otherwise a replica added during an overload would attract
+// instance counts as healthy only once it has caught up. Otherwise one that starts during an overload would attract
 // every partition, just because it has had no time to fall behind.
 func (c *condition) severity() checkpoints.Strain {
 	switch {
@@ -98,11 +97,11 @@ func (b *balancer) shedsPartitions() bool {
 	return true
 }
 
-// canOthersTakeOver reports whether it makes sense to give all our partitions to the other instances. Those that cannot
-// reach the event store do not count. It returns true in two cases:
-//   - Another instance is healthier than this one.
-//   - There are at least as many other instances as partitions, so one of them sits idle while we keep ours. That one
-//     may well be healthier, but it cannot show that until it gets some work.
+// canOthersTakeOver reports whether it makes sense to give all our partitions to the other instances. It considers only
+// those that can reach the event store, and returns true in two cases:
+//   - One of them is healthier than this instance.
+//   - One of them is idle, because there are more instances than partitions. It may well be healthier, but it cannot
+//     show that until it gets some work.
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {

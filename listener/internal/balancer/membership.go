@@ -20,13 +20,13 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
-// Instances find each other through membership records, which they keep in the checkpoint store under the names
-// NAME/instance-0, NAME/instance-1 and so on. Each instance takes the first name that is vacant, and reads the other
-// records. It holds no lease on its record, but rewrites it regularly as a heartbeat. If a record stops changing, its
-// name becomes vacant again.
+// Instances find each other through membership records in the checkpoint store. For a listener named "orders", these
+// are "orders/instance-0", "orders/instance-1" and so on. Each instance takes the first vacant record, and rewrites it
+// regularly as a heartbeat. A record that stops changing becomes vacant again.
 //
-// It is harmless if two instances take the same name: one of them picks another after its next read. The records only
-// decide who asks for a partition's lease. The lease decides which instance handles the partition's events.
+// Records are not locked, so two instances can take the same one. One of them then picks another after its next read.
+// This is harmless, because the records only plan who should run each partition. To actually run one, an instance must
+// also acquire that partition's lease.
 
 // member is the membership record of one instance, in which it tells the others which partitions it claims.
 type member checkpoints.Seat
@@ -36,8 +36,8 @@ func (m *member) hasExpired(since time.Time) bool {
 	return time.Since(since).Milliseconds() > m.TTL-m.TTL/5
 }
 
-// membership lets the instances of a listener find each other, through one record per instance in the checkpoint store.
-// It lasts for one call of Run. A store without leases cannot coordinate instances, so our record then stays in memory.
+// membership tracks which instances of a listener are alive, through one record per instance in the checkpoint store.
+// Each call of Run creates its own. If the store does not support leases, no records are read or written.
 type membership struct {
 	cfg     *settings.Settings
 	own     member // this instance's record, as it was last written
@@ -199,9 +199,9 @@ func (m *membership) share() []int {
 		return nil
 	}
 
-	// Each instance lists the partitions that it wants, and shares.Plan favors the front of each list. An instance
-	// wants to keep what it has. But if it cannot make progress on a partition, it offers that partition to the next
-	// instance. Put such offers at the front of the recipient's list, so that they are likely to move.
+	// Each instance claims the partitions that it wants to keep, most wanted first. An instance that is stuck on a
+	// partition offers it to its successor in the member list, wrapping around at the end. Put each offered partition
+	// first among the successor's claims, so that it is likely to move there.
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers

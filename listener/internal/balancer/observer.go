@@ -11,20 +11,20 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// If every instance read all membership records in every rebalancing step, the load on the store would grow with the
-// square of the number of instances. So only the first instance, the observer, always reads them all. It stores a
-// checksum of what it has read in its own record. Another instance reads all records only if its own checksum differs,
-// or if the observer's record has stopped changing.
+// If every instance kept polling all membership records, the load on the store would be quadratic in their number. So
+// only the first instance, the observer, does that. It publishes a checksum of all the records in its own record. The
+// other instances poll just that one, and compare the checksum with that of their cached records. They reload
+// everything if the two differ, or if the observer's heartbeat stops.
 
-// observer returns the index of the instance that reads all membership records on our behalf, or -1 if we must do that
-// ourselves. The job goes to the first live instance that publishes a checksum of the records, in its View field. Only
-// instances ahead of ours in the list qualify.
+// observer returns the number of the instance that polls all membership records on our behalf, or -1 if we must do that
+// ourselves. Instances are numbered from 0. We pick the first live one with a lower number than ours that publishes a
+// checksum of the records in its View field.
 func (m *membership) observer() int {
 	return slices.IndexFunc(m.all[:m.index], func(other seenMember) bool { return other.ID != "" && other.View != "" })
 }
 
-// view returns a checksum of the partition layout and the membership records. An instance bases its decisions only on
-// these, so instances compare checksums to learn whether they have the same information.
+// view returns a checksum of the partition layout and the membership records. Two instances with equal checksums have
+// the same information on which to base their rebalancing decisions.
 func (m *membership) view(in checkpoints.Layout) string {
 	if !m.cfg.HasLeases() {
 		return ""
@@ -43,9 +43,9 @@ func (m *membership) view(in checkpoints.Layout) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }
 
-// isConfirmed reports whether our cached partition layout and membership records still seem current, at the cost of
-// one read. One instance reads all of that data and publishes a checksum, which we compare with our own. The result is
-// false if that instance's record has expired, or if we are that instance.
+// isConfirmed reports whether our cached partition layout and membership records still seem current. To avoid reloading
+// them all, it reads only a checksum of them, which another instance keeps up to date. It returns false if no other
+// live instance provides that checksum.
 func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
 	index := m.observer()
 	if index < 0 {

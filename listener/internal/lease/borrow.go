@@ -21,8 +21,8 @@ type loan struct {
 	borrowers sync.WaitGroup
 }
 
-// lend makes the lease that Run has acquired available to Borrow. Call the returned function after the lease's context
-// is canceled. That function waits for the borrowers, so that the lease is not released while they work.
+// lend lets other goroutines, such as a one-off rerun over old events, work under the running listener's lease. Cancel
+// the leased context and then call stop before releasing the lease; stop waits for those goroutines to finish.
 func (m *Manager) lend(leased context.Context) (stop func()) {
 	l := &loan{leased: leased}
 	m.mu.Lock()
@@ -65,11 +65,10 @@ func (m *Manager) Borrow(ctx context.Context, lost func()) (done func(), err err
 	}, nil
 }
 
-// awaitLease waits until this process has the lease. It tries to acquire one from the store, but if the listener
-// running in this process gets it first, awaitLease shares that one.
+// awaitLease gets the lease for work that runs outside the listener's main loop, such as a one-off rerun over old
+// events. The main loop may be waiting for the same lease. If it wins, awaitLease shares the lease with it.
 //
-// It returns ErrTaken if another instance keeps the lease until the wait times out. An outage would cause the same
-// timeout, so we check that the store answers both before and after the wait.
+// It returns ErrTaken if another instance keeps the lease until the wait times out.
 func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop func(), _ error) {
 	err := m.checkStore(ctx)
 	if err != nil {
@@ -90,7 +89,7 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 	}
 
 	hasTimedOut := waiting.Err() != nil && ctx.Err() == nil
-	if hasTimedOut {
+	if hasTimedOut { // an outage causes the same timeout, so check again that the store answers
 		err = m.checkStore(ctx)
 		if err == nil {
 			return nil, nil, ErrTaken
@@ -99,8 +98,8 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 	return nil, nil, errkind.FromStore(fmt.Errorf("acquire the lease: %w", err))
 }
 
-// joinRun lets the caller share the running listener's lease, which is then not released until unregister is called. If
-// the listener has no lease now, both results are nil, and onAcquired is called once it gets one.
+// joinRun lets the caller share the running listener's lease. The listener keeps the lease until the caller calls
+// unregister. If there is no lease to share yet, joinRun returns nils, and onAcquired is called once there is one.
 func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -113,8 +112,8 @@ func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister
 	return m.loan.leased, m.loan.borrowers.Done
 }
 
-// acquireOwn acquires a lease directly from the store, and gives up when the context named waiting is done. On
-// success it keeps renewing the lease until stop is called, even after ctx is done.
+// acquireOwn acquires a lease directly from the store, and keeps renewing it until stop is called. The waiting context
+// limits the wait for the lease. The ctx argument limits only the first renewal, which happens before it returns.
 func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
 	lease, err := m.cfg.Acquire(bookkeeping.Mark(waiting), m.cfg.CheckpointName(), m.cfg.Owner, m.cfg.LeaseTTL)
 	if err != nil {

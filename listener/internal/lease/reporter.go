@@ -84,8 +84,8 @@ func (w *waitReporter) facts(checkErr error) waitFacts {
 	}
 }
 
-// run keeps the log and Status informed of why we are still waiting for the lease, until ctx is done. It starts after
-// the store's first periodic health check. It then reports each change, and sends a reminder after each check.
+// run reports why we are still waiting for the lease, in the log and in Status, until ctx is done. The reason depends
+// on whether the store is up, so it awaits the first health check. It reports again after each check or new reason.
 func (w *waitReporter) run(ctx context.Context) {
 	var checkErr error
 	select {
