@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 )
 
-// link wraps an HTTP/2 connection to the node, above TLS, to work around net/http. It detects a GOAWAY or the loss of
-// an idle connection, which net/http does not report. It also drops outgoing frames that make some servers hang up.
+// link wraps an HTTP/2 connection, above TLS, to see what net/http does not report: a GOAWAY, or the loss of an idle
+// connection. It also drops outgoing frames that would make some servers hang up.
 type link struct {
 	net.Conn
 	b      *Bridge
@@ -38,11 +38,10 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets limits how many canceled HTTP/2 streams we remember. We keep two maps of up to this many IDs.
+// maxResets limits the size of each of the two maps in which we remember canceled HTTP/2 streams.
 //
-// Some servers hang up if they get a WINDOW_UPDATE frame for a canceled stream, so we filter those frames out by ID.
-// Only a read of the response body that was already running when we canceled can cause such a frame. It therefore
-// follows within moments, and old IDs are safe to forget.
+// Some servers hang up if they get a WINDOW_UPDATE frame for a canceled stream, so we drop those frames. net/http sends
+// one only if it was reading the response body just as we canceled. So only recent cancellations matter.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {
@@ -63,8 +62,8 @@ func (l *link) Read(b []byte) (int, error) {
 			close(l.gone)
 			l.b.goAways.Add(1)
 			l.b.requestProbe()
-		// The peer has reset an HTTP/2 stream with an error, so check the node's health now. The affected gRPC call
-		// would see the error only after it has consumed all its buffered replies.
+		// The peer has aborted a gRPC call with an error, so check the node's health. We cannot leave that to the
+		// call's reader, which sees the error only after consuming all buffered replies.
 		case frameType == frameReset && !isNoError:
 			l.b.requestProbe()
 		}
@@ -150,8 +149,8 @@ type frameScanner struct {
 	filled int // how many bytes of header have arrived
 }
 
-// scan consumes the next chunk of the connection, and invokes the callback whenever a frame header is complete. The
-// frame spans b[start:end], except that start < 0 if it began in an earlier chunk, and end > len(b) if more is to come.
+// scan takes the connection's next bytes, and invokes the callback for each frame header that they complete. The
+// frame's bounds are offsets into b. They can lie outside it, because a frame may begin before b or end after it.
 func (s *frameScanner) scan(b []byte, found func(frameType byte, stream uint32, start, end int)) {
 	for at := 0; ; {
 		skipped := min(s.skip, len(b)-at)

@@ -12,9 +12,9 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// For some errors, the server puts the stream or group name into a gRPC trailer. Trailers allow only printable ASCII,
-// so with any other name we get a bare HTTP 500 and the real error is lost. This file reconstructs that error. It
-// always makes further requests first, because a 500 can also be a proxy's own failure.
+// Some server errors carry a stream or group name in a gRPC trailer, where only printable ASCII is allowed. For a name
+// like "café", the server sends a bare HTTP 500 instead. This file reconstructs the lost error. A failing proxy can
+// send a 500 too, so we always query the server again before we blame the name.
 
 // mayHideError reports whether err may be the HTTP status 500 that a node sends in place of the real error when one of
 // the names is not printable ASCII.
@@ -27,8 +27,8 @@ func mayHideError(err error, names ...string) bool {
 	return strings.Map(printable, all) != all
 }
 
-// checkASCII reads a stream with an ASCII name, and returns an error unless the node answers. If this read works, an
-// earlier status 500 was probably caused by a non-ASCII name and not by a general failure.
+// checkASCII helps to tell whether an HTTP 500 was caused by a non-ASCII name or by an outage. It reads a stream with a
+// plain ASCII name, and returns an error if the node does not answer that either.
 func (r *request) checkASCII(ctx context.Context) error {
 	control := &request{Bridge: r.Bridge, sender: r.sender}
 	_, err := control.readOne(ctx, tcpext.LeaderQuestion, -1, false, nil)
@@ -38,11 +38,10 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain retries a gRPC call that failed with HTTP 500. On success, the caller must close the new call.
+// openAgain retries a gRPC call that got HTTP 500. On success, the caller must close the new call.
 //
-// A node cannot send an error that mentions a non-ASCII stream or group name, and sends a bare 500 instead. But a 500
-// can also mean an outage, so we first check that an unrelated read works. If the retry still gets a 500, we blame the
-// name. The caller passes its guess at the real error as the last argument, and we return that.
+// A 500 means either an outage or an error that the node could not send, because gRPC trailers cannot hold a non-ASCII
+// name. If other reads work and the 500 repeats, we return the last argument, the caller's guess at that error.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
@@ -57,12 +56,12 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 
 // errDeleted reports a hard-deleted stream.
 //
-// For a non-ASCII stream name, the node sends HTTP 500 instead, because it cannot put the name into a gRPC trailer. No
-// other read error has the name in a trailer, so we translate such a 500 back to errDeleted.
+// The node puts the stream's name into this error's gRPC trailer, and sends a bare HTTP 500 if the name is not ASCII.
+// No other read error has this problem, so on a read we can translate such a 500 back to errDeleted.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
-// explainDelete recovers the real error after deleting a stream with a non-ASCII name got HTTP 500. It looks up the
-// stream's last event number to see why the delete would fail. If that explains nothing, it returns err.
+// explainDelete works out why a stream could not be deleted. For a non-ASCII name the server sends only HTTP 500, so we
+// infer the reason from the stream's last event number. If that explains nothing, it returns err.
 func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err error) error {
 	expected := m.GetExpectedVersion()
 	last, readErr := r.lastNumber(ctx, m.GetEventStreamId())
@@ -84,9 +83,8 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 	return err
 }
 
-// groupExists reports whether a persistent subscription group exists. If a group's name is not ASCII, the server cannot
-// encode errors about it and sends HTTP 500, so we use this to infer the error. It first checks that an unrelated read
-// works, and fails if not, because the 500 may then have been a general failure.
+// groupExists reports whether a consumer group exists, to help explain an HTTP 500 from a request about that group. The
+// 500 may also be due to an outage, so groupExists first tries an ordinary read, and fails if that does.
 func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return false, err
@@ -107,8 +105,8 @@ var (
 		"exception", exceptionGroupFull)
 )
 
-// explainChange recovers the real error after a failed create, update or delete of a group. The server cannot encode a
-// non-ASCII name in an error, and sends HTTP 500 instead. We infer the error from whether the group exists.
+// explainChange works out why a consumer group could not be created, updated or deleted. If a name is not ASCII, the
+// server sends only HTTP 500, so we infer the reason from whether the group exists.
 func (r *request) explainChange(ctx context.Context, stream, group string, err error) error {
 	exists, infoErr := r.groupExists(ctx, stream, group)
 	switch creating := r.command == messages.CreatePersistentSubscription; {
@@ -123,17 +121,16 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 		err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
 }
 
-// explainJoin handles an HTTP 500 from joining a group with a non-ASCII name. It may be a proxy's temporary failure, so
-// explainJoin joins again. On success, the caller must close the new call. A second 500 stands for an error that the
-// node could not send, because gRPC trailers allow only ASCII. explainJoin then reports the group as missing or full.
+// explainJoin retries joining a consumer group after an HTTP 500, which may have been a temporary proxy failure. If the
+// 500 repeats, it returns its best guess at the real error. On success, the caller must close the new call.
 func (r *request) explainJoin(ctx context.Context, stream, group string, open func() (*call, error)) (*call, error) {
 	exists, err := r.groupExists(ctx, stream, group)
 	if kind, _ := kindOf(err); err != nil && kind != denied {
 		return nil, err
 	}
 
-	// Guess the error behind the 500. The group is either missing, or it exists and has reached its consumer limit. If
-	// the user may not look up the group, we assume that it is missing, which is more likely.
+	// For a non-ASCII name, the server sends HTTP 500 in place of two errors: "no such consumer group" and "too many
+	// consumers". If we lack permission to look up the group, guess the first, which is more likely.
 	hidden := errNoGroup
 	if exists {
 		hidden = errGroupFull

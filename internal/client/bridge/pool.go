@@ -10,8 +10,8 @@ import (
 // which is harmless: net/http then opens extra connections.
 const callsPerConnection = 100
 
-// pool gives each connection its own http.Transport, so that a call waits for one dial at most. With a shared
-// Transport, all waiting calls race for each new connection, and those over its HTTP/2 stream limit must wait again.
+// pool gives each connection its own http.Transport, so that a gRPC call waits for one dial at most. With a shared
+// Transport, all waiting calls would race for each new connection. Only so many fit, and the rest would wait again.
 type pool struct {
 	model *http.Transport
 

@@ -42,8 +42,8 @@ func (r Reader) Attempt(ctx context.Context, m Meter, isLarge bool, serve func()
 	return err
 }
 
-// awaitReply buffers the next message of the gRPC call, so that fetching it will not block. Before each read it checks
-// that the message fits the request's memory budget, and returns an error if not.
+// awaitReply buffers the next message of the gRPC call, so that fetching it will not block. The message may arrive in
+// pieces. As soon as it is known to exceed the request's memory budget, awaitReply returns an error.
 func (r *request) awaitReply(c *call) error {
 	for {
 		size := rpc.HeadSize

@@ -31,8 +31,8 @@ func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method
 
 // appendStreams serves an atomic append to several streams.
 //
-// If the node seems to lack a needed feature, we fetch its features again and retry once, because a proxy may now route
-// to a newer server. The retry also rechecks who leads: during an upgrade, the leader may have the feature.
+// Our list of the node's features may be stale, because a proxy can switch to a newer server. So if a needed feature is
+// missing, we refresh the list and retry once.
 func (r *request) appendStreams(ctx context.Context) error {
 	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
 		return err
@@ -44,17 +44,14 @@ func (r *request) appendStreams(ctx context.Context) error {
 	}
 
 	r.leads.features.Store(severalFeaturesOf(&features))
-	r.leads.checked.Store(false)
+	r.leads.checked.Store(false) // recheck who leads: during an upgrade, another node may lead and have the feature
 	return r.sendSeveral(ctx)
 }
 
 // sendSeveral makes one attempt at an append to several streams.
-//
-// If the node refuses, say with "not leader", we do not know for sure that nothing was stored. We have verified that
-// only for the BatchAppend method. So we tell the client that the append timed out, which means "outcome unknown". The
-// next attempt first asks the node whether it leads. A refusal at that point is safe to pass on as "not handled".
 func (r *request) sendSeveral(ctx context.Context) error {
 	r.needsLeader = true
+	// Ask whether the node is the leader before we send any events. If it refuses now, the client can safely retry.
 	if !r.leads.checked.Load() {
 		var before handover
 		s := r.leads.rejection.Swap(nil)
@@ -133,6 +130,8 @@ func (r *request) answerFailed(err error) error {
 		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))
 	}
 
+	// Report a timeout, which tells the client that the events may have been stored. That goes even for a refusal such
+	// as "not leader". Only for single-stream appends have we verified that a refusal means nothing was stored.
 	r.leads.checked.Store(false)
 	return r.answerSeveral(messages.CommitTimeout, []byte(tcpext.CallEnded.Text(s.Message)))
 }

@@ -47,8 +47,8 @@ func severalFeaturesOf(features *rpcpb.Features) *severalFeatures {
 	switch {
 	case has(methodRecords) || hasUnlistedRecords:
 		return &severalFeatures{method: methodRecords, unicodeTypes: v.since(26, 1, 0)}
-	// Exclude 25.1.0, whose appends are not always atomic. When an append starts a new chunk of the log, that version
-	// gives each stream its own transaction position, and indexes only the events of the last stream.
+	// Exclude 25.1.0, whose appends are not always atomic. If an append rolls over to a new log file, that version
+	// indexes only the last stream's events, and readers of the other streams miss theirs.
 	case has(methodSession) && v != version{25, 1, 0}:
 		return &severalFeatures{method: methodSession}
 	}
@@ -139,8 +139,8 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 // hardDeleted is the version that a failed expected-version check reports for a hard-deleted stream.
 const hardDeleted = -6
 
-// sessionConflict converts a version conflict from AppendSession into a list of failed expected-version checks. The
-// list has at most one entry, because the server names at most one stream. It returns nil for other errors.
+// sessionConflict converts a version conflict from the gRPC method AppendSession into a list of failed checks. For any
+// other error it returns nil. The server names at most one stream, so the list has at most one entry.
 func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 	conflict := new(rpcpb.StreamConflict)
 	var err error
@@ -152,8 +152,8 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 		conflict.Expected = expectAny
 		conflict.Actual = hardDeleted
 	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
-		// The server rejects an append that mixes already stored events with new ones. That is really a conflict. But
-		// the rejection names no stream, so the server fails to build its usual error and reports a malfunction.
+		// This is really a conflict: the append mixes already stored events with new ones. The server has no stream
+		// name to put into its usual conflict error, so it reports a malfunction instead.
 	default:
 		return nil
 	}

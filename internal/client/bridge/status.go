@@ -134,8 +134,8 @@ func rejectionOf(err error) messages.Request {
 	}
 }
 
-// leaderInfo extracts the leader's address from a "not leader" status, and encodes it for the TCP protocol. It returns
-// nil if there is none. gRPC reports only the HTTP address, so that also stands in for the TCP addresses.
+// leaderInfo encodes the leader's address from a "not leader" status for the TCP protocol, or returns nil if the status
+// has no address. gRPC reports only the leader's HTTP address, so we put it into the TCP fields too.
 func leaderInfo(s *rpc.Status) []byte {
 	host := s.Trailer("leader-endpoint-host")
 	number, err := strconv.ParseUint(s.Trailer("leader-endpoint-port"), 10, 16)
@@ -155,9 +155,9 @@ func leaderInfo(s *rpc.Status) []byte {
 	return info
 }
 
-// unknownOutcome returns the error for a request that the server may or may not have applied, if the TCP protocol has
-// no reply for that. This library's client understands a protocol extension that says so. A third-party client would
-// treat any reply as a rejection, so it gets no reply and times out.
+// unknownOutcome returns the error for a request that the server may or may not have applied. Use it for commands whose
+// TCP reply cannot express "outcome unknown". This library's client gets a special error with that meaning. A
+// third-party client would take any reply for a rejection, so we send none and let it time out.
 func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	if !b.cfg.OwnClient {
 		return ErrNoReply

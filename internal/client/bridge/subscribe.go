@@ -75,8 +75,8 @@ func (r *request) endSubscription(err error) {
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
 		if kind != unauthenticated {
-			// A temporary failure would normally go out as "not handled, try again". A client does not expect that
-			// reply once it is subscribed, so convert the error to one that goes out as BadRequest.
+			// Make sure that the client gets BadRequest. A temporary failure would otherwise be sent as "not handled,
+			// try again", which a client does not expect once it is subscribed.
 			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
 		r.reject(r.id, err)
@@ -123,8 +123,8 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 			defer cancel()
 
 			written, _ := s.consumer.requests().flush(ctx) // if acks are lost, the node delivers the events again
-			// Canceling makes the node drop unread acks, so give it time to read them. They may be stuck in a network
-			// stall, so first make a round trip to see that traffic is flowing.
+			// We are about to cancel the gRPC call, and the node will then drop any acks that it has not read. So give
+			// it time to read them. In case the network has stalled, first wait for a round trip.
 			if !written.IsZero() {
 				short, stop := context.WithTimeout(ctx, 10*ackTime) // do not keep an unsubscribing client waiting long
 				defer stop()
@@ -166,9 +166,9 @@ func (r *request) confirm(c messages.Command, m proto.Message) {
 // idleKept is the size of the largest buffer that a subscription keeps while it waits.
 const idleKept = 64 << 10
 
-// forward relays a gRPC subscription to the client, until the gRPC call ends or push returns false. It decodes each
-// message from the node into r.got and calls push. push converts the message to TCP frames and appends them to the
-// buffer r.out. forward sends that buffer to the client whenever it has to wait for the node.
+// forward relays a gRPC subscription to the client, until the call ends or the callback returns false. For each message
+// from the node, the callback must convert r.got to TCP frames and append them to r.out. The frames are sent in
+// batches, whenever we have to wait for the node.
 func (r *request) forward(c *call, push func() bool) error {
 	flush := func() {
 		r.send(r.out)
@@ -234,9 +234,9 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		// The client asked for a secondary index, which is done by sending a special filter. Reply NotFound, because it
-		// may take BadRequest to mean "filters are not supported". It would then apply that filter to the log itself,
-		// and silently find nothing.
+		// This error reaches the client as NotFound. Most others become BadRequest, which makes some clients fall back
+		// to filtering the log themselves. They would silently find nothing, because this filter names a secondary
+		// index that only the server can read.
 		return errNoIndex
 	}
 	return err
@@ -298,9 +298,9 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	return err
 }
 
-// subscribeToEnd subscribes to the end of a stream, and confirms to the client with the stream's last event number. It
-// subscribes before it asks for that number. In the other order, an event written in between would be neither in the
-// confirmation nor among the new events. The caller must close the call.
+// subscribeToEnd subscribes to a stream's new events, and sends the client a confirmation with the stream's last event
+// number. It subscribes before it looks up that number, or an event written in between would be missed. The caller must
+// close the call.
 func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve bool) (c *call, last int64, err error) {
 	c, err = r.awaitConfirmation(r.openRead(ctx, inStream(stream, -1, readFlags{resolveLinks: resolve}), subscribing))
 	switch kind, _ := kindOf(err); {
@@ -370,9 +370,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			}
 
 			next = after
-			// The server reports how far it has scanned the log as a pair of offsets. They are equal if they point at
-			// an event. While catching up, it sends (offset, 0) instead. Third-party clients speak the TCP protocol,
-			// which lacks that form, so they get only the reports that point at an event.
+			// Tell the client how far the server has scanned the log. The position is either that of an event, with
+			// both offsets equal, or (offset, 0) while the server is catching up. Only this library's client
+			// understands the second form.
 			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
@@ -389,12 +389,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns the position after which a gRPC subscription to $all starts. An interrupted subscription
-// resumes at the given position. A new one starts after the log's last event, which is also returned as logEnd.
-//
-// A secondary index may lag behind the log, so a new subscription to one starts after the index's last event instead.
-// The client gets older events by reading the index. If we started at the end of the log, events that are not indexed
-// yet would be in neither that read nor the subscription. logEnd is still the end of the log.
+// startOfSubscription returns the position after which a gRPC subscription to $all starts. A new subscription starts
+// after the last event, and the second result is then the end of the log. An interrupted one resumes where it left off,
+// which the caller passes as the last argument.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
@@ -404,6 +401,8 @@ func (r *request) startOfSubscription(ctx context.Context, f *feed, next Positio
 		return start, endOfAll, err
 	}
 
+	// A secondary index may lag behind the log, so subscribe after the index's own last event. Otherwise the client
+	// would miss events that are not indexed yet, because it gets older events by reading the index.
 	start, err = r.lastOf(ctx, f.index)
 	if err != nil || f.index == nil {
 		return start, start, err
