@@ -145,8 +145,8 @@ func (q *request) Shrink(cause error, connection int64) bool {
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
-		// We lost the connection while fetching a standalone page that we expect to be small. Its size is unlikely to
-		// be the cause, so retry many times before shrinking it.
+		// The caller asked for just one page (Count > 0), and we expect too few bytes to reserve room for them (window
+		// == 0). Size is unlikely to have broken the connection, so keep it for many retries.
 		return 7
 	case q.isChosen:
 		// The caller asked for this many events and may rely on getting them all. Try the same size once more.

@@ -21,9 +21,9 @@ type Shared struct {
 	shrunk   shrunk
 }
 
-// A shrunk is a temporary, client-wide cap on the page sizes that Readers choose. It is set when a lost connection
-// forces one read down to very few events per page. Without it, every other read of the same large events would break
-// the connection again.
+// shrunk holds a temporary cap on the number of events per page, for all Readers of a client. The server drops the
+// connection when its replies get too large. Once one read has run into huge events, the cap keeps other reads from
+// breaking the connection again.
 type shrunk struct {
 	count int64
 	at    time.Time
@@ -50,20 +50,20 @@ type pageStats struct {
 type loss struct {
 	connection int64
 	at         time.Time
-	// eventCost is the smallest size in bytes that we assume for an event until this record expires. The larger it is,
-	// the fewer events fit under the client's limit on bytes in flight.
+	// Until this record expires, assume that every event takes at least eventCost bytes. Assuming larger events makes
+	// us request fewer at once.
 	eventCost int64
 }
 
 const (
 	// memoryBudget caps the bytes that a client holds in prefetched or enlarged pages. Other pages don't count.
 	memoryBudget = 32 << 20
-	// maxKinds caps the cache of page measurements, keyed by stream category and filter. On overflow it is cleared.
+	// maxKinds caps the map that remembers event sizes and timings for groups of similar reads. A full map is cleared.
 	maxKinds = 1000
 
-	// To limit the bytes in flight, we must guess event sizes in advance. We never guess less than minEventCost. The
-	// server drops a connection when too much data piles up, so losing one with pages in flight raises that minimum,
-	// up to maxEventCost. It returns to normal once lossTime has passed without another loss.
+	// We limit the bytes in flight, so we must guess how large events are before we request them. The guess is normally
+	// at least minEventCost. A lost connection may mean that we guessed too low, so it raises that floor, up to
+	// maxEventCost. The floor drops back after lossTime without another loss.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
@@ -102,9 +102,9 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// recordLoss makes the client request fewer events at once after a lost connection. The server closes a connection when
-// too much data is waiting to be sent, so we may have underestimated the events. We quadruple their assumed minimum
-// size, up to a cap. Every page in flight reports the same loss, so a connection counts only once.
+// recordLoss makes the client request fewer events at once after a lost connection. The server disconnects when too
+// much data is waiting to be sent, so events may be larger than we thought. Several reads may report the same lost
+// connection, and only the first report has an effect.
 func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,10 +113,9 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk is called when a read retries with a smaller page, because a large reply may have broken the connection.
-// The argument is the new page size. If it is tiny, the events are probably huge, and other reads could break the
-// connection again. So for a short time, no Reader of this client may choose a larger page. Ordinary events need no
-// such cap, because the limit on bytes in flight is enough.
+// recordShrunk notes that a read has cut its page to count events, because large replies may have broken the
+// connection. If that is very few, it briefly caps the pages that other Readers choose too, so that they don't break it
+// again. Otherwise the client's limit on bytes in flight is protection enough.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,8 +124,8 @@ func (s *Shared) recordShrunk(count int64) {
 	}
 }
 
-// kindOf returns the key under which a read's page measurements are cached. Streams such as account-1 and account-2 are
-// grouped by the part before the first dash. A system stream, such as $ce-account, keeps its full name.
+// kindOf returns a cache key that is the same for reads whose events are probably of similar size. Streams such as
+// account-1 and account-2 share the key "account". A system stream, such as $ce-account, keeps its full name.
 func kindOf(q *Query) kind {
 	if strings.HasPrefix(q.Stream, "$") {
 		return kind{q.Stream, q.Filter}

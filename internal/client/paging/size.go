@@ -29,8 +29,8 @@ type sample struct {
 
 // nextCount returns how many events to request for the next page, at most limit. usual is the default page size.
 //
-// While reads go well, pages get larger, up to what we expect to fetch and handle within pageTime. But network latency
-// can make a small page look slow. So a small page may double in spite of that estimate, up to the default size.
+// While reads go well, pages grow to as many events as we can fetch and handle in pageTime. Below the default size they
+// may double however slow they seem, because the time for a small page can be mostly network latency.
 func (s *sample) nextCount(usual, limit int64) int64 {
 	n := min(s.count, usual)
 	if s.mayGrow {

@@ -30,9 +30,9 @@ func isPadding(r rune) bool { return unicode.IsSpace(r) || r == '\uFEFF' }
 // the whole connection string or the value of the .NET key ConnectTo.
 var credentials = lazy.Regexp(`(?i)(?:^|connect\s?to\s*=\s*)[\w+]+://(?:[\w.:~!$&'()*+,=-]|%[0-9a-f]{2})*@`)
 
-// withEscapingAdvice returns the error to report for the connection string s, whose parsing failed with err. If s has
-// an @ that does not follow valid credentials, the cause is probably an unescaped character in the password, so it
-// replaces err with advice on escaping.
+// withEscapingAdvice improves err, the error from parsing the connection string s. A stray @ in s usually means that
+// the password has an unescaped special character. In that case, the result explains how to escape it. Otherwise the
+// result is err.
 func withEscapingAdvice(s string, err error) error {
 	if rest := credentials().ReplaceAllString(s, ""); !strings.Contains(rest, "@") {
 		return err
@@ -94,8 +94,8 @@ func invalidValue(key, value string, err error) error {
 	return fmt.Errorf("key %s: %w", key, err)
 }
 
-// unknownKey returns the error for an unknown option, and suggests the closest of names. A password with an unescaped ?
-// or ; gets split, and its tail looks like an option. So the error shows only a name that resembles a known one.
+// unknownKey returns the error for an unknown option, and suggests the most similar valid one. It quotes the unknown
+// name only if that looks like a real option. Anything else could be the rest of a password with an unescaped ? or ;.
 func unknownKey(name string, names []string) error {
 	near := nearest(removeSpaces(name), names)
 	switch {

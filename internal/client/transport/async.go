@@ -8,13 +8,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// async is the state of a call that runs in the background, and needs no goroutine to wait for it. So the transport,
-// not the caller, frees the call's share of the concurrency limits when it ends. Canceling its context ends it too.
+// async is the state of a call that runs in the background until it completes or its context is canceled. There may be
+// no goroutine waiting to clean up after it, so the transport itself stops counting it as in flight.
 type async struct {
 	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned
 	state atomic.Uint32   // a combination of the bits below
-	// stopWatching unregisters the callback that completes the call when ctx is done. It is nil until watchContext
-	// registers the callback, which may then run at any time, even after the call has completed.
+	// stopWatching unregisters the callback that fails the call when ctx is done. It is nil if none was registered. The
+	// callback can still run after the call has completed, so a call that had one must never be reused.
 	stopWatching func() bool
 }
 
@@ -91,8 +91,8 @@ var closedChannel = func() <-chan struct{} {
 	return c
 }()
 
-// finishAsync completes an async call with err: it releases the call's slots and wakes a waiting goroutine. If several
-// goroutines try to complete the call, only the first has an effect.
+// finishAsync completes an async call with err. The call stops counting as in flight, and a goroutine that waits for it
+// is woken. If several goroutines try to complete the call, only the first has an effect.
 func (c *Call) finishAsync(err error) {
 	previous := c.async.state.Or(claimed)
 	if previous&claimed != 0 {

@@ -19,9 +19,8 @@ func (Probe) Command() messages.Command { return messages.Ping }
 // AppendTo implements messages.Request.
 func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 
-// waitForEarlierAppends keeps c from overtaking appends that were started before it. Servers can reorder requests, so a
-// change to a stream waits for those appends to complete. A Ping acts as a flush, and waits until they are sent. gRPC
-// does not preserve order, so over gRPC a Ping waits for completion too.
+// waitForEarlierAppends keeps c from overtaking appends that were started before it, since servers can reorder
+// requests. For example, deleting a stream first waits for the pending appends to that stream to complete.
 func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 	switch c.request.(type) {
 	case Probe, *emptyAppend:
@@ -30,6 +29,8 @@ func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 
 	switch c.request.Command() {
 	case messages.Ping:
+		// Ping promises not to overtake any append. Over TCP, it is enough to wait until they have been sent. gRPC does
+		// not keep requests in order, so there they must complete.
 		return c.t.streams.waitFor(ctx, "", c.t.Protocol().Ordered)
 	case messages.DeleteStream, messages.TransactionCommit, messages.WriteEvents:
 		return c.t.WaitForAppends(ctx, cmp.Or(c.Stream, messages.StreamOf(c.request)))
@@ -45,11 +46,10 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 
 // waitFor blocks until the appends now in the named queue have completed. An empty name means all queues.
 //
-// If sentOnly is set, it is enough that the appends have been sent. The exception is a queue that is retrying or
-// pipelining. A sent append may then need to be sent again, so we still wait for it to complete. Pipelining means that
-// an append was sent without waiting for the reply to an earlier one that it must follow.
+// If sentOnly is set, it is enough that the appends have been sent, unless they may have to be sent again. That can
+// happen during a retry, or when an append was sent before the reply to one that it must follow.
 //
-// While the client is disconnected, the caller counts against Config.MaxWaiting, or fails if Config.FailFast is set.
+// While the client is disconnected, waitFor fails if Config.FailFast is set or Config.MaxWaiting calls already wait.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
 	t := s.t
 	last := t.sequence.Load()
@@ -89,8 +89,8 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 // nextChange returns a channel that is closed when the named queue next changes, so that the caller can check again. It
 // also returns the error that is holding up the queue, if known.
 //
-// The channel is nil if there is nothing left to wait for: every append up to sequence number last has completed. If
-// sentOnly is set, an append that was sent also counts, unless the queue may have to resend it.
+// The channel is nil once all appends up to sequence number last have completed. With sentOnly, they need only have
+// been sent, provided that the queue is neither retrying nor pipelining requests.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

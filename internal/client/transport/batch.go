@@ -60,8 +60,8 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	return b
 }
 
-// drop abandons the append m because its context is done. m is part of a batch: several callers' appends that are sent
-// as one request. What happens to the batch depends on whether the server may have stored it.
+// drop abandons the append m, whose context is done, after it was merged with other callers' appends into one request.
+// The other appends carry on. m's events are left out only if the server certainly has not stored that request.
 func (q *streamQueue) drop(m *Write) {
 	b := m.batch
 	b.mu.Lock()
@@ -73,15 +73,15 @@ func (q *streamQueue) drop(m *Write) {
 
 	switch {
 	case b.callers == 0 && !b.awaitsReply && !b.replied:
-		// Every caller has given up and nothing is in flight, so drop the batch. If it were in flight, we would have to
-		// await the reply, or a caller that appends the same events again could overtake it.
+		// Every caller has given up, so drop the batch. That is safe only while it is not in flight. Otherwise a caller
+		// could append the same events again, and the new request could overtake this one.
 		b.abandoned = true
 	case !b.outcomeUnknown && !b.awaitsReply && !b.replied:
 		// The server has certainly not stored the batch, so dissolve it. The other appends are sent again without m.
 		b.unsendable = errWithdrawn
 	default:
-		// m's caller has given up, but the batch may already be stored. The server recognizes a retry only if it has
-		// the same events, so we can't remove m's. Copy their data, as the caller is now free to modify it.
+		// The batch may already be stored, and the server recognizes a retry only if it has the same events. So m's
+		// events must stay in the batch. Copy their bytes, because m's caller has given up and may reuse them.
 		for i := range m.Append.Events {
 			e := &b.Append.Events[m.offset+i]
 			e.Data = slices.Clone(e.Data)
@@ -91,8 +91,8 @@ func (q *streamQueue) drop(m *Write) {
 }
 
 // resolve applies the result of the request w to its appends: each completes or waits to be resent. It returns the
-// completed ones as a linked list, which is signaled from newest to oldest. That way a goroutine that collects results
-// in order wakes just once, and finds the rest already done.
+// completed ones as a linked list, newest first, for the caller to wake in that order. A goroutine that collects
+// results oldest first then wakes just once, and finds the rest already done.
 func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	w.mu.Lock()
 	result := w.resultOf(err)
@@ -115,8 +115,8 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		again.attempts--
 		again.replied = false
 	}
-	// A success reply says exactly which events are stored, and that may be only the start of the batch. Any append
-	// that we still have to resend is therefore known not to be stored.
+	// An interrupted attempt may have stored only the first part of a batch. A successful result tells us exactly which
+	// part, so we now know that the appends left to resend are not stored.
 	if result.Outcome == appendqueue.Stored {
 		again.outcomeUnknown = false
 	}

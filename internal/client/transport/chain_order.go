@@ -11,8 +11,8 @@ import (
 // KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
 func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	// Two cases need no probing of the server. Pipelining works only with the leader, so the answer is no for a session
-	// that may use a follower. For any other session, it is yes if the protocol guarantees the order.
+	// Only the leader accepts the appends of a Chain, so the answer is no if the session may use a follower. Otherwise
+	// it is yes if the protocol itself guarantees the order. Neither case needs a test of the server.
 	if !s.needsLeader || s.t.Protocol().Chains {
 		return s.needsLeader, nil
 	}
@@ -31,16 +31,16 @@ func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
 }
 
 const (
-	// orderProbes is how many appends we send to test whether a server handles them in order. By default, an old
-	// server spreads them over four threads. With this many appends, they won't all finish in order by chance.
+	// orderProbes is how many appends we send to test whether a server handles them in order. Servers before 20.6 use
+	// four threads by default, so a handful of appends could stay in order by luck.
 	orderProbes = 256
 	// orderAttempts is the most times that we run the ordering test while its result is inconclusive.
 	orderAttempts = 3
 )
 
-// probeOrder tests whether a server before 20.6 handles appends to different streams in order. Such a server does so
-// only with the option BetterOrdering. We send empty appends with an impossible expected version, and check that the
-// rejections come back in the order of sending. known is false if a reply is missing or unusable.
+// probeOrder tests whether appends to different streams stay in order. Before 20.6, that depends on the server's
+// BetterOrdering option. We send empty appends with an impossible expected version, and check that the rejections come
+// back in the order of sending. known is false if a reply is missing or unusable.
 func (s Session) probeOrder(ctx context.Context) (keeps, known bool, err error) {
 	c := s.Chain()
 	if c.Broken() {

@@ -2,9 +2,9 @@ package transport
 
 import "context"
 
-// checkCredentials returns an error if the server cannot parse a call's credentials. Pass nil to check the client's
-// defaults. Most credentials suit every server version, so it usually returns at once. But servers since 20.6 reject
-// some, such as very long passwords. Given such credentials, it waits for a connection and checks the version.
+// checkCredentials returns an error if the server cannot parse a call's credentials. nil stands for the client's own.
+// The check is usually immediate. But some credentials, such as very long passwords, work only on servers before 20.6.
+// For those, we must wait for a connection to learn the server's version.
 func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
 	credentials := t.credentials.Or(ofCall)
 	if !t.dialer.NeedsOldServer(credentials) {

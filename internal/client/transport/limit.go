@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/linked"
 )
 
-// limiter is a weighted semaphore with max slots. It limits what is in flight, such as operations or the bytes of
-// appends. While slots are free, taking some costs one atomic operation. Otherwise callers wait in a FIFO queue.
+// limiter is a weighted semaphore. It limits what is in flight, such as operations or the bytes of appends. While slots
+// are free, taking some costs one atomic operation. Otherwise callers wait in a FIFO queue.
 type limiter struct {
 	max         int64
 	waitLimit   *waitLimit
@@ -100,8 +100,8 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 // tryAcquire takes n slots if they are free and no other caller waits.
 func (l *limiter) tryAcquire(n int64) bool { return l.waiterCount.Load() == 0 && l.take(n) }
 
-// take takes n slots if they are free. It uses compare-and-swap rather than adding n and undoing that on overflow. A
-// concurrent release could see such a briefly inflated count, find no free slots, and wake nobody.
+// take takes n slots if they are free. Adding n and undoing that on overflow would be simpler, but would briefly
+// inflate the count. A concurrent release could then see no free slots and wake nobody.
 func (l *limiter) take(n int64) bool {
 	for used := l.used.Load(); used+n <= l.max; used = l.used.Load() {
 		if l.used.CompareAndSwap(used, used+n) {
