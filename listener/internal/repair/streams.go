@@ -10,8 +10,8 @@ import (
 type streamList struct {
 	names []string
 
-	// The values are pointers so that we can update them without assigning to the map, which would also replace the
-	// key. The new key would share its memory with a whole page of events, and keep that from being garbage collected.
+	// The values are pointers so that an update need not assign to the map. In Go, m[k] = v also overwrites the stored
+	// key with k. Here k would be a string inside a page of events, and would keep that whole page in memory.
 	newest map[string]*seenEvent
 }
 

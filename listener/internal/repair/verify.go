@@ -65,10 +65,10 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
 
-// listStreams reads $all to find the streams that the listener follows, except those created after Verify was called.
+// listStreams reads the global log to find the listener's streams, except those created after Verify was called.
 //
-// $all can lag behind a stream, and we may verify a stream only once its last event has arrived there. So we finish
-// this pass first, and note the events that we see. That saves searching $all for them later.
+// We cannot verify a stream until we know that its last event has reached that log. So we list all streams before
+// verifying any, and remember the newest event of each. That saves searching the log later.
 func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
