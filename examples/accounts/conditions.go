@@ -17,8 +17,8 @@ type conditionError struct {
 func (e *conditionError) Error() string { return e.reason }
 
 // checkConditions evaluates the If-Match and If-None-Match headers according to RFC 9110, and returns a *conditionError
-// if the request must not proceed. The token identifies the account's current version, and responses must use it as
-// their ETag. Its Sequence field is -1 if the account does not exist.
+// if the request must not proceed. It compares them with the parameter "now", the account's current version, which
+// responses must also use as their ETag. If the account does not exist, now.Sequence is -1.
 func checkConditions(r *http.Request, now eventsrc.Token) error {
 	if header := r.Header.Values("If-Match"); header != nil {
 		found, valid := findETag(header, now, strongOnly)

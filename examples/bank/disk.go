@@ -57,9 +57,9 @@ func openDisk(dir string) (*disk, error) {
 	return &disk{db, checkpoints}, nil
 }
 
-// startOrResume returns the settings of the run, and how many events are already in the balances. On a first run it
-// stores the given settings, and later it returns the stored ones. It fails if the user has set a flag that contradicts
-// them. The map holds the names of the flags that were set.
+// startOrResume saves the given settings on the first start, and loads the saved ones after a restart. It returns them
+// with the number of events processed so far. It fails if a command-line flag contradicts the saved settings. Only the
+// flags that the user passed count, and the parameter "set" lists their names.
 func (d *disk) startOrResume(p plan, set map[string]bool) (stored plan, projected int, err error) {
 	stored = p
 	err = d.Update(func(tx *bbolt.Tx) error {
@@ -103,7 +103,7 @@ func (d *disk) applied() (n int, err error) {
 	return n, err
 }
 
-// follow applies events to the stored balances, and returns once all events of the run are applied. It saves the
+// follow updates the stored balances as events arrive, until it has processed p.Events of them in total. It saves the
 // balances and its position in the log in one transaction, so each event is applied exactly once.
 func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) error {
 	applied, err := d.applied()
@@ -143,8 +143,8 @@ func (d *disk) newListener(client *eventstore.Client, p plan) (*listener.Listene
 	return l, err
 }
 
-// resetIfOutdated deletes the balances and the checkpoint if an earlier version of this program stored them. That
-// version followed the stream $ce-CATEGORY, so its checkpoint is an event number, which means nothing in $all.
+// resetIfOutdated deletes the balances and the checkpoint if an old version of this program saved them. We cannot
+// resume from its checkpoint, which is an event number in one stream. We need a position in the server's global log.
 func (d *disk) resetIfOutdated(ctx context.Context, l *listener.Listener) error {
 	at, err := d.checkpoints.Load(ctx, checkpointName)
 	if errors.Is(err, listener.ErrNoCheckpoint) {

@@ -11,8 +11,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// openStore returns the checkpoint store for all listeners of the process. Give it a connection pool of its own.
-// Otherwise user queries would compete for connections with a rebuild of the calendar table.
+// openStore returns the checkpoint store for all listeners of the process. Listeners also write their tables through
+// this pool, so give them a separate one. Otherwise, refilling a table would take connections from user queries.
 func openStore(ctx context.Context, ownPool *pgxpool.Pool) (*pgxstore.Store, error) {
 	err := pgxstore.CreateTable(ctx, ownPool, "checkpoints")
 	if err != nil {
@@ -21,8 +21,8 @@ func openStore(ctx context.Context, ownPool *pgxpool.Pool) (*pgxstore.Store, err
 	return pgxstore.New(ctx, ownPool, "checkpoints")
 }
 
-// newListener returns the listener that keeps the table nights_v1 up to date. Its progress is saved under its name, so
-// change the version in both names together: a new table must be filled from the first event.
+// newListener returns the listener that keeps the table nights_v1 up to date. If you move to nights_v2, also rename the
+// listener to calendar-v2. Progress is saved by name, so only a new name fills the table from the first event.
 func newListener(client *eventstore.Client, store *pgxstore.Store) (*listener.Listener, error) {
 	cfg := listener.Config{Name: "calendar-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("room"), Report: true}
 	cfg.OnFailure = listener.RetryThenHold(5) // no room depends on another

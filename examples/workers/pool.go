@@ -32,8 +32,8 @@ type message struct {
 // workerExited is the message.kind that reports a worker's exit. No worker prints it; the parent process sends it.
 const workerExited = ""
 
-// runWorkers runs two worker processes, and calls write once both have joined the consumer group. It kills the first
-// worker in the middle of an order, and returns when all orders have been processed.
+// runWorkers starts two worker processes and returns when all orders are processed. Once both are ready, it calls
+// write() to create the orders. It kills one worker mid-order, to show that the other takes over.
 func runWorkers(ctx context.Context, target, stream string, b *orderLog, out io.Writer, write func() error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	all := make(chan message) // receives the messages of both workers; it is not closed

@@ -39,9 +39,9 @@ const (
 const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
-	// gatherLimit is how many bytes of appends we collect before we stop waiting for more. A larger batch would hardly
-	// save the server any work. With smaller ones, the callers of one batch can also get on with their work while the
-	// server stores the next.
+	// gatherLimit is the size in bytes at which we stop waiting for a batch to grow. Larger batches would hardly save
+	// the server any work. Small batches also let work overlap: some callers can continue while the server is still
+	// storing the appends of others.
 	gatherLimit = 16 << 10
 
 	noStream = -1 // as an expected version: the stream must not exist. Lower values are wildcards such as Any
@@ -64,13 +64,13 @@ type Append[T any] struct {
 	// follows means that the append was pipelined: it must be stored after the previous append, but we sent it without
 	// waiting for that append's reply (rule 3 of the package doc).
 	follows bool
-	// unchecked means that this append and a neighbor were pipelined with a wildcard expected version, such as Any. The
-	// server would accept them in either order, so we have to check the order ourselves.
+	// unchecked means that the server cannot enforce this append's order, so we must verify it. It is set when two
+	// consecutive appends are in flight together and neither expects a specific stream version.
 	unchecked bool
 	retries   bool // the request that carries this append has failed and is being retried
-	// group keeps a resent append from being batched with appends from other requests. Only appends with equal values
-	// may share a request. New appends have 0. Those requeued from one request all get the same fresh value, except
-	// that an append that must be resent alone gets its own.
+	// group restricts batching: only appends with the same value may share a request. It is 0 until the append is
+	// requeued after a failure. The values ensure that a failed batch is never merged with other appends. To send an
+	// append alone, for example to isolate a bad event, we give it a unique value.
 	group uint64
 	link  linked.Link[Append[T]]
 }
@@ -112,8 +112,8 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends linked.List[Append[T]]
-	// next is the append to send next. After a failure, older ones may have been requeued and be waiting too. It moves
-	// back to the oldest of them once nothing is in flight.
+	// next points to the append to send next. Appends that are requeued after a failure do not change the pointer right
+	// away. Once nothing is in flight, we reset it to the head of the queue.
 	next        *Append[T]
 	waitingSize int    // the total Size of the waiting appends
 	groups      uint64 // counter for Append.group, the tag that says which resent appends may share a request
@@ -123,17 +123,17 @@ type Queue[T any] struct {
 	unordered int // how many of the Async appends in flight may be stored in any order (isUnordered)
 
 	due bool // time is up for collecting a larger batch; send what is waiting
-	// pipelined means that we sent a request early, while an earlier one that must be stored first was still awaiting
-	// its reply. It stays set until nothing is in flight.
+	// pipelined means that we sent an append without waiting for the reply to an earlier one, although their order
+	// matters. It stays set until nothing is in flight.
 	pipelined bool
 	draining  bool // some appends must be resent, so we send nothing until all requests in flight have ended
 	// lastFailed turns pipelining off from the time a request fails until one succeeds. A success does not count while
 	// we are still waiting to resend other appends.
 	lastFailed bool
 
-	// stored lists the event numbers that recent pipelined appends got, in the order in which the appends were made.
-	// The numbers should rise, which lets us spot a resent append that landed out of order. Only appends with a
-	// wildcard expected version are listed, and only while a pending append may need the comparison.
+	// stored records where recent pipelined appends landed in the stream, oldest call first. When we resend an append,
+	// we compare its event number with these to see whether it landed out of order. Appends that expect a specific
+	// version are left out, because the server enforces their order. Old entries are dropped once no longer needed.
 	stored []storedAppend
 }
 

@@ -110,8 +110,8 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	}
 }
 
-// classifyStored decides what a successful request means for one of its appends, whose events start at offset in the
-// request. The server may have stored only a prefix of the request.
+// classifyStored decides the fate of one append in a batch that the server reported as successful. Success can be
+// partial: a cluster may keep only the first r.Events events. This append's events start at the given offset.
 func (q *Queue[T]) classifyStored(a *Append[T], offset int, r *Result) Verdict {
 	switch {
 	case offset >= r.Events && a.Events > 0:
@@ -130,11 +130,11 @@ type storedAppend struct {
 	number   int64
 }
 
-// confirmOrder checks an append's event number against those of the appends made before and after it. If they are in
-// order, it records the number for later checks and returns true.
+// confirmOrder reports whether an append was stored in call order, judging by the event number that it got. If so, it
+// remembers the number for checking other appends.
 //
-// Given a wildcard expected version, the server stores appends as they arrive. So a resent append can land behind a
-// newer one. An append that was sent only once cannot be out of place, and always passes.
+// Suppose that appends A and B accept any stream version. If A has to be resent, the server may store B first. An
+// append that was sent only once cannot be out of place, and always passes.
 func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int {
 		return cmp.Compare(m.sequence, sequence)
@@ -153,9 +153,8 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	return true
 }
 
-// classifyRejected decides what to do with one append of a batch that has failed. The aim is that the append gets the
-// same result as if it had been sent alone. The parameter "again" is true if an earlier append of the batch will be
-// resent.
+// classifyRejected decides what to do with one append of a failed batch, so that it ends as if it had been sent alone.
+// The parameter "again" says that an earlier append of the batch will be resent, and may yet change the stream.
 func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
 	case r.Outcome == Invalid: // one event may be bad, or a proxy may find the batch too large; resend separately
@@ -163,8 +162,8 @@ func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Ve
 	case r.Outcome != WrongVersion:
 		return Done
 	case r.Unknown:
-		// An earlier attempt may have stored part of the batch. The server recognizes duplicates only if they are the
-		// first events in a request, so resend each append on its own.
+		// An earlier attempt may have stored some of these appends. The server looks for duplicates only at the start
+		// of a request. Resend each append separately, so that each is at the start and gets checked.
 		return alone
 	case !a.isExact():
 		return Done

@@ -6,8 +6,8 @@ type appendFailure struct {
 	err  error
 	seen failureStage
 
-	// isDirect means that we seem to talk straight to a cluster member, with no sign of a proxy. Only then can we trust
-	// a "not leader" or "not ready". A proxy may already have sent the same append once, perhaps to another node.
+	// isDirect means that we see no sign of a proxy between us and the node. Only then can "not leader" or "not ready"
+	// prove that nothing was stored. A proxy may have sent the same append before, perhaps to another node.
 	isDirect   bool
 	isOnlyOpen bool // this is the newest append on its gRPC call, and the only one still without a reply
 	isInChain  bool
@@ -50,8 +50,8 @@ func (f appendFailure) provesAbsence() bool {
 // calls.
 func (b *Bridge) talksToOneNode() bool { return b.cfg.IsMember && !b.hasProxy.Load() }
 
-// recordWebServer detects a proxy from name, the Server header of a reply. Real nodes send "Kestrel", while Envoy and
-// nginx send their own name. An empty name proves nothing: the embedded server and some proxies omit the header.
+// recordWebServer notes that we are behind a proxy if a reply's Server header reveals one. Real nodes send "Kestrel",
+// while Envoy and nginx send their own name. The embedded server and some proxies send none, which proves nothing.
 func (b *Bridge) recordWebServer(name string) {
 	if name != "" && name != "Kestrel" {
 		b.hasProxy.Store(true)

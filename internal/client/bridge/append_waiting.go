@@ -7,10 +7,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends is the backlog of appends that cannot be sent until an earlier gRPC call has finished.
+// waitingAppends is the backlog of appends that cannot be sent until the previous gRPC call has all its replies.
 //
-// We keep accepting appends however long the backlog gets, and rely on clients to limit their requests in flight. Our
-// own client does not fill the backlog with retries: while an append waits in it, the client extends the timeout.
+// There is no backpressure, so clients must limit their own requests in flight. This library's client avoids adding
+// retries to the backlog. It calls Holds to see whether an append is still here, and if so extends the timeout.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}
@@ -19,9 +19,9 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold adds an append to the backlog that waits for an earlier gRPC call. If the backlog grows far beyond what the
-// client may have in flight, we drop the client's connection. We cannot reject just this append, because later ones
-// would then overtake it.
+// hold adds an append to the backlog of appends that we cannot send yet. If the backlog grows far beyond the client's
+// limit on bytes in flight, hold disconnects the client. Rejecting only this append would break the order, because
+// later appends could still be stored.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()

@@ -12,10 +12,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 )
 
-// consumer hides reconnects from the client of a persistent subscription. Whenever the gRPC call stops, the node sends
-// all unacknowledged messages again on the next call. The client already has them, so we track them and drop the first
-// redelivery of each. Its acks still work on the new call, because nodes match them by event ID. Other kinds of
-// subscription leave this struct zero.
+// consumer hides reconnects from the client of a persistent subscription. After a reconnect, the node resends all
+// unacknowledged messages. The client already has them, so we drop the first redelivery of each. The client can still
+// ack the originals, because the node matches acks by event ID. Other kinds of subscription leave this struct zero.
 type consumer struct {
 	mu    sync.Mutex             // guards the fields below
 	acks  *queue                 // sends acks on the current gRPC call; nil while we reconnect
@@ -47,8 +46,8 @@ func (c *consumer) join(acks *queue, window int32) {
 	}
 }
 
-// leave detaches the consumer from its gRPC call, and returns the queue that carried its acks, or nil if there is no
-// call. It notes which messages are still unacknowledged, because the node will send those again.
+// leave is called when the subscription's streaming gRPC call ends. It notes the unacknowledged messages, which the
+// node will resend after we reconnect. It returns the call's queue of outgoing acks, or nil if no call was open.
 func (c *consumer) leave() (acks *queue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,8 +66,8 @@ func (c *consumer) requests() *queue {
 	return c.acks
 }
 
-// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. After a reconnect
-// the node resends messages that the client already has. We drop each of those once; other repeats pass.
+// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. It drops the one
+// duplicate that a reconnect causes. Other redeliveries, as after an ack timeout, do reach the client.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,8 +84,8 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 		return false
 	}
 
-	// We are tracking far more unacknowledged messages than the node allows. So the client must be letting messages
-	// time out instead of acking them. Forget them all, or the map would grow forever.
+	// The limit is over twice as many unacknowledged messages as the node allows. If we reach it, the client must be
+	// letting messages time out instead of acking them. Forget them all, or the map would grow forever.
 	if len(c.held) >= c.limit {
 		clear(c.held)
 		clear(c.copies)
@@ -101,8 +100,8 @@ func (c *consumer) ack(ids ...uuid.UUID) {
 	c.acks.announce()
 }
 
-// answer records that the client has acked or nacked messages. It returns the queue for forwarding that to the node, or
-// nil while no gRPC call is open. A nack may ask for the message again, so we stop filtering it as a duplicate.
+// answer records that the client has acked or nacked messages, and returns the queue for telling the node, or nil while
+// we reconnect. A nack may ask for redelivery, so the message's next copy must not be dropped as a duplicate.
 func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,9 +115,9 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	return c.acks
 }
 
-// keepAlive reports whether the client is still processing a message. If so, it sends an empty ack, which keeps some
-// proxies from closing the gRPC call as idle. Silence from the node is normal then, and no reason to reconnect.
-// Reconnecting would have the message redelivered, which uses up one of its retries.
+// keepAlive sends an empty ack if the client is still processing a message, so that proxies do not close the gRPC call
+// as idle. It reports whether the client is that busy. If so, the caller should not reconnect just because the node is
+// silent. The redelivery would use up one of the message's retries.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
 
@@ -137,15 +136,14 @@ const (
 	finishStep = 250 * time.Millisecond
 )
 
-// finish prepares for a planned reconnect. The node redelivers whatever is unacknowledged when a gRPC call ends. So
-// finish waits until the client has acked or nacked everything, and then gives the node time to read the acks.
-//
-// New messages keep arriving meanwhile, so a busy client may never be done. After finishTime, we stop waiting for these
-// new messages and let the node redeliver them. The next planned reconnect does wait for them.
+// finish waits for a good moment to move to another connection. The node redelivers unacknowledged messages after a
+// reconnect, so we wait until the client has acked or nacked them. We then give the node time to read the acks.
 func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()
 	isWorthWaiting := func() bool { return time.Since(startedAt) < finishTime && c.holdsFrom(time.Now()) }
+	// Wait for all messages that the client has now. Wait for newer ones only until finishTime has passed, because they
+	// keep arriving and a busy client might never be done.
 	for c.holdsFrom(startedAt) || isWorthWaiting() {
 		if time.Since(keptAlive) >= silenceTime/2 && c.keepAlive() {
 			keptAlive = time.Now()
