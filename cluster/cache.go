@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// viewCache caches the gossip replies of overloaded nodes, so that callers reuse them for a while instead of asking
-// again. It also tracks the rounds of gossip requests that are waiting for such nodes, so that other callers can
-// share their result. It is safe for concurrent use.
+// viewCache spares overloaded nodes repeated requests for the member list. It keeps their replies for a while, and lets
+// goroutines wait for a fetch in progress instead of starting their own. It is safe for concurrent use.
 type viewCache struct {
 	mu       sync.Mutex
 	views    []view
@@ -52,8 +51,8 @@ func (c *viewCache) await(ctx context.Context) []view {
 	return c.current()
 }
 
-// arrival lets a caller wait for other goroutines that are fetching the member list from overloaded nodes. It returns a
-// channel that is closed when they are all done, or nil if there are none.
+// arrival returns a channel that is closed when all slow fetches of the member list have ended, or nil if there are
+// none. A slow fetch suggests that the nodes are overloaded, so it is better to wait for it than to start another.
 func (c *viewCache) arrival() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -61,8 +60,8 @@ func (c *viewCache) arrival() <-chan struct{} {
 	return c.arrived
 }
 
-// expect announces that the discovery attempt r is waiting for overloaded nodes. Other goroutines then wait to share
-// what r finds, instead of sending more requests. The caller must call stopExpecting afterward.
+// expect tells other goroutines to wait for the member list that r is fetching, instead of requesting it themselves. We
+// call it when the nodes seem too overloaded for more requests. The caller must call stopExpecting afterward.
 func (c *viewCache) expect(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,8 +73,8 @@ func (c *viewCache) expect(r *gossipRound) {
 	c.expected[r] = struct{}{}
 }
 
-// stopExpecting tells other goroutines not to wait for the result of the discovery attempt r any longer. Once no
-// attempt is left to wait for, they wake up, and either use the cache or send their own requests.
+// stopExpecting tells other goroutines to stop waiting for the member list that r is fetching. They wake up once no
+// other such fetch is left. They then use the cached member list if there is one, or request it themselves.
 func (c *viewCache) stopExpecting(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -43,8 +43,8 @@ type gossipDocument struct {
 	} `json:"members"`
 }
 
-// guarantees describes what all live nodes promise for writes. whole means that a request is atomic even if the leader
-// fails, and ordered means that the requests of a connection are processed in order.
+// guarantees describes what all live nodes promise for writes. The first field is set if a request is atomic even when
+// the leader fails. The second is set if the requests of a connection are processed in order.
 type guarantees struct{ whole, ordered bool }
 
 // parse decodes a JSON gossip document into the cluster's members and their guarantees for writes.

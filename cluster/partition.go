@@ -14,9 +14,9 @@ var leaderless = []string{"Initializing", "Unknown", "DiscoverLeader", "PreRepli
 func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 	isNode := func(m Member) bool { return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, addr) }
 
-	// Trust only a member list that has a leader, because a node that is itself cut off reports all others as dead. The
-	// list must also contain addr, or it may come from another cluster that took over the address we asked. Our caller
-	// would then abandon a healthy node and reconnect to the wrong database.
+	// A node that is itself cut off reports all others as dead, so trust only a member list that has a leader. Also
+	// require that it includes addr. A list without it may come from another cluster, and trusting that would move the
+	// client from a healthy node to the wrong database.
 	canDecide := func(v view) bool { return hasLeader(v) && slices.ContainsFunc(v.members, isNode) }
 	views, _ := g.collectViews(ctx, canDecide)
 
@@ -27,9 +27,9 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
-	// No member list has both a leader and this node. The cluster may have dropped the node as long dead. But addr may
-	// also be an alias of a healthy member, for example if it came from a redirect. So report the node as cut off only
-	// if we took addr from a member list, and our cluster now has a leader without it.
+	// No node that knows a leader lists addr. The cluster may have dropped the node as long dead, or may just know it
+	// by another address. So report it as cut off only if addr once came from a member list, not from a redirect, say.
+	// Our cluster must also have a leader now.
 	_, isFromGossip := g.connectionHealth(addr)
 	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })
 }

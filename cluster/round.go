@@ -34,8 +34,8 @@ type reply struct {
 // remembered nodes.
 const maxSeeds = 256
 
-// collectViews asks nodes for their views of the cluster, until isEnough accepts a view or no node or time is left. It
-// returns at least one view, or an error. It never uses cached views.
+// collectViews asks nodes for their member lists until isEnough accepts one, all have answered, or time runs out. It
+// returns at least one list, or an error. It neither uses the cache nor waits to share another goroutine's result.
 func (g *Gossip) collectViews(ctx context.Context, isEnough func(view) bool) ([]view, error) {
 	long := g.newLongRound()
 	defer g.cache.stopExpecting(long)
@@ -50,10 +50,10 @@ func (g *Gossip) newLongRound() *gossipRound {
 }
 
 // runWithRepeats asks the nodes for their member lists, and updates what g knows about the servers' capabilities. The
-// first attempt has a long timeout and asks each node only once. So while one of its requests hangs, it would miss a
-// node that has just started. To find such a node, we run retries with a short timeout alongside it.
+// main attempt asks each node once, with a long timeout. Suppose that one node hangs, and another comes up just after
+// we tried it. To find the second without waiting for the first, we run attempts with a short timeout in parallel.
 //
-// It returns as soon as a retry succeeds, or the first attempt ends.
+// It returns as soon as one of those succeeds, or the main attempt ends.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -81,8 +81,8 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 	return views, nil
 }
 
-// repeatShortRounds retries discovery once per Config.Timeout, until it gets a member list or ctx is done. It waits
-// only that long for each node, because the first attempt is still running and gives slow nodes more time.
+// repeatShortRounds asks the nodes for the member list once per Config.Timeout, until it gets one or ctx is done. Each
+// request times out after Config.Timeout too. Slower nodes are left to the caller, which is asking with a long timeout.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
 	// Start the first retry slightly later than Config.Timeout. If a node answers the original request just in time, we
 	// then send no needless requests.
@@ -94,7 +94,7 @@ func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool
 		}
 
 		short := g.newRound(g.cfg.Timeout, busy)
-		views, _ = short.run(ctx, isEnough) // on failure, the caller reports the error of its own, first attempt
+		views, _ = short.run(ctx, isEnough) // if all retries fail, we report the original attempt's error
 		g.cache.stopExpecting(short)
 	}
 	return views
@@ -112,11 +112,11 @@ type gossipRound struct {
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
 	named   []string      // addresses from the configuration or DNS, trusted to be in our cluster
 
-	// busy holds the nodes that have not replied since we began a TLS handshake with them. Handshakes are what
-	// overloads a node. So a discovery attempt shares this set with its retries, which mostly leave those nodes alone.
+	// busy holds the nodes that have begun a TLS handshake with us but not replied yet. They may be overloaded, and
+	// another handshake would make that worse. We share the set with our retries, so that they can avoid these nodes.
 	busy *busyNodes
-	// hasAskedBusy is set once we have asked one of the nodes in busy. We ask no second one, so as not to add load to
-	// nodes that may be overloaded.
+	// hasAskedBusy is set once we have sent a request to a node that has yet to answer an earlier one. We do that for
+	// only one node, because such nodes may be overloaded.
 	hasAskedBusy bool
 
 	views               []view
@@ -179,9 +179,9 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	return r.views, nil
 }
 
-// timeLeft returns how long to wait for a better member list after the first one arrives. Normally that is the rest of
-// the timeout. On a network so slow that none is left, the other nodes get a whole new timeout. Otherwise the first
-// reply would always win, even an outdated one from a node that is cut off.
+// timeLeft returns how long to keep waiting after a member list that is not good enough, such as one without a leader.
+// Normally that is the rest of the timeout. On a slow network none may be left, so we allow a whole new timeout. We do
+// not want to settle for the first reply, which may be an outdated one from a node that is cut off.
 func timeLeft(start time.Time, timeout time.Duration) time.Duration {
 	left := timeout - time.Since(start)
 	if left <= 0 {
@@ -200,8 +200,8 @@ func (r *gossipRound) start(ctx context.Context, request func(context.Context) r
 	}()
 }
 
-// askNext starts a request to a node that was not asked yet, unless the round is paused because the nodes are
-// overloaded. The returned channel fires when it is time to call askNext again.
+// askNext requests the member list from a node that was not asked yet, unless the cluster seems overloaded. The
+// returned channel fires when it is time to call askNext again.
 func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 	mustWait := r.mustPause()
 	for !mustWait && len(r.waiting) > 0 {
@@ -217,8 +217,8 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// We cannot ask anyone now, but check again soon even if no reply arrives. A node that we asked earlier may start
-	// its TLS handshake in the meantime, and that can change our verdict on whether the nodes are overloaded.
+	// We cannot ask anyone now, but run again soon even if no reply arrives. By then a node may have accepted our
+	// connection without answering. That is a sign of overload, and mustPause may have to warn other goroutines.
 	return time.After(busyDelay)
 }
 
@@ -232,8 +232,8 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 
 	switch {
 	case a.err != nil:
-		// A DNS lookup can find some addresses and still report an error about invalid records. Do not count that error
-		// as temporary. Whether a retry can help depends on how the nodes at those addresses answer.
+		// A DNS lookup can find some addresses and still report an error about invalid records. That error alone is no
+		// reason to retry. We will ask the nodes at those addresses, and let their answers decide.
 		isPermanent := len(a.seeds) > 0 || errors.Is(a.err, ErrRefused)
 		r.hasTemporaryFailure = r.hasTemporaryFailure || !isPermanent
 		r.failures = append(r.failures, a.err)
@@ -261,17 +261,17 @@ func (r *gossipRound) failure(ctx context.Context) error {
 		err = errors.Join(ctx.Err(), err)
 	}
 
-	// If even one node has a wrong port or TLS setting, err matches ErrRefused, which makes callers give up. Hide that
-	// match if a retry could still succeed, for example because another node merely timed out.
+	// Callers give up if errors.Is(err, ErrRefused), and one node with a wrong port or TLS setting makes that true.
+	// Make it false if a retry could still succeed, for example because another node merely timed out.
 	if r.hasTemporaryFailure || len(r.asked) == 0 || ctx.Err() != nil {
 		err = hideRefused{err}
 	}
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
 }
 
-// requestKey returns the key that identifies a node, so that one round of requests does not ask it twice. The key
-// contains the dialed address. Over HTTPS without a fixed ServerName, it also contains the host name to verify, because
-// a certificate that is rejected for one name may be valid for another.
+// requestKey returns the key by which we remember that we have asked a node. It is normally just the dialed address.
+// But a certificate that is rejected for one host name may be valid for another. So if the name to verify can vary, it
+// is part of the key too.
 func (g *Gossip) requestKey(s seed) seed {
 	if g.cfg.TLS == nil || g.cfg.TLS.ServerName != "" {
 		return seed{dial: s.dial}

@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// earlyReplyInterval is how long the client may receive data without sending any, before it sends an unsolicited
-// heartbeat reply to show that it is alive. It is half of a server's default heartbeat timeout.
+// earlyReplyInterval is how often a client that is only receiving data sends a heartbeat reply, unasked, to show that
+// it is alive. It is half of a server's default heartbeat timeout.
 const earlyReplyInterval = 500 * time.Millisecond
 
 // timedReader keeps a long download from being mistaken for a dead connection. As it reads the socket, it notes that
@@ -46,9 +46,9 @@ func (r *timedReader) Read(b []byte) (int, error) {
 
 // recordArrival notes that the server is alive, which any byte proves, and sends a sign of life back if one is due.
 //
-// The server sends a heartbeat to a silent client, and hangs up if nothing comes back. On a slow network, that
-// heartbeat can be stuck behind other data until it is too late. So a client that has only been receiving sends a
-// heartbeat reply without being asked. A heartbeat request would do too, but would give the server even more to send.
+// The server pings a silent client, and hangs up if nothing comes back. On a slow network, the ping can be stuck behind
+// other data until it is too late. So if we have only been receiving, we send a pong without waiting for the ping.
+// Sending our own ping would work too, but the server would have to answer it over the same slow network.
 func (r *timedReader) recordArrival() {
 	c := r.c
 	now, writes := c.now(), c.writes.Load()

@@ -45,8 +45,9 @@ func (c *Conn) clockLoop() {
 			continue
 		}
 
-		// Note whether we are busy handling data rather than waiting for it. If so, the reply to a heartbeat may be
-		// unread in the socket, and must not count as overdue. The counter is odd only while we are in a socket read.
+		// A heartbeat reply may sit unread in the socket while the read loop is busy, and must not count as overdue. So
+		// track when the loop was last busy. It is idle only if readSequence is unchanged and odd, meaning blocked in
+		// Read.
 		if sequence := c.readSequence.Load(); sequence != lastSequence || sequence%2 == 0 {
 			lastBusy, lastSequence = now, sequence
 		}
@@ -97,9 +98,8 @@ func (c *Conn) waitFor(timer *time.Timer) bool {
 // writeTimeout returns how long one socket write may block before the server counts as stuck.
 func (c *Conn) writeTimeout() time.Duration { return max(c.cfg.Timeout, c.cfg.HeartbeatTimeout) }
 
-// heartbeatDeadline returns when the reply to the pending heartbeat is overdue. The timeout runs from when it was
-// written, not queued. Being busy with earlier frames restarts it, since the reply may be unread in the socket. After a
-// large write, we allow at least writeTimeout, because the network and the server must get through that data first.
+// heartbeatDeadline returns when the reply to the pending heartbeat is overdue. Delays on our side do not count. So the
+// timeout starts once the heartbeat is written and our read loop is free to read the reply.
 func (c *Conn) heartbeatDeadline(now, queued, lastRead, lastBusy time.Duration) time.Duration {
 	written := time.Duration(c.heartbeatWritten.Load())
 	if written < queued {
@@ -107,6 +107,7 @@ func (c *Conn) heartbeatDeadline(now, queued, lastRead, lastBusy time.Duration) 
 	}
 
 	deadline := max(written, lastBusy) + c.cfg.HeartbeatTimeout
+	// After a large write, allow longer: the network and the server must get through that data first.
 	if lastChunk := time.Duration(c.lastChunk.Load()); lastChunk > lastRead {
 		deadline = max(deadline, lastChunk+c.writeTimeout())
 	}

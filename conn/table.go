@@ -105,9 +105,9 @@ const (
 // immediate HTTP error, from which Dial can explain the mistake.
 const identifyTicket Ticket = 0x0a0d0a0d0a0d0a0d
 
-// table tracks the requests in flight, so that a reply can be matched to its request by correlation ID. The ID consists
-// of the connection's random prefix and the request's ticket (its sequence number). A request's index in slots is its
-// ticket modulo len(slots), so finding it needs no hashing.
+// table tracks the requests in flight, so that a reply can be matched to its request by correlation ID. Requests are
+// numbered in sequence, and the number is part of the ID. Request n is normally in slots[n%len(slots)], so finding it
+// needs no hashing.
 type table struct {
 	prefix   [8]byte           // the first half of each correlation ID of this connection
 	last     atomic.Uint64     // the most recently issued request number
@@ -159,8 +159,8 @@ func (t *table) find(k Ticket) *entry {
 	return t.overflow[k]
 }
 
-// add registers a request. If its slot is occupied, the table grows. The request goes to the overflow map instead if
-// the table has its maximum size, or if the slot holds a request with many replies, which can stay open indefinitely.
+// add registers a request. If its slot is occupied, the table grows, or at its maximum size uses the overflow map. We
+// also use the map if the occupant is a subscription or the like. It may stay forever, so it would collide at any size.
 func (t *table) add(e entry) {
 	slot := t.slot(e.ticket)
 	for slot.waiter != nil {
@@ -216,8 +216,8 @@ func (t *table) all() iter.Seq[*entry] {
 	}
 }
 
-// due returns the requests that have timed out, ordered by deadline. It also returns when to check again, which is
-// normally the earliest remaining deadline. The second argument is an upper bound for that time.
+// due returns the requests that have timed out, ordered by deadline. It also returns when to check again. That is
+// normally the earliest remaining deadline, but never later than the time given in the parameter named before.
 //
 // Each check scans the whole table. While replies are prompt, no request gets near its deadline, so checks are rare.
 func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration) {
@@ -246,15 +246,13 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
-// expire handles a request whose deadline has passed. Normally it removes the request, and returns its Waiter and an
-// ErrTimeout to report. It returns nil, nil if there is nothing to report, as when the reply has just arrived.
+// expire handles a request whose deadline has passed. Normally it removes the request, and returns its reply handler
+// and an ErrTimeout to report. It returns nil, nil if there is nothing to report, as when the reply has just arrived.
 //
-// Some requests should not time out just because sending is slow. Their Waiters implement Patient. While such a request
-// is not fully written, expire extends its deadline and returns an UnsentError, so that the Waiter can decide whether
-// to go on. Once such a late request is written, expire silently extends the deadline one last time, to give the server
-// a full timeout.
+// A handler that implements Patient need not time out just because sending is slow. Until its request is fully written,
+// expire extends the deadline and returns an UnsentError, so that the handler can decide whether to go on.
 //
-// Set isHeld if the request still waits in our TCP-to-gRPC adapter. Such a request counts as not written.
+// Set isHeld if we have written the request, but our gRPC layer has not sent it yet. It then counts as not written.
 func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
 	e := t.find(k)
 	if e == nil {
@@ -275,7 +273,7 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 		if left > 0 {
 			return w, &UnsentError{Size: int64(e.size), Left: min(left, int64(e.size)), Ahead: max(left-int64(e.size), 0)}
 		}
-		return nil, nil
+		return nil, nil // sending has finished since the last deadline, so give the server one full timeout to reply
 	}
 
 	cause = ErrTimeout
@@ -396,8 +394,8 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 	c.out.signal()
 
-	// Call sendTime only once the request is queued, so that a socket write is sure to follow. sendTime caches the
-	// current time until the next write. If that time stayed cached for long, a later request would time out early.
+	// sendTime caches the current time until the next socket write. So call it only now that a write is certain.
+	// Otherwise the cached time could grow stale, and a later request would time out early.
 	var deadline time.Duration
 	if m == timed {
 		deadline = c.sendTime() + c.cfg.Timeout
