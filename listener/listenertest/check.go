@@ -93,8 +93,8 @@ type checker struct {
 	finishedAt time.Time
 }
 
-// run builds the read model once in the ordinary way, as a reference. It then rebuilds it under each test scenario,
-// such as a crash or a rollback, and expects the same rows. It normally returns the first error.
+// run builds the read model once without faults, as a reference. It then rebuilds it under each test scenario, such as
+// a crash or a rollback, and checks that the rows come out the same.
 func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) error {
 	err := c.runPlainly(ctx)
 	if err != nil {
@@ -103,9 +103,9 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, run only the last scenario, which catches handlers that use the clock or random numbers.
-		// Such a handler fails the other scenarios too, but with a misleading error, so prefer this scenario's finding.
-		// It comes last because it has to wait until the clock has advanced by a second.
+		// After a failure, skip all scenarios but the one that detects use of the clock or of random numbers. A handler
+		// that uses those fails other scenarios too, with misleading errors, so we let that diagnosis replace the first
+		// error. That scenario runs last, because it must wait a second for the clock to advance.
 		if first != nil && s.kind != later {
 			continue
 		}
@@ -120,7 +120,7 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 // runPlainly handles each event once, in order, and records the model's rows after each event. These are the expected
 // rows for the later runs, which add crashes, reordering and so on. It returns ErrArgument if comparing rows would be
-// meaningless: no event changes the rows, or Model.Empty does not restore the rows from before the first event.
+// meaningless: no event changes them, or the user's cleanup function, Model.Empty, fails to reset them.
 func (c *checker) runPlainly(ctx context.Context) error {
 	recordRows := func() error {
 		rows, err := c.dump(ctx)
@@ -264,8 +264,8 @@ func (c *checker) dump(ctx context.Context) ([]string, error) {
 	return slices.Clone(rows), nil
 }
 
-// expect checks that the read model has the rows that the fault-free reference run had after n events. It blames any
-// difference on the handler. The last argument describes what has just happened, for the error message.
+// expect checks that the read model has the same rows as it had after n events in our first run, which simulated no
+// faults. It blames any difference on the handler. The last argument says what just happened, for the error message.
 func (c *checker) expect(ctx context.Context, n int, moment string) error {
 	rows, err := c.dump(ctx)
 	if err != nil {

@@ -18,19 +18,18 @@ import (
 // before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
 // checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed notes which blocked WaitFor calls have had their event passed by the listener's checkpoint. It returns
-// those that cannot finish yet, because the server may have been restored from a backup since that checkpoint. To rule
-// that out, the caller checks that the server still has the last event before the checkpoint. The mark argument
-// identifies that event, or is zero if there is none to look up.
+// recordPassed stores the listener's checkpoint in each WaitFor call for which the listener has got far enough. It
+// returns the calls whose checkpoint must still be verified against the server's log. The last argument identifies the
+// event to look up for that check, or is zero if there is none.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// A restore from a backup shortens the server's log, so we will check that the log still extends to the
-		// checkpoint. Use the first checkpoint that passed the awaited event, and not the latest. We may be asking a
-		// replica that lags, and it might never catch up with a moving target.
+		// Remember the earliest checkpoint that was far enough, not the latest. We will ask the server whether its log
+		// reaches that checkpoint. A lagging replica will get to a fixed position eventually, but might never catch up
+		// with one that keeps advancing.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
 			w.mark = mark
@@ -39,8 +38,8 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 			w.end = w.at
 		}
 		if !w.isOver() || !w.mark.IsZero() {
-			// A restore from a backup may have cut the stream short of the checkpoint. Forget how far we thought the
-			// stream reached, which keeps this call blocked until we have asked the server.
+			// The checkpoint may be invalid, if the server has since been restored from a backup. Clearing w.end keeps
+			// WaitFor from returning until we have checked with the server.
 			w.end = eventstore.Start
 			unchecked = append(unchecked, w)
 		}
@@ -48,11 +47,10 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 	return unchecked
 }
 
-// checkWithinStream guards against a restore from a backup, which can leave a checkpoint past unhandled events. For
-// each blocked caller in the list, it checks that the server still has the last event before the listener's checkpoint.
+// checkWithinStream verifies that the listener's checkpoints still match the server's log, which a restore from a
+// backup may have rolled back. For each checkpoint, it asks the server whether the event just before it still exists.
 //
-// With a checkpoint per partition, that could take many requests. But we have usually just read most of those events
-// for another purpose. isMarkRead is true for the events already read, and we do not fetch them again.
+// To save requests, it does not ask about events that we have only just read. Those are set to true in the given map.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
@@ -65,8 +63,8 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 
 	marks := slices.Collect(maps.Keys(byMark))
 	errs := make([]error, len(marks))
-	// Collect the errors instead of returning them. On a follower that lags, the check of the newest checkpoint can
-	// fail at every poll, and that must not cancel the checks of the older ones.
+	// The callback returns nil, because an error would cancel the other calls. A lagging replica may fail to confirm
+	// the newest checkpoint every time, and that must not keep us from confirming the older ones.
 	_ = observe.InEach(ctx, len(marks), func(ctx context.Context, i int) error {
 		errs[i] = g.checkWaiters(ctx, byMark[marks[i]], marks[i])
 		return nil
@@ -74,10 +72,9 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 	return cmp.Or(errs...)
 }
 
-// checkWaiters checks that no restore from a backup has erased events that the listener's checkpoint has passed. It
-// asks the server for the last such event, which the mark argument identifies. If that event was deleted, or none is
-// given, it checks only that the checkpoint is not beyond the end of the stream. The list holds the blocked callers
-// that need this answer. On success, it sets their end fields, which lets them finish.
+// checkWaiters verifies that the listener's checkpoint is still valid, so that the given WaitFor calls can rely on it.
+// A restore from a backup may have erased events that the listener had already read. To find out, we ask the server for
+// the last event before the checkpoint, which the mark argument identifies.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
@@ -96,7 +93,7 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark histo
 		return fmt.Errorf("%w; %s", err, advice)
 	case history.Same:
 		end = eventstore.End
-	case history.Gone:
+	case history.Gone: // the event was deleted or none was given, so check only that the stream reaches the checkpoint
 		end, err = stream.End(ctx, at)
 	case history.Unknown, history.Unreached:
 	}

@@ -150,8 +150,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
-		// If the event is gone from its stream, a running subscription may still have received it in time. Extend the
-		// deadline, so that the handler can still get to it.
+		// If the event has been deleted, WaitFor would give up at once. But a running subscription may have received it
+		// before the deletion, so give the handler some time to get to it.
 		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed {
 			w.giveUpAt = w.giveUpAt.Add(missingTimeout)
 		}
@@ -173,8 +173,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	return err
 }
 
-// newWaiter reads the named event from the server, and returns the initial state of a wait for it. It may reject
-// an event whose type the listener does not receive. The result is a template, to be copied for each partition.
+// newWaiter reads the named event from the server, and returns the initial state of a wait, to be copied per partition.
+// It returns ErrNotFollowed if the listener follows another event type, or an index or category without this event.
 func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
 	w := &waiter{event: name}
 	if name.Stream == g.cfg.Stream && !g.cfg.SelectsEvents() && g.cfg.Partitions == 0 {
@@ -253,9 +253,9 @@ func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*even
 		case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 			return &page.Events[0], nil
 		case page.Last >= name.Number:
-			// The event was written but cannot be read, so it was probably deleted. However, writing to a deleted
-			// stream brings it back, and for a moment the server still reports "stream not found". So retry briefly on
-			// that error. If the listener remembers receiving the event, we rely on that and need no retry.
+			// The event was written but cannot be read, so it was probably deleted. Only "stream not found" is worth a
+			// brief retry: a write revives a deleted stream, but the server needs a moment for that. Skip the retry if
+			// the listener remembers receiving the event, because we can then get its position from the listener.
 			_, isKnown := g.lookUpRecent(name, time.Time{})
 			if err == nil || isKnown || time.Since(start) >= restoreTimeout {
 				return nil, errDeleted
