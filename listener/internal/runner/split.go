@@ -16,18 +16,18 @@ import (
 // split divides an unpartitioned listener into partitions. It runs with the lease for the listener as a whole, and
 // handles no events.
 //
-// It first copies the listener's checkpoint to each partition, with a new generation number (epoch). It then marks the
-// listener as partitioned in the store. That last write is the commit point. Before it only the unpartitioned listener
-// can run, and after it only the partitions can.
+// It first copies the listener's checkpoint to each partition, and then marks the listener as partitioned in the store.
+// That last write is the commit point. Before it only the unpartitioned listener can run, and after it only the
+// partitions can.
 func (r *run) split(ctx context.Context) error {
 	err := r.heldQueue.probe(ctx)
 	if err != nil {
 		return err
 	}
 
-	// Old partitions may still be running, for example if a failover made the store forget about the partitioning.
-	// Fence them off with a new epoch (generation number). A partition raises its own epoch by one when it first
-	// starts, so the highest stored epoch plus one may be in use too. Hence plus two.
+	// Old partitions may still be running, for example if a failover made the store forget about them. To fence them
+	// off, give ours a higher generation number, or epoch. Each partition increments its epoch once at startup, and an
+	// old one may be just about to do so. Adding two keeps us ahead even then.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
@@ -37,8 +37,8 @@ func (r *run) split(ctx context.Context) error {
 	// Without leases, another instance may have just created the partitions and started them. We would overwrite their
 	// progress, so check that the listener is still unpartitioned.
 	//
-	// Check only after choosing the epoch, the generation number for our partitions. An instance that chooses later
-	// gets at least the same number, and we overwrite only partitions with a lower one.
+	// This must come after choosing the epoch. Otherwise the other instance could finish between the two steps. We
+	// would then choose a higher epoch than it did, which would allow us to overwrite its partitions.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -56,8 +56,8 @@ func (r *run) split(ctx context.Context) error {
 		}
 	}
 
-	// Read the partitions back, and check that each has the new epoch (generation number). If the store failed over
-	// during the loop above, it may have lost the partitions that we had already written.
+	// If the store failed over during the loop above, it may have lost some of the checkpoints that we just wrote. Read
+	// them back, and check that every partition has the new epoch.
 	epochs, err = r.storedEpochs(ctx)
 	if err != nil {
 		return err
@@ -78,9 +78,9 @@ func (r *run) split(ctx context.Context) error {
 	return nil
 }
 
-// storedEpochs returns each partition's stored generation number, or 0 if it has none. It accepts a state that this
-// release cannot fully decode. The listener is only now being partitioned, so such a state is left over from an earlier
-// partitioning, and we will overwrite it.
+// storedEpochs returns the epoch, or generation number, in each partition's stored checkpoint, or 0 if it has none. A
+// checkpoint that we cannot fully decode is not an error. It is left over from old partitions, and we are about to
+// overwrite it.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
@@ -110,14 +110,12 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch increments a new partition's stored generation number, and reloads its state. A partition must do this
-// before it commits any events.
+// raiseEpoch increments the generation number in a new partition's checkpoint. This must happen before the partition
+// handles events, because each of its commits checks that the store has the incremented number.
 //
-// A database failover could lose the record that says the listener is partitioned. The partitions would then be created
-// again at the old position, and repeat whatever we commit. So we must not commit once that record is lost.
-//
-// A failover loses only the most recent writes. If it loses that record, it also loses our later increment, without
-// which our commits are refused. If the failover came before the increment, the reload finds the record missing.
+// The point is to stop the partition if a database failover undoes the partitioning. A failover loses the newest writes
+// first, so it would undo the increment too. If we kept committing, the partitions would later be created again at the
+// old position, and repeat our work.
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
@@ -125,5 +123,6 @@ func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, 
 	if err != nil {
 		return states.Own{}, err
 	}
+	// Reload the state, to notice if a failover had already undone the partitioning before our increment.
 	return r.loadOwn(ctx, store)
 }

@@ -66,24 +66,24 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	return Ahead{Count: len(candidates) - len(behind), End: candidates[len(candidates)-1].Event.Link.Number + 1}, nil
 }
 
-// withoutData returns a copy of the record whose Event keeps only its number and its pointer to the failed event. The
-// original shares memory with all events that were read with it, and would keep them from being freed.
+// withoutData returns a slim copy of r, with just enough of r.Event to identify the record and the event that failed.
+// The full r.Event shares memory with the whole page that it was read in, and would keep that page from being freed.
 func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	link := &eventstore.Event{Number: r.Event.Link.Number, Data: slices.Clone(r.Event.Link.Data)}
 	r.Event = eventstore.ResolvedEvent{Link: link}
 	return r
 }
 
-// notAfter takes records of skipped events, and returns those whose events the listener will not receive again when it
-// resumes at the checkpoint. To find out, it reads ahead until it has seen every skipped event or the stream ends. That
-// is quick when a listener resumes after a crash, because the skipped events lie just past its last checkpoint.
+// notAfter picks out the records of skipped events that a listener will not receive again if it resumes at the given
+// checkpoint. It searches the listener's input stream from there, and returns the records whose events it cannot find.
+// After a crash the search ends quickly, because all the skipped events lie just past the checkpoint.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil
 	}
 
-	// A stream may consist of links to events in other streams. Copying the data to another server can renumber those
-	// links. So unless we read the global log ($all), identify an event by what it links to.
+	// A stream may consist of links to other events, and copying it to another server can renumber the links. So
+	// identify a link by its target. That does not work in the global log, $all, which contains the target as well.
 	isAll := l.cfg.Stream == eventstore.AllStreams
 	nameOf := func(r *Record) eventinfo.Name {
 		if isAll {
