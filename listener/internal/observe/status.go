@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	// refreshTimeout limits how long the Status method spends finding out how far the listener is behind. For a
-	// listener without partitions, the same limit applies to background lookups and to those for monitoring reports.
+	// refreshTimeout limits how long the Status method spends measuring how far the listener is behind. If the listener
+	// has no partitions, it also limits measurements that run in the background or for monitoring.
 	refreshTimeout = time.Second
-	// partitionsTimeout limits a background or monitoring lookup of how far a partitioned listener is behind. It is
-	// generous because we must load the partition layout and then every partition's checkpoint. If it were too short,
-	// we would keep showing the last known position, and a healthy listener would look stalled.
+	// partitionsTimeout limits how long we spend measuring a partitioned listener's lag, except while a caller of
+	// Status is waiting. It is generous because we must load every partition's checkpoint. If it were too short, we
+	// would keep showing the last known position, and a healthy listener would look stalled.
 	partitionsTimeout = 8 * time.Second
 
-	// Looking up the listener's lag is costly, so the result is cached until the listener's state changes or time runs
-	// out. That time is a multiple of how long the lookup took, within the minimum and maximum below.
+	// Measuring the listener's lag is costly, so we cache the result for a multiple of the time that it took. These are
+	// the minimum lifetime, the multiplier and the maximum lifetime. A change of state ends the lifetime early.
 	refreshInterval    = time.Second
 	refreshPauseFactor = 5
 	maxRefreshPause    = 5 * time.Second
 
-	// outageWait is how long the Status method waits for fresh data during a suspected outage. It is too short for the
-	// caller to notice, but lets a very fast answer through if the outage is over.
+	// outageWait is how long the Status method waits for fresh data during a suspected outage. The caller will not
+	// notice so short a delay, but it may be enough if the database and the server are in fact up and fast.
 	outageWait = time.Millisecond
 	// outageMemory is how long we assume that the store or the server is still down after a failed request. It exceeds
 	// a typical monitoring interval, so that the monitor's next call of Status does not block on the same outage.
@@ -58,8 +58,8 @@ func (v *View) Activity(ctx context.Context) progress.Activity {
 	return v.activity(ctx, v.longTimeout(), func() bool { return false })
 }
 
-// activity returns what the listener is doing and how far it has come. If this process is receiving all the events, it
-// already knows. Otherwise it first looks up the saved checkpoint and compares it with the events on the server.
+// activity returns what the listener is doing and how far it has come. If all its work runs in this process, the answer
+// is in memory. If it is stopped or runs elsewhere, we compare its saved checkpoint with the server's events.
 func (v *View) activity(ctx context.Context, limit time.Duration, mustNotWait func() bool) progress.Activity {
 	if len(v.parts) == 0 {
 		v.refresh(ctx, limit, mustNotWait)
@@ -88,9 +88,9 @@ func (v *View) OwnActivity() progress.Activity {
 	return progress.Sum(v.head.Tracker, trackers)
 }
 
-// refresh updates our cached measure of how far the read model is behind. It skips that if the cache is fresh, if
-// another refresh is running, or if the listener is subscribed and so knows its own progress. If mustNotWait returns
-// true, the work moves to the background, and refresh returns almost at once.
+// refresh measures how far the read model is behind, unless a recent result is cached or a measurement is under way. A
+// listener that is receiving events tracks its own lag, and needs no refresh. The mustNotWait callback can ask for the
+// measurement to run in the background, so that refresh returns almost at once.
 func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
@@ -112,8 +112,8 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		return
 	}
 
-	// We may return before the goroutine below has measured the lag. Until it has, mark the measurement as failed, so
-	// that a stale result cannot show the listener as caught up.
+	// We may return before the goroutine below has measured the lag, and the old result might wrongly say "caught up".
+	// So record the lag as unknown for now, in the same way as after a failed measurement.
 	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
 	waiting, cancel := context.WithTimeout(ctx, outageWait)
@@ -172,8 +172,8 @@ func (v *View) longTimeout() time.Duration {
 	return partitionsTimeout
 }
 
-// publish measures how far the read model is behind, and makes the result visible to Status. If the given function
-// cannot load the model's progress, we use the last known one, so that Status.Behind still grows with new events.
+// publish measures how far the read model is behind, and makes the result visible to Status. It calls load to get the
+// current checkpoint. If that fails, it uses the last known checkpoint, so that new events still show up as lag.
 func (v *View) publish(
 	ctx context.Context, limit time.Duration, now *progress.Snapshot, load func(context.Context) (*progress.Model, error),
 ) error {

@@ -16,8 +16,8 @@ import (
 
 // underived returns the range of the global log, $all, whose events may still be on their way to the listener.
 //
-// The server builds some event sources from that log in the background, so they lag behind it. We check user-defined
-// indexes, and the streams that collect events by category ($ce-) or type ($et-). For all others, the range is empty.
+// A listener may read a user-defined index, or a stream of all events of one category ($ce-) or type ($et-). The server
+// builds these from the log in the background, so they lag behind it. For any other source, the range is empty.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	if f.cfg.Index().IsUserDefined() {
 		return f.unindexed(ctx, at)
@@ -30,17 +30,17 @@ func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan,
 	return f.unlinked(ctx)
 }
 
-// unindexed estimates which part of the global log the listener's user-defined index has yet to process. The server
-// does not report the progress of an index, and the log does not show which events belong in one. So as a stand-in, we
-// use the last event of the built-in index $idx-all, and assume that both indexes are equally far along.
+// unindexed estimates which part of the global log the server has yet to add to the listener's user-defined index. The
+// server does not report that, and we cannot work it out, as we cannot tell which events the index should contain. So
+// we look at the server's built-in index of all events, $idx-all, and assume that ours is equally far along.
 func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	s, err := f.scanOfLog(ctx, f.cfg.Index())
 	if err != nil {
 		return s, err
 	}
 
-	// This search also returns events that will never be in the listener's index. The user's Config.Pick callback does
-	// not expect those, so do not call it. Apply only the listener's filter.
+	// We are reading the log itself, so we also see events that the listener's index will never contain. The user's
+	// Config.Pick callback was written for indexed events only, so skip it and apply just the listener's filter.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil
 	}
@@ -50,17 +50,17 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound) || errors.As(err, new(*eventstore.ServerError)):
-		// We cannot tell how far indexing has got, so search everything after the listener's checkpoint. This happens
-		// if the server's index is empty, or if a purge of deleted events has left it unreadable.
+		// The index that we use to gauge the server's progress is empty or unreadable. The latter can happen after
+		// deleted events are purged. Assume the worst, and search everything after the listener's checkpoint.
 		s.from = at
 		err = nil
 	}
 	return s, err
 }
 
-// lastIndexed returns the newest event in $idx-all, the server's built-in index over the whole log. Asking for it
-// directly is slow, because the server sorts the entire index to answer. So we first try a shortcut: if the log's
-// newest event is already indexed, that is the one.
+// lastIndexed returns the newest event in $idx-all, the server's built-in index over the whole log. Reading that index
+// backward is slow, because the server sorts all of it first. So we try a shortcut: take the newest event in the log,
+// and see whether it is already indexed.
 func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	call := f.cfg.Call()
 	inIndex := eventstore.StreamPrefix(index.All)
@@ -77,9 +77,9 @@ func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, err
 	return indexed, err
 }
 
-// unlinked returns the part of the global log that may hold events still to be added to the listener's stream. A server
-// job, called a projection, reads the log and appends links to streams such as $ce-order. We learn how far it has read
-// from its newest link, or from its own checkpoint, which can be later if the stream is quiet.
+// unlinked returns the part of the global log that the server has yet to process for the listener's stream. That stream
+// consists of links, which are pointers to events in the log. A background job on the server, a projection, adds them.
+// We learn how far it has read from its newest link or its saved checkpoint, whichever is later.
 func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
 	if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -95,8 +95,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		return s, err
 	}
 
-	// Look for events that the server will later add to the listener's stream as links, and that pass our filter. Do
-	// not call the user's Config.Pick callback: it may inspect the link, which does not exist yet.
+	// Look for events that pass our filter and belong in the listener's stream. The server will add a link, a pointer
+	// to the event, to that stream later. Do not call the user's Config.Pick yet, as it may inspect the link.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil
@@ -122,8 +122,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	// The server stamps each link that it adds to this stream with a log position. If this link has none, someone else
-	// wrote it. We then expect no further links from the server, so there is nothing to search for.
+	// When the server itself fills this stream, it stamps every entry with a log position. The newest entry has none,
+	// so we assume that an application writes the stream directly. In that case no events are pending in the log.
 	if !hasCause {
 		return scan{}, nil
 	}
@@ -138,7 +138,8 @@ func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
 	return scan{stream: eventstore.AllStreams, filter: &filter, end: end}, err
 }
 
-// getsLink reports whether the server, with default settings, would list e in the listener's $ce- or $et- stream.
+// getsLink reports whether the server, with default settings, would add a pointer to e to the listener's stream. It
+// does that for "$ce-X" if e's stream name starts with "X-", and for "$et-X" if e's type is X.
 func (f *finder) getsLink(e *eventstore.Event) bool {
 	category, isCategory := strings.CutPrefix(f.cfg.Stream, "$ce-")
 	if isCategory {
@@ -155,8 +156,8 @@ func (f *finder) storedAt(e *eventstore.ResolvedEvent) time.Time {
 	return e.Original().Created
 }
 
-// causeOf returns the position in the global log that is stored in e's metadata, if there is one. The server has
-// background jobs that read the log and write events of their own. In those events, they note how far they have read.
+// causeOf returns the log position that the server was processing when it generated e. The server's background jobs
+// read the global log, and put their position in the metadata of each event they write. If e has none, ok is false.
 func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
 	tag := struct {
 		Commit  int64 `json:"$c"`

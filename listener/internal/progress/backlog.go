@@ -20,10 +20,10 @@ import (
 type backlog struct {
 	taken  int       // number of events received from the subscription and not handled yet
 	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
-	oldest time.Time // when the oldest unhandled event was written; until we receive it, when the previous one was
+	oldest time.Time // when the oldest unhandled event was written; if not received yet, we use its predecessor's time
 
-	// first marks where the unhandled events begin. While we are subscribed, it is the checkpoint of the oldest event
-	// received but not handled. Otherwise it comes from the last measurement; see RecordMeasurement.
+	// first marks where the unhandled events begin. While we are subscribed, it is the position of the oldest event
+	// received but not handled. Otherwise it is where our last search of the server found them to begin.
 	first eventstore.Checkpoint
 	end   eventstore.Checkpoint // the last known end of the stream; the zero value if unknown
 
@@ -78,8 +78,8 @@ func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 }
 
 // describeBacklog fills in the fields of s that say how far behind the listener is, such as Lag, Behind and Progress.
-// If this instance is not handling the events, our own checkpoint and list of postponed events may be stale. It can
-// then replace them in s with what we last read from the store. t.mu must be locked.
+// If another instance is handling the events, our own progress is stale. So s gets the checkpoint and the pending
+// retries that we last read from the store, if we have read any. t.mu must be locked.
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
@@ -222,9 +222,9 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// To save requests, fetch the end of the stream only while the listener is behind. Status alone is not a safe
-		// test: between two handler calls it may wrongly report no lag, and we would record too small a backlog.
-		// IsBehind covers that moment, because it also looks at buffered events.
+		// To save requests, fetch the end of the stream only while the listener is behind. Between two handler calls,
+		// Status can briefly show no lag although more events are buffered. IsBehind counts those, so ask it too, or we
+		// would underestimate the backlog.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // turns a panic in a user's client hook into an error
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)

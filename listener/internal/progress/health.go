@@ -18,9 +18,9 @@ type lagSample struct {
 	age      time.Duration // age of the oldest unhandled event
 }
 
-// recordTrend updates the history from which we tell whether a subscribed listener keeps falling behind. If an event
-// has gone unhandled for a whole sampling period, it appends the current lag to t.trend. Otherwise the listener is
-// keeping up, and the history is cleared. It also samples the listener's speed. t.mu must be locked.
+// recordTrend samples the listener's lag and speed, so that we can tell whether it keeps falling behind. It is called
+// every few seconds, and appends the lag to t.trend. If no unhandled event is as old as that interval, the listener is
+// keeping up, and t.trend is cleared instead. t.mu must be locked.
 func (t *Tracker) recordTrend() {
 	if t.sub == nil {
 		return
@@ -39,7 +39,7 @@ func (t *Tracker) recordTrend() {
 	t.trend = t.trend[max(0, len(t.trend)-trendLength):]
 }
 
-// trendLength is how many lag samples we keep: enough to look back over the period after which we count as unhealthy.
+// trendLength is how many lag samples we keep: enough to see whether the lag has grown for as long as unhealthyAfter.
 const trendLength = int(unhealthyAfter/endInterval) + 1
 
 // hasLagGrown reports whether the lag has grown over the whole sampled period, which is up to two minutes. A shorter

@@ -114,9 +114,10 @@ func (t *Tracker) status() Status {
 }
 
 // disconnectedFor returns how long the event store has been unreachable, or 0. We count that time as lag, so that a
-// listener does not look caught up during an outage. It relies on our periodic check of the connection, because a
-// subscription that is shared between partitions reports an outage only once it is over.
+// listener does not look caught up during an outage.
 func (s *Status) disconnectedFor() time.Duration {
+	// Go by the problem that our periodic connection check reports. We cannot ask the subscription, because one that
+	// is shared between partitions reports an outage only once it is over.
 	if s.Problem != problems.ServerFails.String() {
 		return 0
 	}
@@ -188,7 +189,7 @@ func (a Activity) WithModelOf(head *Tracker) Activity {
 }
 
 // add merges one partition's status into s, which covers the whole listener. Only one problem can be shown, so the
-// first wins. But events postponed after a handler failure are only a mild problem, which a later one replaces.
+// first wins. The exception is "failed events await a retry", which is so mild that any other problem replaces it.
 func (s *Status) add(p *Status) {
 	s.Handled += p.Handled
 	s.GivenUp += p.GivenUp

@@ -38,8 +38,8 @@ type Event struct {
 	IsGivenUp bool
 }
 
-// entry is one remembered event. It stores a hash instead of the stream's name. That string shares its memory with a
-// whole page of events, which could then not be garbage collected.
+// entry is one remembered event. It stores a hash of the stream's name, because the name itself points into the buffer
+// for a whole page of events. Keeping the name would keep that buffer from being garbage collected.
 type entry struct {
 	position  eventstore.Checkpoint // the event's position in the followed stream
 	stream    uint64                // the hash of the stream's name; 0 for a link that was not resolved
@@ -109,7 +109,8 @@ func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 		return
 	}
 
-	// Copying the data to a new server can renumber link events, so also compare the event that the link points to.
+	// Clear the failure only if this entry really is the replayed event. We find a link, a pointer to another event, by
+	// its number, which can change when data is copied to a new server. So check that its target matches too.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
 	wasUnresolved := e.stream == 0
 	if received.Stream != r.stream || hasThisTarget || wasUnresolved {
@@ -167,11 +168,11 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 	return nil
 }
 
-// matcher returns a predicate that finds the named event in the ring buffer. If the event's creation time is given, it
-// tells apart events with the same stream and number. Pass the zero time if it is not known.
+// matcher returns a predicate that finds the named event in the ring buffer. A server that has lost data can reuse an
+// event number, so the predicate also compares the creation time. Pass the zero time if it is not known.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
-	// The stream that the listener subscribes to may contain links, which point to events in other streams. We remember
-	// a link under its target's stream and number, so we can find the link itself only by its position.
+	// If the event is in the stream that the listener subscribes to, match by position. It may be a link, a pointer to
+	// an event elsewhere, and then its entry has the stream and number of that other event.
 	if name.Stream == r.stream {
 		position := eventstore.At(name.Number)
 		return func(e *entry) bool { return e.position == position }

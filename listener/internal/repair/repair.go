@@ -98,9 +98,9 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	return errors.Join(errs...)
 }
 
-// withScan calls a function with our cached view of the checkpoints and the event log, reloading it after a reconnect.
-// After a temporary failure, such as a failover or a lagging replica, it reloads and retries for up to
-// timing.FollowerLag. Retrying is safe, because the function at most rebuilds a stream's rows, which is idempotent.
+// withScan calls attempt with a scan, which tells it which events the listener has applied. The scan is reused until
+// the client reconnects. After a temporary failure, such as a failover or a lagging replica, withScan retries with a
+// new scan for up to timing.FollowerLag. So attempt must be idempotent.
 func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error {
 	backoff := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
 	var giveUpAt time.Time

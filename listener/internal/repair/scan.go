@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// maxUnread is how old our last read of the log may be when we lock the checkpoint. If that read is older, we read the
-// new events first, so that little is left to read while we hold the lock.
+// maxUnread keeps the lock on the listener's checkpoint short. Under that lock, we must read all events written since
+// our last read of the log. If that read is more than maxUnread ago, we catch up before taking the lock.
 const maxUnread = 20 * time.Millisecond
 
 var (
@@ -28,9 +28,9 @@ var (
 		"read from the leader, or try again later")
 )
 
-// scan works out which events of a stream the listener has applied, so that we can rebuild its rows from just those. To
-// do that, it loads the listener's checkpoints and tracks the events that come after them in the log. It also tracks
-// which streams have an event that was skipped after a failure. We reuse all this from one stream to the next.
+// scan works out which events the listener has applied to the read model, so that a repair can reapply exactly those.
+// An event is not applied if it comes after the listener's checkpoint, or was skipped because the handler failed on it.
+// Finding these takes many reads, so one scan serves all the streams that we repair.
 //
 // It is valid for one connection only, because the next connection may lead to another node or a restored backup.
 type scan struct {
@@ -50,19 +50,19 @@ type scan struct {
 	searchedTo eventstore.Checkpoint // how far back we have searched $all; zero once we have searched all of it
 }
 
-// part describes one partition of a listener. A listener without partitions has a single part. Each stream belongs to
-// one part, whose checkpoint we lock while we recompute that stream's rows in the read model.
+// part is a partition, or the whole listener if it has no partitions. Each stream belongs to one part. While we
+// recompute a stream's rows in the read model, we lock that part's checkpoint to keep the listener from changing them.
 type part struct {
 	name string
 
-	// expected is this partition's checkpoint as we first loaded it. We track only the events after it. So if the
-	// checkpoint moves back, as in a reset, the attempt to rebuild rows must fail.
+	// expected is this partition's checkpoint as we first loaded it. We assume that the read model contains all earlier
+	// events. A reset would break that assumption, so a repair fails if the checkpoint has moved back from here.
 	expected states.Expected
 	held     *held.Log
 }
 
-// heldEvents returns the events that the listener has held (set aside) after failures. The server stores their list in
-// a record that ref points to. If the node does not have that record yet, heldEvents returns errNodeLags.
+// heldEvents loads the list of events that await a retry after a handler error; ref says where it is stored. If the
+// list is missing, we assume that we are reading from a replica that lags, and return errNodeLags.
 func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.Set, error) {
 	set, err := p.held.NamedNow(ctx, ref)
 	if errors.Is(err, held.ErrRecordMissing) {
@@ -82,9 +82,9 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
 	}
 
-	// We must not rebuild rows from an event that the listener has skipped after a failure. Each skip is recorded later
-	// in $all, so a replica may have reached the checkpoint and still lack that record. If the listener can skip
-	// events, we therefore ask the leader where $all ends.
+	// A repair must not apply events that the listener skipped after a failure, so we need the record of every skip. A
+	// lagging replica may have the event but not yet that record, which is written afterward. So if skips are possible,
+	// ask the leader where the log ends. Reading up to there gives us all the records.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
 	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
@@ -124,10 +124,9 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Refuse a partition that has not yet updated its checkpoint. A database failover can lose recent writes,
-		// including the one that divided the listener into partitions. This checkpoint would then be obsolete but look
-		// unchanged, and our transaction reads no other. If the partition has updated it, we are safe: the failover
-		// loses that later write too, and we see the checkpoint revert.
+		// Refuse to repair until the partition has written its checkpoint at least once. A database failover can undo
+		// the listener's split into partitions, and our transaction must notice that from this checkpoint alone. If it
+		// was written after the split, the failover reverts it too. If not, it would look unchanged.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -150,7 +149,7 @@ func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.
 	p := part{name: cfg.CheckpointName(), expected: own.Expected(), held: held.NewLog(cfg)}
 	s.parts = append(s.parts, p)
 
-	// Cache the list of events postponed after a handler failure, to leave less to read once we lock the checkpoint.
+	// This call only warms a cache. We need the result again while we block the listener, which must be brief.
 	_, err = p.heldEvents(ctx, own.Held)
 	return err
 }
@@ -174,8 +173,8 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	if err != nil {
 		return err
 	}
-	// If the checkpoint means "after event X", the log must contain X, so we compare with its last event. But "at
-	// position P" can validly lie beyond the last event, so for that we need the true end of the log.
+	// A checkpoint "after event X" needs X to exist, so the last visible event is the right bound. But "at position P"
+	// can validly lie beyond that event, as the log also has hidden records. Use an end that includes those.
 	if !at.Checkpoint.Exclusive() {
 		end, err = log.End(ctx, at.Checkpoint)
 		if err != nil {
@@ -205,8 +204,8 @@ func (s *scan) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// readNew brings s up to date with the server. It adds newly written events to s.tail. If the listener has skipped
-// a failing event since the last call, it also adds that event's stream to s.skipped.
+// readNew catches up on what has happened since the last call. It notes which events have been written, and in which
+// streams the listener has skipped an event because the handler failed on it.
 func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
 	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)
@@ -230,8 +229,8 @@ func (s *scan) readNew(ctx context.Context) error {
 	return nil
 }
 
-// prepareLock does the work that can be done before the checkpoint is locked: it reads the new events of the log, and
-// checks that the listener still has the same partitions.
+// prepareLock is called just before we lock the checkpoint, which blocks the listener. To keep that short, it reads the
+// log's new events in advance. It also checks that the partitions have not changed since the scan was created.
 func (s *scan) prepareLock(ctx context.Context) error {
 	if time.Since(s.endReadAt) > maxUnread {
 		err := s.readNew(ctx)
@@ -243,9 +242,9 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	if !s.layout.IsSplit() {
 		return nil
 	}
-	// Check that the listener still has the same partitions. A database failover or a call of Store.Save can undo the
-	// partitioning, but leave each partition's checkpoint behind. Those leftovers no longer tell us which events the
-	// read model contains.
+	// Check that the partition layout is unchanged. It is stored in the listener's main checkpoint, which a database
+	// failover can revert and Store.Save can overwrite. The partitions' own checkpoints would still exist, but would no
+	// longer tell us which events the read model contains.
 	whole, err := s.stateStore.LoadWhole(ctx)
 	if err == nil && whole.Layout != s.layout {
 		return errkind.ErrCheckpointMoved
@@ -254,8 +253,8 @@ func (s *scan) prepareLock(ctx context.Context) error {
 }
 
 // appliedEvents returns those events of a stream that the listener has applied to the read model. The caller must have
-// locked the checkpoint. The stream is refused if one of its events was postponed or skipped after a handler failure.
-// The listener left that event out on purpose, so a rebuild must not add it.
+// locked the checkpoint. It returns an error if the listener has left out one of them after a handler failure, for good
+// or for a later retry. Recomputing the stream's rows would wrongly apply that event.
 func (s *scan) appliedEvents(
 	ctx context.Context, events *streamEvents, stored checkpoints.State,
 ) ([]eventstore.ResolvedEvent, error) {
@@ -265,9 +264,9 @@ func (s *scan) appliedEvents(
 		return nil, err
 	}
 
-	// The user can replay a skipped event at any time, even while we have the checkpoint locked. A replay first updates
-	// the read model, and then clears the event's "skipped" mark. So fetch the marks before reading the read model: if
-	// a mark is gone, we are sure to see the update.
+	// Refresh the list of skipped events, and do so before reading any rows. Despite our lock, the user may be
+	// replaying a skipped event, which updates the rows and then takes the event off the list. In this order, we see
+	// either the event on the list or its effect on the rows.
 	err = s.readNew(ctx)
 	if err != nil {
 		return nil, err
