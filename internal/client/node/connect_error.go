@@ -81,8 +81,8 @@ func (e *connectError) Unwrap() []error {
 	return errs
 }
 
-// failures lists the last connection error of each address, in the order in which the addresses first failed. If the
-// last attempt ran out of time, its error is an additional entry at the end.
+// failures lists the last connection error of each address, in the order in which the addresses first failed. A final
+// timeout gets its own entry, so that it does not hide that address's earlier error.
 type failures []failure
 
 type failure struct {

@@ -11,9 +11,9 @@ import (
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// dialThroughBridge wraps a dial function, so that c can speak the TCP protocol to a node that we reach over gRPC. Each
-// dial starts a bridge, which translates between the two, and returns an in-memory pipe to it. The bridge stops when
-// the pipe closes. "to" is the network address that the wrapped function dials.
+// dialThroughBridge lets c speak the TCP protocol to a gRPC server. The function that it returns starts a protocol
+// translator, the bridge, and yields an in-memory pipe to it. Closing the pipe stops the bridge. The bridge reaches the
+// server through the given dial function, and the string argument is the address which that function dials.
 func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tls.Config) dialFunc {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		cfg := bridge.Config{

@@ -17,7 +17,7 @@ import (
 
 const (
 	// partitionCheckInterval is how often a client asks the cluster whether its node has been cut off. A client that
-	// prefers the leader asks its node "do you lead?" instead, and needs this only if the answer is inconclusive.
+	// wants the leader usually skips this, because asking its own node "do you lead?" is enough.
 	partitionCheckInterval = 20 * time.Second
 	// partitionConfirmation is how long a node must look partitioned before the client leaves it. Each follower looks
 	// that way for a moment after an election, or when it has missed one round of gossip.
@@ -53,11 +53,8 @@ func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
 }
 
 // leaveIfDeposed makes the client leave a former leader that is cut off from its cluster. Subscriptions on such a node
-// get neither events nor an error. Normally we ask the node whether it leads, but the client's credentials may not
-// permit that. leaveIfDeposed covers that case by fetching the cluster's member list.
-//
-// If our node is missing from the list, we stay. Another cluster may have taken over one of the configured addresses,
-// and switching to its leader would make us append to the wrong database.
+// get neither events nor an error. It consults the cluster's member list, as a fallback for clients whose credentials
+// do not permit asking the node whether it leads.
 func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
 	gossip, canDetect := d.members.(partitionDetector)
 	if !canDetect {
@@ -65,6 +62,8 @@ func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
 	}
 
 	members, _ := gossip.Members(ctx) // on failure the list is empty, so we keep the current node
+	// Stay if the list does not mention our node at all. The list may come from another cluster that has taken over one
+	// of our configured addresses, and following its leader would make us append to the wrong database.
 	isDeposed := slices.ContainsFunc(members, func(m cluster.Member) bool { return isNodeOf(c, m) && !isLiveLeader(m) })
 	if isDeposed {
 		d.leaveIfPartitioned(ctx, c)
@@ -78,9 +77,9 @@ func isNodeOf(c *Conn, m cluster.Member) bool {
 	return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, c.Addr())
 }
 
-// dropFormerLeader guards against a stale redirect. A follower that is cut off from its cluster keeps naming its old
-// leader, whose address may belong to another cluster by now. So if our cluster lists the node that c has reached as
-// dead, dropFormerLeader closes c and returns nil. c may be nil.
+// dropFormerLeader closes c and returns nil if our cluster considers the node at c's address dead. c may be nil. This
+// guards against a stale redirect: an isolated follower keeps naming its old leader, whose address may belong to
+// another cluster by now.
 func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 	gossip, canDetect := d.members.(partitionDetector)
 	if c == nil || !canDetect {
