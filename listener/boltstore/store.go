@@ -34,8 +34,8 @@ type Store struct {
 	bucket []byte
 }
 
-// location lets us notice when two listeners accidentally use the same checkpoint in the same database and bucket.
-// Embedding checkpoints.Place directly would give Store an exported field named Place; this alias avoids that.
+// location identifies a Store's database and bucket, so that listeners can detect that they share a checkpoint by
+// accident. It is an alias so that embedding it does not give Store an exported field.
 type location = checkpoints.Place
 
 var (

@@ -41,10 +41,10 @@ type streamQueue struct {
 	submitting uint64
 	// gathering is true while the queue is listed in streams.gathering, where it waits briefly to form a larger batch.
 	gathering bool
-	// We normally notice that an async append was canceled only when we send it or wait for it. After a failed send or
-	// a disconnect, that can take a long time. So we then set watched, which makes a canceled append fail at once.
+	// watched is true while the queue's async appends fail as soon as their contexts are canceled. Normally we check
+	// only when we send or await one. After a failed send or a disconnect, that could be much too late.
 	watched bool
-	scope   orderScope    // the connection and credentials that pipelined requests must share to stay in order
+	scope   orderScope    // the connection and login of the requests in flight; a change can reorder requests
 	failure error         // why the last attempt has failed, or nil
 	changed chan struct{} // created for waitFor to block on; closed when the queue next changes
 }
@@ -124,8 +124,8 @@ func (t *Transport) cannotWait() error {
 	return ErrQueueFull
 }
 
-// finish passes the result of the request w to its appends. It sends the next request before it wakes the callers, so
-// that the server is not idle in the meantime.
+// finish completes the request w, which carries one append or a batch of them, and wakes their callers. It first sends
+// the stream's next request, so that the server is not idle in the meantime.
 func (s *streams) finish(w *Write, err error) {
 	s.mu.Lock()
 	q := w.queue
@@ -149,9 +149,9 @@ func (s *streams) finish(w *Write, err error) {
 	}
 }
 
-// interrupt prepares w, a request with one or more appends, for a retry after a failed attempt. It fails the async
-// appends whose context is done, and returns how many appends remain. It also reports whether a plain retry could
-// reorder them, in which case the caller must requeue them instead.
+// interrupt is called when an attempt to send w, a request with one or more appends, has failed. It completes any
+// canceled async appends with an error, and returns how many appends remain. With several requests in flight, resending
+// just w could reorder them. withdraw is then true, and the appends must go back to the queue.
 func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
 	var expired []*Write
 	s.mu.Lock()
@@ -194,8 +194,8 @@ func (s *streams) remove(w *Write) {
 	}
 }
 
-// abandon takes an append off the queue because its caller has stopped waiting. An append inside a batch can't simply
-// be removed, so it keeps its place until the batch is resolved. streams.mu must be held.
+// abandon takes an append off the queue because its caller has stopped waiting. If it shares a request with other
+// appends, it keeps its place until that request ends. streams.mu must be held.
 func (q *streamQueue) abandon(w *Write) {
 	w.queue = nil
 	q.s.appends--
@@ -354,8 +354,8 @@ func (s *streams) updateServer() {
 	s.t.batches.Store(s.server.Batches)
 }
 
-// setDisconnected records whether the transport is disconnected. Appends can then be stuck for a long time. So we count
-// them toward the limit on waiting calls, and start watching their contexts to notice a cancellation at once.
+// setDisconnected records that the connection was lost or is back. Without one, queued appends may wait for a long
+// time. So meanwhile they count toward Config.MaxWaiting, and fail as soon as their contexts are canceled.
 func (s *streams) setDisconnected(disconnected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -369,9 +369,9 @@ func (s *streams) setDisconnected(disconnected bool) {
 	}
 }
 
-// countWaiting makes every pending append count toward the limit on waiting calls while we are disconnected. Requests
-// that wait for a connection are already counted, once each, so we add only the rest. For example, with 5 pending
-// appends and 2 requests, we add 3.
+// countWaiting makes every pending append count toward the limit on waiting calls while we are disconnected. A request
+// that waits for a connection already counts as one call, even if it carries several appends. So with 5 pending appends
+// and 2 requests, we add 3.
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
