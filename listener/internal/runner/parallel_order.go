@@ -2,9 +2,9 @@ package runner
 
 import "container/heap"
 
-// readyQueues is a priority queue that gives the next free worker to whichever event queue has the oldest event. The
-// checkpoint cannot move past that event, and a restart repeats everything after the checkpoint. With round-robin, an
-// old event could wait for all other queues to take their turn, and a restart would repeat hundreds of events.
+// readyQueues is a priority queue that gives the next free worker to whichever event queue has the oldest event. That
+// event holds back the checkpoint, and a restart repeats everything after the checkpoint. If the queues took turns
+// instead, the oldest event could wait so long that a restart would repeat hundreds of events.
 type readyQueues struct {
 	queues       bySequence
 	lastSequence int64
@@ -20,9 +20,9 @@ func (r *readyQueues) len() int            { return len(r.queues) }
 func (r *readyQueues) add(queue *keyQueue) { heap.Push(&r.queues, queue) }
 func (r *readyQueues) next() *keyQueue     { return heap.Pop(&r.queues).(*keyQueue) }
 
-// addRetry schedules a queue whose first event has failed. Most failures happen once, so on its first retry the event
-// keeps its place in line. After that it goes to the back. Otherwise a few events that keep timing out would always be
-// the oldest, and occupy all workers.
+// addRetry makes a queue wait for a worker again after its first event has failed. Workers take the oldest event first.
+// The first retry keeps that priority, because most failures happen only once. Later retries count as new events, or a
+// few events that keep timing out would occupy all workers.
 func (r *readyQueues) addRetry(queue *keyQueue) {
 	first := queue.events[0]
 	if first.step.attempts > 1 {

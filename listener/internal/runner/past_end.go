@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// pastEndError means that the saved checkpoint is past the end of the stream. It does not apply to the configured
-// starting point, Config.From: if that is past the end, the listener just waits for the stream to get there.
+// pastEndError means that the saved checkpoint is past the end of the stream. A configured starting point past the end
+// is not an error: the listener just waits for the stream to get there.
 type pastEndError struct {
 	checkpoint  eventstore.Checkpoint
 	wasCaughtUp bool // we had caught up earlier, so the checkpoint was within the stream then
@@ -63,9 +63,9 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 	return true, nil
 }
 
-// checkStored verifies that it is safe to resume from a saved position, although the server may have been restored from
-// a backup since. It returns eventstore.ErrHistoryChanged if another event is there now, or a *BeyondEndError if the
-// stream ends earlier.
+// checkStored verifies that it is safe to resume from a saved position. The server may have been restored from a backup
+// since we saved it. The error is eventstore.ErrHistoryChanged if the event at that position is no longer the same, or
+// a *BeyondEndError if the stream ends before it.
 func (r *Runner) checkStored(ctx context.Context, stream, name string, p history.Point) error {
 	checkResult, err := r.cfg.History(stream).Check(ctx, p.Mark)
 	switch checkResult {

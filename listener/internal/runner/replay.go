@@ -38,15 +38,13 @@ type replay struct {
 	handled        int
 	unsaved        int   // entries replayed since we last saved our position
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
-	// hasForeign means that the stream of skipped events also has an entry from another listener. We must not delete
-	// that entry, so we truncate the stream only up to it.
+	// hasForeign is set once we have read another listener's record. Listeners can share the stream in which they
+	// record skipped events. We must then not truncate it past that record.
 	hasForeign bool
 }
 
-// run gives the handler another try at the events that were skipped after a failure. It ignores any skipped meanwhile.
-//
-// A listener can crash after recording a skip, but before saving its checkpoint. It will then receive that event again.
-// If the handler is transactional, the replay stops before such an event, so that it is not applied twice.
+// run gives the handler another try at the events that were skipped after a failure. Events that are skipped after run
+// has started are left for the next call.
 func (r *replay) run(ctx context.Context) (err error) {
 	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
 	if err != nil {
@@ -91,8 +89,8 @@ func (r *replay) run(ctx context.Context) (err error) {
 	return r.saveAndTruncate(ctx)
 }
 
-// load finds the position where the last replay stopped in the stream that lists skipped events. It fails if that
-// position is no longer valid, for example because the server was restored from a backup.
+// load restores our place in the list of skipped events, so that we continue where the last ReplayFailed call stopped.
+// It fails if that place is no longer valid, for example because the server was restored from a backup.
 func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	stored, err := r.stateStore.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
 	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
@@ -114,18 +112,18 @@ func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), eventstore.Start, r.cfg.ReadOptions())
 }
 
-// failedEvent identifies a failed event, which may have arrived as a link to another event, by both link and target.
-// The target alone is not enough, because a stream can link to it twice. The link alone is not enough, because copying
-// the data to a new server can renumber links.
+// failedEvent identifies an event on which the handler failed. An event can arrive through a link, a pointer to it in
+// another stream. So we keep both names: what we received, and the event that it points to. We need both, because a
+// stream can link to one event twice, and copying data to a new server can renumber the links.
 type failedEvent struct{ received, target eventinfo.Name }
 
 func identify(f *skipped.Failure) failedEvent {
 	return failedEvent{received: eventinfo.Name{Stream: f.Stream, Number: f.Number}, target: eventinfo.Target(&f.Event)}
 }
 
-// newestRecords finds each skipped event's newest entry in the list of failures, so that we replay the event only once.
-// It ignores obsolete entries, and those after the given number. Duplicates arise if an event fails again during a
-// replay, and we are interrupted before we can mark its old entry as done.
+// newestRecords maps each skipped event to the number of its newest failure record, so that we replay it only once. An
+// event has two records if it failed again in a replay that was interrupted before it could retire the old one.
+// Canceled records are ignored, as are records numbered higher than the argument.
 func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent]int64, error) {
 	newest := make(map[failedEvent]int64)
 	for record, err := range r.records(ctx) {
@@ -139,11 +137,11 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 	return newest, nil
 }
 
-// passedByListener returns a function that gives the position up to which a partition's skipped events may be replayed.
+// passedByListener returns a function that says, for each partition, up to which position we may retry skipped events.
 //
-// For a transactional handler, that is the partition's checkpoint. The listener will receive every later event, even
-// one that it skipped just before a crash. Replaying that event too would apply it twice. Other handlers must tolerate
-// repeats anyway, so they have no limit.
+// A listener can skip an event and then crash before saving its checkpoint. After the restart it receives that event
+// again, so retrying it here would apply it twice. For a transactional handler, the limit is therefore the checkpoint.
+// Other handlers must tolerate repeats anyway, so they have no limit.
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
 	stored := []eventstore.Checkpoint{eventstore.End}
 	var err error
@@ -174,7 +172,7 @@ func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 }
 
 // replayNext processes one failure record. It passes the record's event to the handler, unless the record is obsolete,
-// was replayed before, or belongs to another listener. After replayBatch records it saves the progress.
+// was replayed before, or belongs to another listener. It saves our progress periodically.
 func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsolete bool) error {
 	f := &record.Failure
 	if ctx.Err() != nil {
@@ -238,7 +236,7 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 }
 
 // saveAndTruncate saves our progress and deletes the replayed entries from the list of skipped events, even if ctx is
-// done. Other listeners may share that list, so it deletes only up to the first entry of theirs.
+// done. Listeners may share that list, so it stops deleting at the first entry that belongs to another listener.
 func (r *replay) saveAndTruncate(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
@@ -248,9 +246,9 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// We normally delete replayed entries by truncating the stream that lists skipped events. But another listener
-		// has an entry in it, and we must not truncate past that. So mark our replayed entries as obsolete, which makes
-		// later replays ignore them.
+		// We normally delete the failure records that we are done with by truncating their stream. If another listener
+		// has a record in that stream, we cannot truncate past it. In that case, mark ours as obsolete instead, so that
+		// they are ignored from now on.
 		if r.hasForeign {
 			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {
