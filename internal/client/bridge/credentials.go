@@ -29,9 +29,9 @@ func (b *Bridge) extractToken(f *messages.Frame) error {
 	return nil
 }
 
-// authorizationOf returns the Authorization header for a frame, or "" if there is none. A frame without credentials
-// uses those of the last Authenticate command. They apply from the next frame on even if they are wrong, just as they
-// would on a real TCP server.
+// authorizationOf returns the Authorization header for a frame, or "" if there is none. An Authenticate command sets
+// the default credentials for all later frames that carry none. As on a real TCP server, even wrong credentials become
+// the default.
 func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 	l, isLogin := &b.loop, f.Command == messages.Authenticate
 	switch {

@@ -18,9 +18,9 @@ type source struct {
 	cancelCall context.CancelCauseFunc
 	next       pageStart // where the next page must start in order to reuse this call
 
-	searches bool // the call is a subscription, which unlike a read reports progress while a filter finds nothing
-	// drains means that we read the call to its end after the last requested event, since proxies log a cancellation as
-	// an error. We do so only without a filter, because only then does the node end the call right away.
+	searches bool // the call is a subscription, which we use as a filtered read when matches are rare
+	// drains means that once we have all requested events, we wait for the node to end the call. Proxies would log a
+	// cancellation as an error. It is false for filtered reads, because the node can be slow to end those.
 	drains   bool
 	left     int64    // how many more events the call may deliver
 	previous Position // position of the latest event read from an index, to check the order; initially endOfAll
@@ -28,8 +28,8 @@ type source struct {
 	logEnd   Position // for a read with a filter: the log's last known event at the time the call was opened
 }
 
-// pageStart identifies where a page starts. A request continues the previous page only if all these fields match. Other
-// read options need no comparing, because the client never changes them during a read.
+// pageStart identifies where a page starts. A request can reuse the previous page's gRPC call only if all these fields
+// are as expected. We need not compare other read options, because the client never changes them during a read.
 type pageStart struct {
 	sender
 	command messages.Command
@@ -81,8 +81,8 @@ type filler struct {
 // switch to a subscription, because a subscription reports its progress even without matches.
 type sparseTimeout struct {
 	usual time.Duration // 0 for no limit
-	// longest is how far the timeout is extended while a large reply is still arriving, as that may be the next match.
-	// Without the extension, a slow network could never finish downloading it.
+	// longest is the total time allowed if a large reply is still arriving when the usual limit expires. That reply may
+	// be a matching event, which a slow network could otherwise never finish downloading.
 	longest time.Duration
 }
 
@@ -107,8 +107,8 @@ func (b *Bridge) cancelWhenSparse(ctx context.Context, p sparseTimeout, cancelCa
 	}
 }
 
-// fill fills a page from the cursor's open call, or from a new call. isEnd reports that there are no further events. If
-// the call is interrupted, the page may be shorter than requested.
+// fill reads one page of events, reusing the previous page's gRPC call if that is still open. isEnd reports that there
+// are no further events. If the call is interrupted, the page may be shorter than requested.
 func (r *request) fill(ctx context.Context, f *filler) (isEnd bool, err error) {
 	c := r.cursor
 	isResumed := c.call != nil

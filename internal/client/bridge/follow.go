@@ -17,8 +17,8 @@ import (
 // after the last event, and the client notices nothing. We do the same after an HTTP/2 GOAWAY, or if the call stays
 // silent although there are new events.
 //
-// If the new calls fail too, we tell the client that the subscription was dropped, and it resubscribes with backoff.
-// Third-party clients would not resubscribe, so they have their own rules; see foreign.go.
+// If the new calls fail too, we drop the subscription, and this library's client resubscribes with backoff. We also
+// serve clients written with other libraries. Those would not resubscribe, so foreign.go has other rules for them.
 
 // feed holds the callbacks that differ between kinds of subscription, and the state that survives a reconnect.
 type feed struct {
@@ -32,8 +32,8 @@ type feed struct {
 	// Returning false stops the gRPC call with ErrEndedEarly.
 	push func() bool
 
-	// end is the latest known point in the stream: an event number, or a commit position for $all. If a separate read
-	// finds a different end while the subscription stays silent, its gRPC call may be stuck.
+	// end is how far we know the stream to extend: an event number, or a log position for $all. When the subscription
+	// is silent, we ask the node where the stream ends. If that is no longer here, the gRPC call may be stuck.
 	end atomic.Int64
 	// silenceTimeout is how long the gRPC call may be silent before we check whether it is stuck. It doubles each time
 	// we replace a call that seemed stuck, and goes back to its initial value when an event arrives.
@@ -45,13 +45,13 @@ const (
 	// we drop the subscription, which leaves it to the client to retry with backoff.
 	minCallAge  = time.Second
 	maxFailures = 3
-	// silenceTime is how long a subscription may be silent before we look for events that it has missed, and reconnect
-	// if there are any. That can be a false alarm, as a filter may exclude the events or other consumers may get them.
-	// So if reconnecting brings no events, the time doubles, up to maxSilenceTime.
+	// silenceTime is how long a subscription may be silent before we suspect that it is stuck. We then reconnect if the
+	// stream has new events. But those may have been filtered out, or sent to other consumers. So after each reconnect
+	// that brings no events, we wait twice as long, up to maxSilenceTime.
 	silenceTime    = 20 * time.Second
 	maxSilenceTime = 5 * time.Minute
-	// checkShare keeps the checks on a silent subscription to about a tenth of the time: after one that took 3 s, we
-	// pause for at least 30 s. A check on $all downloads the last event, which may be large enough to hog the link.
+	// checkShare limits how often we check whether a silent subscription is stuck: we pause 10 times as long as the
+	// last check took. A check can download a large event, and must not use up the bandwidth of a slow network.
 	checkShare = 10
 	// deliveryTime is how long we wait for a subscription to deliver an event that a separate read has already found.
 	deliveryTime = 2 * time.Second
@@ -185,17 +185,18 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	return true
 }
 
-// endOf asks the node where the subscribed stream ends now: an event number, or a commit position for $all. Comparing
-// that with f.end shows whether there are new events. It may be called while another goroutine serves r.
+// endOf asks the node where the subscribed stream ends now: an event number, or a log position for $all. It may be
+// called while another goroutine serves r.
 //
-// For a secondary index it returns the commit position of the first new event instead, or f.end if there is none.
+// Callers use the result to detect new events. For a secondary index, it is good only for that: it changes if there are
+// new events, but may not be the true end.
 func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 
 	reader := &request{Bridge: r.Bridge, sender: r.sender}
-	// For an index, any new event is enough, so read forward from the latest point that we know of. Asking for the
-	// last event would make the node sort the whole index.
+	// We only need to know whether the index has grown, so look for one event after the last that we know of. Asking
+	// for its true end would make the node sort the whole index.
 	if f.index != nil {
 		next, err := reader.nextInIndex(ctx, f.index, f.end.Load())
 		return next, err == nil

@@ -43,21 +43,21 @@ func (b *Bridge) HasCapacityFor(c messages.Command, limit int) bool {
 	return len(b.subscriptions) < limit
 }
 
-// keepsSubscription reports whether we must avoid dropping this subscription. Third-party clients take us for a real
-// TCP server, which never drops a confirmed subscription to a stream or $all. They would mistake SubscriptionDropped
-// for the reply to an unsubscribe of their own.
+// keepsSubscription reports whether we must avoid dropping this subscription. For third-party clients we imitate the
+// server's TCP interface, which never drops a confirmed subscription to a stream or $all. Those clients would mistake a
+// drop for the reply to their own unsubscribe request.
 func (r *request) keepsSubscription() bool {
 	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
 
-// closeGap fills a gap in a third-party client's subscription. If the node jumps from event 5 to event 9, say, we read
-// 6 to 8 and send those that still exist. It returns the event number up to which the gap was filled.
-//
-// The read uses a separate request struct, because r still holds the unsent event that follows the gap.
+// closeGap sends a subscriber the events that the node skipped, if they still exist. After a jump from event 5 to 9,
+// say, it reads 6 to 8. It returns the event number up to which the gap was filled. Only third-party clients need this,
+// because this library's client reads missing events itself.
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]
 
+	// Read with a separate request struct, because r still holds the unsent event that follows the gap.
 	reader := &request{Bridge: r.Bridge, sender: r.sender, id: r.id, subscription: r.subscription}
 	return r.cfg.Foreign.CloseGap(ctx, Reader{reader}, stream, resolve, last, next)
 }

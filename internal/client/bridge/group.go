@@ -17,8 +17,8 @@ import (
 // errGroupOnAll imitates how a server rejects a persistent subscription to $all over the legacy TCP protocol.
 var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions to $all are only supported over gRPC through gRPC clients")
 
-// isAll reports whether a persistent subscription's stream name means the whole log. "$all" means that only when the
-// request comes from this library. For third-party clients it is an ordinary name, as on a real TCP server.
+// isAll reports whether a persistent subscription's stream name stands for the whole log. Only this library's client
+// may use "$all" that way. Other clients expect the server's TCP protocol, in which it is an ordinary name.
 func (b *Bridge) isAll(stream string) bool { return b.cfg.OwnClient && stream == "$all" }
 
 // changeGroup creates or updates a persistent subscription (a group).
@@ -146,9 +146,9 @@ func (r *request) change(ctx context.Context, method, stream, group string, m pr
 	return r.answerChange(err)
 }
 
-// answerChange tells the client the result of creating, updating or deleting a persistent subscription. The three
-// replies are encoded alike, so we use the type for a create throughout. For an update or a delete, the client decodes
-// our AlreadyExists as "does not exist".
+// answerChange tells the client the result of creating, updating or deleting a persistent subscription. All three
+// replies have the same wire format, so one Go type serves for all. In the update and delete replies, the enum value of
+// AlreadyExists stands for DoesNotExist.
 func (r *request) answerChange(err error) error {
 	result, reason := pb.CreatePersistentSubscriptionCompleted_Success, ""
 	kind, status := kindOf(err)
@@ -162,7 +162,7 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
 	case isBrokenOff || mayBeApplied(err):
 		return r.unknownOutcome(status)
-	// A node rejects bad settings by throwing an exception. We class that as undecided, but here it means failure.
+	// An exception on the node normally leaves the outcome unknown. Here it is how the node rejects bad settings.
 	case kind == failed || kind == undecided:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:

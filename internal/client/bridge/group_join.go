@@ -113,7 +113,8 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	var acks *queue
 	open := func() (*call, error) {
 		acks = newQueue()
-		// Preload the join request. If queued, it would count as an ack, and needlessly delay anyone flushing acks.
+		// Put the call's opening message straight into the send buffer. Added the normal way, it would look like an
+		// ack, and callers that wait for acks to reach the node would wait for it too.
 		acks.sending = first
 		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}
@@ -194,8 +195,8 @@ func (b *Bridge) nack(f *messages.Frame) error {
 // maxAnswers is how many bytes of acks and nacks may wait for a node that does not read them.
 const maxAnswers = 16 << 20
 
-// sendToGroup encodes an ack or a nack, and queues it on the gRPC call of the frame's persistent subscription. If the
-// subscription has stopped, it drops the ack or nack, as a server does.
+// sendToGroup forwards a client's ack or nack to the node, on the gRPC call of the subscription that it belongs to. If
+// that subscription has stopped, the ack or nack is silently dropped.
 func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte, []uuid.UUID) []byte) {
 	b.mu.Lock()
 	s := b.subscriptions[f.ID]
@@ -243,8 +244,8 @@ func waitForAcks(ctx context.Context, queues ...*queue) error {
 	return nil
 }
 
-// waitForGroups lets a client use a ping as a barrier. It flushes the acks of all persistent subscriptions, and pauses
-// briefly so that the node can read them. It also waits for canceled subscriptions to finish shutting down.
+// waitForGroups waits for the client's earlier acks and unsubscribes to take effect. It flushes the acks of all
+// persistent subscriptions, gives the node time to read them, and waits for canceled subscriptions to shut down.
 func (b *Bridge) waitForGroups(ctx context.Context) error {
 	b.mu.Lock()
 	var queues []*queue

@@ -10,14 +10,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
-// httpError is the failure of a gRPC call that got no status from the node itself. The cause is an HTTP error, a gRPC
-// status that may come from a proxy, a reset stream, or an invalid reply. The status field holds the code that the gRPC
-// specification assigns to that cause.
+// httpError is a failure of a gRPC call that the node itself did not report, as far as we can tell. Examples are an
+// HTTP error, an error from a proxy, a reset stream and an invalid reply. Each is mapped to the gRPC code that the
+// specification prescribes.
 type httpError struct {
 	kind   kind
 	status rpc.Status
-	// httpStatus is the reply's HTTP status code, or 0 if there was no reply. A 200 reply that is not gRPC is also
-	// stored as 0, so that 200 always means that the error came as a gRPC status.
+	// httpStatus is the reply's HTTP status code. gRPC sends even its errors with 200, and we reserve that value for
+	// them. It is 0 if there was no reply, or a 200 reply that was not gRPC.
 	httpStatus int
 	untouched  bool // the node has certainly not carried out the request
 }
@@ -98,9 +98,9 @@ func errorOfStatus(reply *http.Response) *httpError {
 	return e
 }
 
-// errorOfProxy returns an error if a gRPC status may have been made up by a proxy, as Envoy does for its own failures.
-// It returns nil for a status from the node, which has an "exception" trailer, details, or a known message or code. It
-// also returns nil for Unauthenticated, where it does not matter who rejected the credentials.
+// errorOfProxy returns an error if a gRPC status may come from a proxy, since Envoy reports its own failures that way.
+// It returns nil if the status is recognizably the node's, for example by an "exception" trailer. It also returns nil
+// for Unauthenticated, where it does not matter who rejected the credentials.
 func errorOfProxy(s *rpc.Status) *httpError {
 	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
 	e.httpStatus = http.StatusOK
@@ -134,8 +134,8 @@ const adviceRoute = "; check that the proxy routes all gRPC methods to the serve
 // statusClientClosed is the HTTP status with which some proxies report a call that was canceled on its way.
 const statusClientClosed = 499
 
-// errorOfTransport classifies an error from net/http by its text, because there are no exported types to match. If a
-// text changes, we fall back to "broken off, and perhaps carried out", which is always safe to assume.
+// errorOfTransport classifies an error from net/http by its text, because there are no exported types to match. For an
+// unknown text, we assume that the node may have executed the request, which is always safe.
 func errorOfTransport(err error) *httpError {
 	text := err.Error()
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)

@@ -16,8 +16,8 @@ import (
 //   - A read starts at the given prepare offset, and ignores the commit offset.
 //   - A backward read includes the event at its start position.
 //   - The index is updated after the log, and can lag far behind.
-//   - The node looks up as many entries at a time as the read asks for, at most indexPage. If compaction has removed
-//     the events of all of them, it wrongly reports the end of the index.
+//   - The node looks up entries in batches of the requested size, at most indexPage. If a whole batch points to events
+//     that compaction has removed, the node wrongly reports the end of the index.
 //   - Entries are sorted by prepare offset, so a transaction's events can come before others that committed earlier.
 //   - A backward read makes the node sort all earlier entries, so its cost grows with the database.
 
@@ -25,8 +25,8 @@ import (
 const indexPage = 2000
 
 // checkIndex returns an error if the node is too old to read the named secondary index reliably; "" means no index. Old
-// nodes silently omit some or all events. Versions 25.1 and 26.0, for example, read at most 2,000 entries from the
-// index file, and then skip ahead to those in memory.
+// nodes silently omit some or all events. Versions 25.1 and 26.0, for example, skip whatever they have on disk beyond
+// the first 2,000 entries of a read.
 func (b *Bridge) checkIndex(name string) error {
 	if name == "" || b.Since(26, 1, 0) {
 		return nil
@@ -37,31 +37,31 @@ func (b *Bridge) checkIndex(name string) error {
 	if b.cfg.OwnClient {
 		return err
 	}
-	// A client asks for an index by filtering on a special stream prefix, such as "$idx-all". Avoid the usual
-	// BadRequest here: a third-party client might fall back to filtering by that prefix itself, and find nothing.
+	// The error above would reach the client as BadRequest, which some take to mean "filter the events yourself". An
+	// index is requested as a filter on a name such as "$idx-all". No real stream has it, so they would find nothing.
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
 // isNoIndex reports whether a status says that an index does not exist.
 func isNoIndex(s *rpc.Status) bool { return s != nil && s.Trailer("exception") == "index-not-found" }
 
-// indexStart converts the position from which the client wants to read an index into the position that we send to the
-// node. The node may then first return some events that lie outside the requested range. The caller must skip them.
+// indexStart returns the position to send to the node in order to read an index from p. The node cannot always start
+// exactly at p, so the read may begin with some extra events. The caller must skip them.
 func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	// The node seeks by the prepare offset alone, which is where an event was written. In two cases, send the commit
-	// offset in its place. A backward read would otherwise miss events that were written after p but committed before
-	// it. And a prepare offset of 0 would take the node to the start of the index.
+	// The node seeks by Prepare alone, the log offset at which an event was written. A Prepare of 0 would mean the
+	// start of the index, so send the commit offset instead. Do the same for a backward read. It must include the
+	// events that others committed while p's transaction was still open, and those lie between the two offsets.
 	case backward || p.Prepare == 0:
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
 	return forServer(p)
 }
 
-// lastOf returns the position of the last event in the index that the filter selects, or in $all if filter is nil. If
-// there are no events, it returns the special position endOfAll (-1, -1).
+// lastOf returns the position of the last event in $all, or endOfAll (-1, -1) if there is none. If filter is not nil,
+// it must contain the name of a secondary index, and lastOf looks at that index instead.
 func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, error) {
 	if filter != nil {
 		return r.edgeOf(ctx, filter, true)
@@ -90,8 +90,8 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 }
 
 // readIndex fills a page from a secondary index. Where compaction has removed events, the node can report the end too
-// early. So we look up the index's last event (its first, going backward), and accept the end only once we have got
-// that far.
+// early. So when it reports the end, we look up the final event in the direction of reading, and check that we have
+// reached it.
 func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
 		return err
@@ -132,8 +132,8 @@ func (r *request) nextInIndex(ctx context.Context, filter *rpcpb.Filter, after i
 	return next, err
 }
 
-// checkOrder returns an error if an index delivers an event out of log order. Subscriptions catch up by reading pages,
-// and would silently drop such an event as one that they have already passed.
+// checkOrder returns an error if an index delivers an event out of log order. Passing the event on could lose it: a
+// subscriber that is catching up with this read would take it for one that it has already seen.
 func (r *request) checkOrder(p *allPage, at Position) error {
 	previous := r.cursor.previous
 	r.cursor.previous = at
