@@ -314,8 +314,8 @@ func (r *Reader) fill() {
 	}
 }
 
-// guessProtocol returns a hint to add to an error if the peer seems to speak HTTP, TLS or SSH, and "" otherwise. It
-// judges only the first bytes of a connection, because one whole frame shows that the protocol is right.
+// guessProtocol returns a hint to add to an error if the peer seems to speak HTTP, TLS or SSH, and "" otherwise. Once
+// the peer has sent a valid frame, we know that it speaks our protocol, so there is no hint after that.
 func (r *Reader) guessProtocol(b []byte) string {
 	if !r.nothingReturned || len(b) < 3 {
 		return ""

@@ -26,9 +26,8 @@ type EventRecord struct {
 // ticksAt1970 is the Unix epoch in .NET ticks.
 const ticksAt1970 = 621355968000000000
 
-// ticksMask extracts the ticks from an encoded .NET time, whose top two bits are flags. Servers set one of the flags in
-// the events of $mem-node-state and $mem-gossip, to say that the time was derived from local time. The ticks are in UTC
-// even then.
+// ticksMask extracts the ticks from an encoded .NET time, whose top two bits are flags. Servers set a flag in events of
+// the streams $mem-node-state and $mem-gossip. We can ignore it, because the ticks are in UTC either way.
 const ticksMask = 1<<62 - 1
 
 // Ticks returns t as .NET ticks.

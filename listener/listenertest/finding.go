@@ -49,8 +49,8 @@ func isRetried(err error) bool {
 // maxShown limits how many rows an error lists. Missing rows and unexpected rows are counted separately.
 const maxShown = 20
 
-// difference compares two lists of rows, ignoring their order. It returns a line for each row that one list has more
-// often than the other, or "" if they are equal.
+// difference compares two lists of rows, ignoring their order but counting duplicates. It returns a line for each
+// missing or extra row, or "" if the lists are equal.
 func difference(want, got []string) string {
 	wanted, found := countRows(want), countRows(got)
 	if maps.Equal(wanted, found) {

@@ -8,15 +8,15 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// This file has the test scenarios that deliver the events in their original order. They save and load real
-// checkpoints, because a simple counter would bypass user code that affects the result. For example, a store may
-// persist an in-memory read model only when it saves a checkpoint. Or an OnInit hook may change where to resume.
+// This file has the test scenarios that deliver the events in their original order. They track their progress by saving
+// and loading real checkpoints, because that runs user code which can affect the result. For example, a store may write
+// out an in-memory read model only when it saves a checkpoint. Or an OnInit hook may change where to resume.
 
 // step delivers one group of events. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error
 
 // inSteps returns a test that delivers all events through the given function, in groups of the given size. It checks
-// the read model against the reference run after each group, because a later event could overwrite a wrong row.
+// the read model's rows after each group, because a later event could hide a mistake by overwriting the row.
 func (c *checker) inSteps(size int, take step) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for from := 0; from < len(c.events); from += size {

@@ -48,9 +48,9 @@ func canCopy(pool *pgxpool.Pool) bool {
 	return !options.IsValid() || options.IsZero()
 }
 
-// fresh is a source of connections for a retry that must avoid old ones, whose prepared statements a migration may have
-// invalidated. It gets new connections from the application's pool, and closes them after use. It is the fallback for
-// when we cannot create a private pool.
+// fresh gets newly opened connections from the application's pool, and closes them after use. We need one to retry a
+// transaction, because a migration may have invalidated the prepared statements on existing connections. Normally we
+// open a temporary pool for that. This type is the fallback if we cannot copy the pool's configuration.
 type fresh struct{ pool *pgxpool.Pool }
 
 // acquire makes the pool open a new connection, and returns it. Another goroutine may get that one first, leaving us an
@@ -70,8 +70,8 @@ func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return f.pool.Acquire(ctx)
 }
 
-// release closes the connection, so that the application cannot get it from the pool again. Behind a pooler such as
-// PgBouncer, our retry may have run DEALLOCATE ALL on it. The application would find its prepared statements gone.
+// release closes the connection instead of returning it to the application's pool. Behind a pooler such as PgBouncer,
+// we may have run DEALLOCATE ALL on it to clear stale prepared statements, and that drops the application's too.
 func (f fresh) release(ctx context.Context, conn *pgxpool.Conn) {
 	_ = conn.Conn().Close(ctx)
 	release(f.pool, conn)
@@ -104,12 +104,12 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 	}
 }
 
-// isFresh reports whether a connection responds, and has no prepared statement from before the given time, which might
-// be stale. It asks the server, because pgx exposes neither a connection's age nor what was prepared on it.
+// isFresh reports whether a connection responds, and has no statements that were prepared before the given time. A
+// migration may have invalidated those. It asks the server, because pgx exposes neither a connection's age nor what was
+// prepared on it.
 //
-// Behind a pooler such as PgBouncer, old statements do no harm, because our transaction begins by deallocating them. So
-// there it is enough that the connection responds. A pooler gives itself away by announcing a process ID at connect
-// time that differs from the backend's.
+// Behind a pooler such as PgBouncer, it is enough that the connection responds, because our transaction begins by
+// deallocating old statements. We detect a pooler by its process ID, which differs from the backend's.
 func isFresh(ctx context.Context, conn *pgx.Conn, since time.Time) bool {
 	const query = `SELECT pg_backend_pid(),
 		EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < now() - $1::float8 * interval '1 s')`

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// snapshot returns copies of args that share no memory with them. It can copy plain values (see isPlain), and pointers
-// to and slices of plain values. If any argument is something else, ok is false.
+// snapshot returns copies of args that share no memory with them. Each argument must be a plain value (see isPlain), a
+// pointer to one, or a slice of them. Otherwise ok is false.
 func snapshot(args []any) (copies []any, ok bool) {
 	copies = make([]any, len(args))
 	for i, arg := range args {

@@ -64,9 +64,9 @@ func (d database) Do(ctx context.Context, f func(*sql.Tx) error) error {
 			return err
 		}
 
-		// Did f commit or roll back our transaction, or is the error about some other one? We have to roll back anyway,
-		// and Rollback returns ErrTxDone only if ours has already ended. Canceling ctx also ends a transaction, so do
-		// not blame f in that case.
+		// ErrTxDone may mean that f has ended our transaction itself, or it may be about another transaction that f
+		// used. To find out, roll back, which we must do anyway: that returns ErrTxDone only if ours has already ended.
+		// Canceling ctx also ends a transaction, so do not blame f in that case.
 		failure := tx.Rollback()
 		if errors.Is(failure, sql.ErrTxDone) && ctx.Err() == nil {
 			return sqltx.NotBusy{Err: table.ErrEnded}

@@ -128,8 +128,8 @@ type Store struct {
 	table *tables.Store[*sql.Tx]
 }
 
-// location identifies the database and the table, so that we can detect listeners that share a checkpoint. It is an
-// alias so that Store can embed the type without exporting a field.
+// location identifies the database and the table, so that we can detect listeners that share a checkpoint. Store embeds
+// it under this lowercase alias, because embedding tables.Place directly would add an exported field.
 type location = tables.Place
 
 var (

@@ -71,8 +71,8 @@ func (s *suite) run(t *testing.T, checks func(listener.Store) []check) {
 	}
 }
 
-// verify runs a check, and returns an error for the first rule that the store breaks. If a check that depends on timing
-// fails, verify repeats it with longer leases.
+// verify runs one conformance test, and returns its first failure. A test of lease expiry can fail merely because the
+// machine is slow, so a test that depends on timing is repeated with longer leases.
 func (s *suite) verify(ctx context.Context, c check) (err error) {
 	for _, ttl := range []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second} {
 		err = s.try(ctx, c, ttl)
@@ -89,8 +89,8 @@ type trial struct {
 	*require.Assertions
 	ctx    context.Context //nolint:containedctx // a trial lasts no longer than this context
 	cancel context.CancelCauseFunc
-	// name is a unique checkpoint name. It also names the stream that the test's listeners read. That stream has one
-	// event on the normal test server, and a different one on the server that simulates a restored backup.
+	// name is a unique checkpoint name, and also the stream that the test's listeners read. We simulate a restore from
+	// a backup by switching between two servers, each of which has one event of its own in that stream.
 	name       string
 	ttl        time.Duration  // the TTL of the leases that may expire during the check
 	ruleText   atomic.Value   // a string with the rule that is being tested

@@ -43,8 +43,8 @@ func (e Effects[T]) checks(s listener.Store) []check {
 	)
 }
 
-// put imitates a handler's transaction. It saves the given checkpoint, and writes the checkpoint's text to the read
-// model as its data. The callback runs just before the commit, and can fail the transaction by returning an error.
+// put imitates a handler's transaction. It saves a checkpoint, and copies it into a test row so that we can tell if
+// both were committed together. The callback runs just before the commit, and can prevent it by returning an error.
 func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next eventstore.Checkpoint, then func(T) error) error {
 	f.True(is[listener.TxStore[T]](s), "the lease of a TxStore[T] must be a TxStore[T] too, but %T is not", s)
 	return s.(listener.TxStore[T]).InTx(ctx, f.name, func(tx T, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -64,8 +64,8 @@ func (e Effects[T]) suffixes(f *trial, s listener.Store) {
 func commit[T any](T) error           { return nil }
 func errOf(_ string, err error) error { return err }
 
-// has is an assertion: both the stored checkpoint and the read model's data must equal the wanted checkpoint. It reads
-// them in a transaction through a second instance of the store, as another process would, and changes nothing.
+// has asserts that the wanted checkpoint was committed together with its test row, which holds a copy of it as text. It
+// reads both in a transaction on a second instance of the store, as another process would, and changes nothing.
 func (e Effects[T]) has(f *trial, want eventstore.Checkpoint) {
 	f.loads(f.store, want, nil)
 	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
