@@ -15,15 +15,15 @@ import (
 
 // This file keeps a skipped event from being applied twice.
 //
-// A listener records each event that it skips, so that Listener.ReplayFailed can apply it later. But a listener that
-// restarts from an earlier checkpoint receives the event again by itself. So it invalidates the record before it
-// handles anything. If the event fails again, it gets a new record.
+// A listener records each event that it skips, so that Listener.ReplayFailed can apply it later. If the listener
+// restarts from a checkpoint before that event, it receives the event again, and both would apply it. So the listener
+// first cancels the record. If the event fails again, it gets a new one.
 
 // invalidationsKey is the stream metadata key that says which records of skipped events must not be replayed.
 const invalidationsKey = "voidFailures"
 
-// invalidation cancels entries in the list of skipped events that await a replay. A listener that restarts receives all
-// events after its checkpoint again, so replaying them as well would apply them twice.
+// invalidation cancels the replay of some skipped events. A listener that restarts from a checkpoint before a skipped
+// event receives that event again. Replaying the event as well would apply it twice.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`             // only entries numbered below this, not newer ones
@@ -64,17 +64,16 @@ func readInvalidations(
 	return invalidationsOf(&m), nil
 }
 
-// covers reports whether a skipped event must no longer be replayed, because a restarted listener receives it anyway.
-// The arguments are the contents and the sequence number of its entry in the log of skipped events.
+// covers reports whether any invalidation in the list cancels the replay of a skipped event. r and number are the
+// contents and the sequence number of that event's failure record.
 func (list invalidationList) covers(r *metadata, number int64) bool {
 	return slices.ContainsFunc(list, func(v invalidation) bool {
 		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
 	})
 }
 
-// end returns a sequence number in the log of skipped events, above all canceled entries of this listener or partition.
-// A listener that restarts cancels its entries for events that it will receive again, which can raise this number. So
-// callers compare two results to learn whether a new entry may have been canceled in between.
+// end returns how far the cancellations for a listener or partition reach into its log of skipped events. No entry with
+// this sequence number or a higher one has been canceled. Canceling a newer entry therefore changes the result.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -87,9 +86,9 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if the replay of an event that we just skipped may have been canceled. An
-// instance that starts up cancels the replay of events that it will receive anyway. We detect that by a change in the
-// result of the end method. The expected argument is its result from before we recorded the event.
+// checkNotInvalidated makes sure that a failure record that we just wrote has not been canceled, as another instance
+// may do at startup. The expected argument says how far cancellations reached in the log before we wrote the record. If
+// that has changed, ours may be among the canceled records, and we return ErrObsolete.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {

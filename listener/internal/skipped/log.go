@@ -54,8 +54,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// We listed the event for a later replay, but another instance may have canceled that. This is harmless if the
-		// checkpoint is already past the event: whoever moved it has handled the event, or made sure that it is listed.
+		// If the stored checkpoint is already past the event, it does not matter whether our record is still valid.
+		// Whoever saved that checkpoint has either handled the event or made sure that it has a valid record.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -63,8 +63,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}, nil
 }
 
-// append records the failure of e as a link, a small event that points to another one. If e is itself a link, we point
-// to its target, because the server does not follow a link to a link.
+// append writes a failure record for e to the log's stream. The record is a pointer to e, called a link, with the
+// details of the failure as metadata. If e is itself a link, we point to its target, as the server follows only one.
 func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEvent, m metadata) (err error) { //nolint:gocritic // it is only encoded
 	record := eventstore.EventData{ID: id, Type: eventinfo.LinkType, Data: []byte(eventinfo.Target(e).String())}
 	if e.Event == nil {
@@ -82,8 +82,8 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	return err
 }
 
-// isRemoved reports whether the server has certainly removed the named event. When in doubt it returns false, because a
-// wrong true would leave the record of the event's failure without a working link to the event.
+// isRemoved reports whether the server has certainly removed the named event. When in doubt it returns false, because
+// the caller would otherwise not link to an event that may still exist.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1,
 		l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
@@ -98,8 +98,8 @@ func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	return page.Last >= name.Number // a stream that ends before the event may just be a replica that lags
 }
 
-// describe returns the details to store about a failed event. If the event has failed before and this was its replay,
-// we keep its original stream, position and partition, and add up the attempts.
+// describe returns the details to store about a failed event. An event that was skipped earlier can fail again during
+// ReplayFailed. In that case we keep its original stream, position and partition, and add up the attempts.
 func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) metadata {
 	o := e.Original()
 	m, isRecord := parseMetadata(e)
@@ -117,11 +117,11 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 	return m
 }
 
-// idOf returns the event ID under which to record that e has failed. The server drops an append that repeats an ID, so
-// we make the ID deterministic. Retrying the append, for example after a lost reply, then adds no second record.
+// idOf returns the ID for a record of e's failure. The server ignores an append that repeats an ID. We make the ID
+// deterministic, so that retrying after a lost reply adds no second record.
 //
-// But once the first record has been replayed or invalidated, another failure of e needs a new record. So the ID also
-// depends on how far the records have been replayed, deleted and invalidated.
+// However, e can fail again after its first record was replayed, deleted or canceled, and then needs a new one. So the
+// ID also includes three values that change when those things happen.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())

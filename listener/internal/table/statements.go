@@ -20,8 +20,8 @@ type statements struct {
 
 	// Only for PostgreSQL:
 	server string // query for a value that changes when the server crashes, restarts or fails over
-	// startTime is a weaker form of the previous query, for database roles that may not run that one. Its result
-	// changes after a restart or a failover, but not when PostgreSQL recovers from the crash of one of its processes.
+	// startTime queries only the server's start time, for roles that lack permission for full crash detection. It
+	// reveals a restart or a failover, but not PostgreSQL's recovery from the crash of one of its processes.
 	startTime        string
 	mayIdentify      string // asks whether our database role may run the full crash detection query
 	mayDelete        string // asks whether our database role may delete rows
@@ -37,8 +37,8 @@ type statements struct {
 
 // endedByHandler appears in the database's error message if the handler has committed or rolled back our transaction.
 //
-// The statement that saves the checkpoint must then fail by itself. A check in Go would be too late, because we may
-// send COMMIT without waiting for its result. Plain SQL has no RAISE, so the statement casts this text to a number.
+// In that case we must not save the checkpoint. A check in Go would be too late, because we may send the save and
+// COMMIT together. Plain SQL has no RAISE, so the save forces an error by casting this text to a number.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
 // These lists pair each placeholder in the statements with its SQL in one dialect.

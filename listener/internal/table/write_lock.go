@@ -20,16 +20,16 @@ const (
 type writeLock struct {
 	isLocked chan struct{} // holds a value while the mutex is locked, and guards the other fields
 	since    time.Time     // when the mutex was last locked or unlocked
-	// owed is how long we still have to leave SQLite's write lock free for the application. Each of our writes adds a
-	// fraction of its duration, and time without writes reduces it.
+	// owed is the pause that we owe the application, so that it too can write to SQLite. Each of our writes adds a
+	// fraction of its duration, and time without writes pays it off.
 	owed time.Duration
 }
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock locks the mutex. If the store has been writing with too few breaks, lock then sleeps with the mutex held. That
-// stops all our writers, so the application gets a turn at SQLite's write lock. If ctx is done while lock waits or
-// sleeps, it fails and does not hold the mutex.
+// lock acquires the mutex. If we have been writing with too few pauses, it then sleeps before returning. That holds up
+// all our writers, and gives the application a turn to write to SQLite. If ctx is done first, it returns an error and
+// the mutex is not held.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
 	case w.isLocked <- struct{}{}:
@@ -37,8 +37,8 @@ func (w *writeLock) lock(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// SQLite allows one writer at a time, so we take breaks to let the application write. w.owed is how much break time
-	// is due, and idle time since our last write counts toward it. Sleep only once a full pause is due.
+	// SQLite allows one writer at a time, so we owe the application pauses in which it can write. The time since our
+	// last write pays off part of that debt. If the rest amounts to a full pause, take one now.
 	w.owed = max(0, w.owed-time.Since(w.since))
 	if w.owed >= pauseTime {
 		if err := pause.For(ctx, pauseTime); err != nil {
@@ -52,8 +52,8 @@ func (w *writeLock) lock(ctx context.Context) error {
 	return nil
 }
 
-// unlock unlocks the mutex. While we held it, our writes kept the application from writing to SQLite. To make up for
-// that, we add a fraction of that time to the break that a later call to lock will take.
+// unlock releases the mutex. The application could not write to SQLite while we were writing. To make up for that, we
+// add a fraction of that time to the pause that we owe it.
 func (w *writeLock) unlock() {
 	w.owed += time.Since(w.since) / workPerPause
 	w.since = time.Now()
