@@ -112,8 +112,8 @@ func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister
 	return m.loan.leased, m.loan.borrowers.Done
 }
 
-// acquireOwn acquires a lease directly from the store, and keeps renewing it until stop is called. The waiting context
-// limits the wait for the lease. The ctx argument limits only the first renewal, which happens before it returns.
+// acquireOwn gets a lease from the store, and keeps renewing it until stop is called. It gives up waiting for the lease
+// when the second context is done. The first context applies only to the initial renewal; later renewals outlive it.
 func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
 	lease, err := m.cfg.Acquire(bookkeeping.Mark(waiting), m.cfg.CheckpointName(), m.cfg.Owner, m.cfg.LeaseTTL)
 	if err != nil {

@@ -50,8 +50,8 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound) || errors.As(err, new(*eventstore.ServerError)):
-		// The index that we use to gauge the server's progress is empty or unreadable. The latter can happen after
-		// deleted events are purged. Assume the worst, and search everything after the listener's checkpoint.
+		// We cannot tell which events the server has indexed, so assume that none after the listener's checkpoint are.
+		// We get here if the index is empty, or unreadable, as it can be after deleted events are purged.
 		s.from = at
 		err = nil
 	}
@@ -77,9 +77,9 @@ func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, err
 	return indexed, err
 }
 
-// unlinked returns the part of the global log that the server has yet to process for the listener's stream. That stream
-// consists of links, which are pointers to events in the log. A background job on the server, a projection, adds them.
-// We learn how far it has read from its newest link or its saved checkpoint, whichever is later.
+// unlinked returns the range of the global log whose events may not have reached the listener's stream yet. A
+// background job on the server goes through the log, and adds a pointer to each matching event to that stream. The
+// range starts at the job's saved checkpoint or at the last event that it added, whichever is later.
 func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
 	if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -95,8 +95,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		return s, err
 	}
 
-	// Look for events that pass our filter and belong in the listener's stream. The server will add a link, a pointer
-	// to the event, to that stream later. Do not call the user's Config.Pick yet, as it may inspect the link.
+	// Match the events that are on their way from the global log to the listener's stream. Skip the user's own filter
+	// function, Config.Pick. It may look at an event's entry in that stream, which does not exist yet.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil
@@ -122,8 +122,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	// When the server itself fills this stream, it stamps every entry with a log position. The newest entry has none,
-	// so we assume that an application writes the stream directly. In that case no events are pending in the log.
+	// An entry that the server generated from its global log names a position in that log. If this one does not, assume
+	// that an application writes the stream directly. No events can then be on their way, so return an empty range.
 	if !hasCause {
 		return scan{}, nil
 	}

@@ -22,8 +22,8 @@ type backlog struct {
 	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
 	oldest time.Time // when the oldest unhandled event was written; if not received yet, we use its predecessor's time
 
-	// first marks where the unhandled events begin. While we are subscribed, it is the position of the oldest event
-	// received but not handled. Otherwise it is where our last search of the server found them to begin.
+	// first is the position of the oldest unhandled event. While subscribed, we take it from the events that we
+	// receive. Otherwise we ask the server, and use the end of the stream if nothing in it is unhandled.
 	first eventstore.Checkpoint
 	end   eventstore.Checkpoint // the last known end of the stream; the zero value if unknown
 

@@ -82,8 +82,8 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 
 // remaining estimates how long the listener needs to catch up, or returns 0 if there is no estimate.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
-	// Measure the speed between two samples, not up to the present. We learn of new events only when we take a sample.
-	// Any later progress would count without them, so a listener that is falling behind would seem to be catching up.
+	// Compute the speed from two samples of the backlog, not from its current size, which is an underestimate. We count
+	// handled events at once, but new ones only when we take a sample. So a growing backlog could seem to shrink.
 	gained := v.older.left - v.last.left
 	left := offsetOf(end) - offsetOf(at)
 	if gained <= 0 || left <= 0 || time.Since(v.last.time) > speedWindow {

@@ -109,8 +109,8 @@ func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 		return
 	}
 
-	// Clear the failure only if this entry really is the replayed event. We find a link, a pointer to another event, by
-	// its number, which can change when data is copied to a new server. So check that its target matches too.
+	// Make sure that we found the right event before we clear its failure. In the listener's own stream, the lookup
+	// above goes by event number alone, and numbers can change when data is copied to a new server.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
 	wasUnresolved := e.stream == 0
 	if received.Stream != r.stream || hasThisTarget || wasUnresolved {
@@ -171,8 +171,8 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 // matcher returns a predicate that finds the named event in the ring buffer. A server that has lost data can reuse an
 // event number, so the predicate also compares the creation time. Pass the zero time if it is not known.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
-	// If the event is in the stream that the listener subscribes to, match by position. It may be a link, a pointer to
-	// an event elsewhere, and then its entry has the stream and number of that other event.
+	// An event can have two addresses: its position in the listener's stream, and its number in the stream to which it
+	// was first written. The ring buffer stores both, so compare whichever the caller has given.
 	if name.Stream == r.stream {
 		position := eventstore.At(name.Number)
 		return func(e *entry) bool { return e.position == position }

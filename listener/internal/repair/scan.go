@@ -18,8 +18,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// maxUnread keeps the lock on the listener's checkpoint short. Under that lock, we must read all events written since
-// our last read of the log. If that read is more than maxUnread ago, we catch up before taking the lock.
+// maxUnread is how stale our view of the event log may be when we lock the listener's checkpoint. Under the lock we
+// must catch up with the log, to learn which events the listener has applied. The listener is blocked meanwhile, so if
+// our view is older than this, we do most of that reading beforehand.
 const maxUnread = 20 * time.Millisecond
 
 var (
@@ -55,8 +56,8 @@ type scan struct {
 type part struct {
 	name string
 
-	// expected is this partition's checkpoint as we first loaded it. We assume that the read model contains all earlier
-	// events. A reset would break that assumption, so a repair fails if the checkpoint has moved back from here.
+	// expected is this partition's checkpoint as we first loaded it. We assume that all earlier events are in the read
+	// model. If the checkpoint later moves back from here, some may be missing, so we return an error.
 	expected states.Expected
 	held     *held.Log
 }
@@ -82,9 +83,9 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
 	}
 
-	// A repair must not apply events that the listener skipped after a failure, so we need the record of every skip. A
-	// lagging replica may have the event but not yet that record, which is written afterward. So if skips are possible,
-	// ask the leader where the log ends. Reading up to there gives us all the records.
+	// If the listener may skip events that its handler fails on, ask the cluster's leader where the log ends. Each skip
+	// is recorded in the log, some time after the event. A lagging replica could show us the event without that record.
+	// We would then take the event for handled, and wrongly apply it to the read model.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
 	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
@@ -124,9 +125,8 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Refuse to repair until the partition has written its checkpoint at least once. A database failover can undo
-		// the listener's split into partitions, and our transaction must notice that from this checkpoint alone. If it
-		// was written after the split, the failover reverts it too. If not, it would look unchanged.
+		// Refuse a partition that has not yet written a checkpoint of its own. Until it has, we could not detect a
+		// database failover that undoes the partitioning. See "Partitions: epochs" in docs/maintainers/listener.md.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -173,8 +173,8 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	if err != nil {
 		return err
 	}
-	// A checkpoint "after event X" needs X to exist, so the last visible event is the right bound. But "at position P"
-	// can validly lie beyond that event, as the log also has hidden records. Use an end that includes those.
+	// So far, end is the last event that we can read, but the server's internal records may follow it. A checkpoint
+	// that is a plain log offset, rather than "after event X", may point among those. Compare it with the true end.
 	if !at.Checkpoint.Exclusive() {
 		end, err = log.End(ctx, at.Checkpoint)
 		if err != nil {
@@ -253,8 +253,8 @@ func (s *scan) prepareLock(ctx context.Context) error {
 }
 
 // appliedEvents returns those events of a stream that the listener has applied to the read model. The caller must have
-// locked the checkpoint. It returns an error if the listener has left out one of them after a handler failure, for good
-// or for a later retry. Recomputing the stream's rows would wrongly apply that event.
+// locked the checkpoint. It returns an error if the listener has skipped or postponed any event of this stream after a
+// handler failure. Such an event lies before the checkpoint, so it would be mistaken for an applied one.
 func (s *scan) appliedEvents(
 	ctx context.Context, events *streamEvents, stored checkpoints.State,
 ) ([]eventstore.ResolvedEvent, error) {

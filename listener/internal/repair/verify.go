@@ -67,8 +67,8 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 
 // listStreams reads the global log to find the listener's streams, except those created after Verify was called.
 //
-// We cannot verify a stream until we know that its last event has reached that log. So we list all streams before
-// verifying any, and remember the newest event of each. That saves searching the log later.
+// It also remembers the newest event of each stream, to save searching the log for it later. Verify needs to see that
+// event in the log, because one that is too new to be there would be mistaken for already handled.
 func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
