@@ -2,11 +2,11 @@ package listener
 
 import "github.com/goeventstore/eventstore"
 
-// This file sizes the buffer that each listener gets when several share one subscription.
+// This file sizes the event buffers of listeners that share one subscription.
 //
-// A listener whose buffer overflows must fetch the missed events from the server. With partitions, each partition does
-// that for the whole stream. To make this rare, the buffers may grow large. They share the event data, but each needs
-// its own entry per event. To bound that memory, they split a fixed budget, and shrink after a burst.
+// An overflow is costly: the listener must reread the missed events from the server, once per partition if it has any.
+// So buffers may grow large during a burst. They share the event data, but every slot still takes memory. To limit
+// memory use, the buffers split a fixed budget of slots, and shrink after the burst.
 
 const (
 	// listenerBuffer is the most events that a shared subscription buffers for one listener. The buffer's usual limit
@@ -18,15 +18,15 @@ const (
 	fanoutSlots = 32 * listenerBuffer
 )
 
-// hasUsedItsShare reports whether c's buffer is full and is not allowed to grow. Buffers grow by doubling, up to an
-// equal share of fanoutSlots or defaultConsumerBuffer events, whichever is more. This applies only to the buffers of
-// listeners, not to those whose size the user chose. Fanout.mu and c.mu must be locked.
+// hasUsedItsShare reports whether c's buffer is full, and doubling it would exceed c's share of the memory budget. It
+// returns false for a buffer whose size the user chose. Fanout.mu and c.mu must be locked.
 func (c *Consumer) hasUsedItsShare() bool {
 	slots := len(c.ring)
 	if !c.feedsListener || c.stats.Buffered < slots {
 		return false
 	}
 
+	// Split the budget equally among the consumers, but allow each at least the default size.
 	share := max(defaultConsumerBuffer, fanoutSlots/c.fanout.attached)
 	return 2*slots > share
 }

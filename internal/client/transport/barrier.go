@@ -44,10 +44,8 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 	return t.streams.waitFor(ctx, queueName(stream), false)
 }
 
-// waitFor blocks until the appends now in the named queue have completed. An empty name means all queues.
-//
-// If sentOnly is set, it is enough that the appends have been sent, unless they may have to be sent again. That can
-// happen during a retry, or when an append was sent before the reply to one that it must follow.
+// waitFor blocks until the appends now in the named queue have completed. An empty name means all queues. With
+// sentOnly, it waits only until they have been sent and no resend is expected.
 //
 // While the client is disconnected, waitFor fails if Config.FailFast is set or Config.MaxWaiting calls already wait.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
@@ -86,11 +84,8 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns a channel that is closed when the named queue next changes, so that the caller can check again. It
-// also returns the error that is holding up the queue, if known.
-//
-// The channel is nil once all appends up to sequence number last have completed. With sentOnly, they need only have
-// been sent, provided that the queue is neither retrying nor pipelining requests.
+// nextChange returns a channel that is closed when the named queue next changes, or nil if there is nothing to wait
+// for. It ignores appends with a sequence number above last. If an error is delaying the queue, it returns that too.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,6 +95,8 @@ func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <
 		return nil, nil
 	}
 	isSubmitting := q.submitting != 0 && q.submitting <= last
+	// If a pipelined append overtakes the one before it, the server may reject it, and we must resend it. So while the
+	// queue is pipelining or retrying, we wait for the replies even with sentOnly.
 	if q.IsPast(last, sentOnly) && !isSubmitting {
 		return nil, nil
 	}

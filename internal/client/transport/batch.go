@@ -90,9 +90,8 @@ func (q *streamQueue) drop(m *Write) {
 	}
 }
 
-// resolve applies the result of the request w to its appends: each completes or waits to be resent. It returns the
-// completed ones as a linked list, newest first, for the caller to wake in that order. A goroutine that collects
-// results oldest first then wakes just once, and finds the rest already done.
+// resolve handles the outcome of request w. Each append in the request either completes, or stays queued to be resent.
+// The completed appends are returned as a linked list, newest first.
 func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	w.mu.Lock()
 	result := w.resultOf(err)
@@ -115,8 +114,8 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		again.attempts--
 		again.replied = false
 	}
-	// An interrupted attempt may have stored only the first part of a batch. A successful result tells us exactly which
-	// part, so we now know that the appends left to resend are not stored.
+	// Suppose we send appends A and B as one batch, and lose the reply. Before resending, we read the stream and find
+	// only A. That is reported here as Stored, and it removes the doubt about B too: B is not stored.
 	if result.Outcome == appendqueue.Stored {
 		again.outcomeUnknown = false
 	}

@@ -11,8 +11,8 @@ import (
 // KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
 func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	// Only the leader accepts the appends of a Chain, so the answer is no if the session may use a follower. Otherwise
-	// it is yes if the protocol itself guarantees the order. Neither case needs a test of the server.
+	// In two cases we can answer without asking the server. If the session may connect to a follower, say no, because a
+	// follower would refuse these appends. Otherwise, say yes if the protocol itself guarantees their order.
 	if !s.needsLeader || s.t.Protocol().Chains {
 		return s.needsLeader, nil
 	}

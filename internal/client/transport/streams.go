@@ -41,10 +41,10 @@ type streamQueue struct {
 	submitting uint64
 	// gathering is true while the queue is listed in streams.gathering, where it waits briefly to form a larger batch.
 	gathering bool
-	// watched is true while the queue's async appends fail as soon as their contexts are canceled. Normally we check
-	// only when we send or await one. After a failed send or a disconnect, that could be much too late.
+	// watched makes each async append fail the moment its context is canceled. We set it after a failed send or a
+	// disconnect, when the queue may stall. Normally we notice a cancellation only on sending or awaiting the append.
 	watched bool
-	scope   orderScope    // the connection and login of the requests in flight; a change can reorder requests
+	scope   orderScope    // the connection and login that pipelined requests must share to stay in order
 	failure error         // why the last attempt has failed, or nil
 	changed chan struct{} // created for waitFor to block on; closed when the queue next changes
 }
@@ -142,6 +142,8 @@ func (s *streams) finish(w *Write, err error) {
 		w.Recycle()
 	}
 
+	// Wake the callers newest first. A goroutine that started 100 appends usually waits on the oldest. By the time it
+	// wakes up, the other 99 are done, so it need not block again.
 	for finished != nil {
 		m := finished
 		finished = m.nextCompleted
@@ -149,9 +151,8 @@ func (s *streams) finish(w *Write, err error) {
 	}
 }
 
-// interrupt is called when an attempt to send w, a request with one or more appends, has failed. It completes any
-// canceled async appends with an error, and returns how many appends remain. With several requests in flight, resending
-// just w could reorder them. withdraw is then true, and the appends must go back to the queue.
+// interrupt records that an attempt to send request w has failed. It returns how many of the appends in w are still
+// wanted. It also reports whether they must go back to the queue, instead of being resent at once.
 func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
 	var expired []*Write
 	s.mu.Lock()
@@ -164,10 +165,12 @@ func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) 
 			}
 		}
 		appends = w.callers - len(expired)
+		// With several requests in flight, resending just this one could put it behind later ones.
 		withdraw = q.Interrupt(w.first, w.appends)
 	}
 	s.mu.Unlock()
 
+	// Fail the async appends whose contexts are done.
 	for _, m := range expired {
 		m.expire()
 	}

@@ -38,8 +38,9 @@ func (c *condition) update(all, share []*progress.Tracker) {
 			lagging++
 		}
 	}
-	// We count as overloaded if at least two partitions lag, or our only one does. Two hot keys cause a false alarm.
-	// But we cannot wait for every partition to lag, because even a slow machine keeps up with a quiet one.
+	// Blame this machine if two of its partitions lag, or its only one does. That is a compromise, since both may just
+	// be unusually busy. Requiring all to lag would miss real overload, because a nearly idle partition always keeps
+	// up.
 	c.isOverloaded = isUnhealthy && lagging >= min(2, len(share))
 
 	switch {

@@ -199,9 +199,9 @@ func (m *membership) share() []int {
 		return nil
 	}
 
-	// Each instance claims the partitions that it wants to keep, most wanted first. An instance that is stuck on a
-	// partition offers it to its successor in the member list, wrapping around at the end. Put each offered partition
-	// first among the successor's claims, so that it is likely to move there.
+	// List the partitions that each instance has now. Plan, below, lets it keep a fair number from the front of its
+	// list. If a partition keeps failing or lagging on one instance, that instance offers it to the next one in the
+	// ring. Put it at the front of the recipient's list, so that it is likely to move there.
 	claims := make([][]int, len(list))
 	for i := range list {
 		offers := list[(i+len(list)-1)%len(list)].Offers
