@@ -103,9 +103,9 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, skip all scenarios but the one that detects use of the clock or of random numbers. A handler
-		// that uses those fails other scenarios too, with misleading errors, so we let that diagnosis replace the first
-		// error. That scenario runs last, because it must wait a second for the clock to advance.
+		// After a failure, run only the final scenario, which sleeps for a second and builds the read model again. Say
+		// the handler stores time.Now(). The restart scenario may fail first, and wrongly blame the restart. The final
+		// scenario finds the real cause, so we report its error instead.
 		if first != nil && s.kind != later {
 			continue
 		}

@@ -89,8 +89,7 @@ type trial struct {
 	*require.Assertions
 	ctx    context.Context //nolint:containedctx // a trial lasts no longer than this context
 	cancel context.CancelCauseFunc
-	// name is a unique checkpoint name, and also the stream that the test's listeners read. We simulate a restore from
-	// a backup by switching between two servers, each of which has one event of its own in that stream.
+	// name is unique to this test run, which uses it to name both its checkpoint and its event stream.
 	name       string
 	ttl        time.Duration  // the TTL of the leases that may expire during the check
 	ruleText   atomic.Value   // a string with the rule that is being tested
@@ -102,6 +101,8 @@ func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	f := &trial{suite: s, ctx: ctx, cancel: cancel, name: "storetest-" + uuid.NewString(), ttl: ttl}
 
+	// Give the two servers different events at the same position. To a listener that switches from one to the other,
+	// it then looks as if a restore from a backup had replaced the event.
 	for _, client := range []*eventstore.Client{s.client, s.restored} {
 		if _, err := client.AppendOne(ctx, f.name, eventstore.NoStream, eventstore.JSONEvent("written", 1)); err != nil {
 			return fmt.Errorf("append the event of the test: %w", err)

@@ -18,18 +18,18 @@ import (
 // before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
 // checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed stores the listener's checkpoint in each WaitFor call for which the listener has got far enough. It
-// returns the calls whose checkpoint must still be verified against the server's log. The last argument identifies the
-// event to look up for that check, or is zero if there is none.
+// recordPassed looks for WaitFor calls whose event is now behind the listener's checkpoint, and remembers that
+// checkpoint. A restore from a backup may have made the checkpoint invalid, so it returns the calls that must check
+// with the server first. The mark argument identifies the event to look up for that check, or is zero.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// Remember the earliest checkpoint that was far enough, not the latest. We will ask the server whether its log
-		// reaches that checkpoint. A lagging replica will get to a fixed position eventually, but might never catch up
-		// with one that keeps advancing.
+		// Keep the earliest checkpoint that we saw beyond the awaited event. To rule out a restore from a backup,
+		// WaitFor returns only once the server's log reaches this checkpoint. If we kept moving it forward, a lagging
+		// replica might never get there.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
 			w.mark = mark
@@ -47,14 +47,12 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 	return unchecked
 }
 
-// checkWithinStream verifies that the listener's checkpoints still match the server's log, which a restore from a
-// backup may have rolled back. For each checkpoint, it asks the server whether the event just before it still exists.
-//
-// To save requests, it does not ask about events that we have only just read. Those are set to true in the given map.
+// checkWithinStream keeps WaitFor from trusting a checkpoint that a restore from a backup has made invalid. For each
+// call in the list, it makes sure that the server still has the last event before the listener's checkpoint.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
 	byMark := make(map[history.Mark][]*waiter)
 	for _, w := range list {
-		if isMarkRead[w.mark] {
+		if isMarkRead[w.mark] { // we have just read the event, so there is no need to ask the server for it
 			w.end = eventstore.End
 		} else {
 			byMark[w.mark] = append(byMark[w.mark], w)
@@ -93,7 +91,9 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark histo
 		return fmt.Errorf("%w; %s", err, advice)
 	case history.Same:
 		end = eventstore.End
-	case history.Gone: // the event was deleted or none was given, so check only that the stream reaches the checkpoint
+	case history.Gone:
+		// We cannot compare the listener's last event with the server's copy: it was deleted, or we have no ID for it.
+		// Settle for a weaker check, that the checkpoint is not beyond the end of the stream.
 		end, err = stream.End(ctx, at)
 	case history.Unknown, history.Unreached:
 	}

@@ -173,8 +173,8 @@ func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	return err
 }
 
-// newWaiter reads the named event from the server, and returns the initial state of a wait, to be copied per partition.
-// It returns ErrNotFollowed if the listener follows another event type, or an index or category without this event.
+// newWaiter prepares a WaitFor call by reading the awaited event from the server. It returns ErrNotFollowed if it can
+// tell that the listener will never get the event, say because the listener subscribes to a different event type.
 func (g *waitScope) newWaiter(ctx context.Context, name eventinfo.Name) (*waiter, error) {
 	w := &waiter{event: name}
 	if name.Stream == g.cfg.Stream && !g.cfg.SelectsEvents() && g.cfg.Partitions == 0 {
@@ -253,9 +253,9 @@ func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*even
 		case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 			return &page.Events[0], nil
 		case page.Last >= name.Number:
-			// The event was written but cannot be read, so it was probably deleted. Only "stream not found" is worth a
-			// brief retry: a write revives a deleted stream, but the server needs a moment for that. Skip the retry if
-			// the listener remembers receiving the event, because we can then get its position from the listener.
+			// The event was written but cannot be read, so report it as deleted. One case deserves a short retry first.
+			// If the user has just appended to a deleted stream, the server says "stream not found" for a moment
+			// longer. We need no retry if the listener has already received the event, and so knows its position.
 			_, isKnown := g.lookUpRecent(name, time.Time{})
 			if err == nil || isKnown || time.Since(start) >= restoreTimeout {
 				return nil, errDeleted
