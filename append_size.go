@@ -54,8 +54,8 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	for _, s := range appends {
 		for i := range s.Events {
 			e := &s.Events[i]
-			// We strip these two keys from the metadata, because the server adds them itself. Counting them could make
-			// us reject a request that fits. So assume that every event has them, and subtract their size.
+			// Metadata copied from a stored event can contain the two keys below. The encoder leaves them out, because
+			// the server adds them itself. Subtract them whether present or not, since we must never overestimate.
 			schemaKeys := len("$schema.name") + len(e.Type) + len("$schema.format") + len("Bytes")
 			size += int64(fixed + len(s.Stream) + len(e.Type) + len(e.Data) + max(0, metadataSize(e.Metadata)-schemaKeys))
 		}

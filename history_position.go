@@ -75,8 +75,8 @@ func (s *positionChecks) remove(p *positionCheck) {
 	}
 }
 
-// readAll reads the first event of $all at or after a checkpoint. If the server keeps rejecting the checkpoint, no
-// record starts there. One did when the checkpoint was taken, so the error matches ErrHistoryChanged.
+// readAll reads the first event of $all at or after a checkpoint. It fails with ErrHistoryChanged if the server keeps
+// rejecting the checkpoint as invalid. A checkpoint is valid when it is saved, so the log must have changed since.
 func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOption) (Page, error) {
 	for attempt := 1; ; attempt++ {
 		page, rejection, err := h.readWithLock(ctx, at, opts)
@@ -97,8 +97,8 @@ func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// lockPosition locks and returns the count of rejected reads at a position in $all. Goroutines share it so that they do
-// not each retry an invalid position. The caller must unlock it by receiving from its lock field.
+// lockPosition waits for this goroutine's turn to read at a position in $all. The result says how earlier reads there
+// went, so that we need not repeat one that keeps failing. To end the turn, receive from the result's lock channel.
 func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {

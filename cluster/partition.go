@@ -27,9 +27,9 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
-	// No node that knows a leader lists addr. The cluster may have dropped the node as long dead, or may just know it
-	// by another address. So report it as cut off only if addr once came from a member list, not from a redirect, say.
-	// Our cluster must also have a leader now.
+	// The node is missing from every member list that has a leader. Either the cluster has removed it, or the cluster
+	// knows it by another address. We can rule out the latter if we picked addr from a member list ourselves. The node
+	// then counts as cut off, provided that a reply from our own cluster shows a leader.
 	_, isFromGossip := g.connectionHealth(addr)
 	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })
 }

@@ -81,8 +81,9 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 	return views, nil
 }
 
-// repeatShortRounds asks the nodes for the member list once per Config.Timeout, until it gets one or ctx is done. Each
-// request times out after Config.Timeout too. Slower nodes are left to the caller, which is asking with a long timeout.
+// repeatShortRounds polls the nodes for the member list until it gets one or ctx is done. Config.Timeout is both the
+// polling interval and the timeout of each request. That is too short for slow nodes, so run it in parallel with an
+// attempt that has a longer timeout.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
 	// Start the first retry slightly later than Config.Timeout. If a node answers the original request just in time, we
 	// then send no needless requests.
@@ -179,9 +180,9 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	return r.views, nil
 }
 
-// timeLeft returns how long to keep waiting after a member list that is not good enough, such as one without a leader.
-// Normally that is the rest of the timeout. On a slow network none may be left, so we allow a whole new timeout. We do
-// not want to settle for the first reply, which may be an outdated one from a node that is cut off.
+// timeLeft returns how long to wait for the other nodes after one has sent an unsatisfactory member list, such as one
+// without a leader. That node may be cut off and out of date, so the others must get a chance. If its reply has used up
+// the whole timeout, as on a slow network, the timeout starts over.
 func timeLeft(start time.Time, timeout time.Duration) time.Duration {
 	left := timeout - time.Since(start)
 	if left <= 0 {
@@ -217,8 +218,8 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// We cannot ask anyone now, but run again soon even if no reply arrives. By then a node may have accepted our
-	// connection without answering. That is a sign of overload, and mustPause may have to warn other goroutines.
+	// We have no request to send now. Set a timer anyway, so that the overload check at the top of this function soon
+	// runs again. If the nodes are stalling by then, that check keeps other goroutines from sending them more requests.
 	return time.After(busyDelay)
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// openStore returns the checkpoint store for all listeners of the process. Listeners also write their tables through
-// this pool, so give them a separate one. Otherwise, refilling a table would take connections from user queries.
+// openStore returns the checkpoint store for all listeners of the process. Do not pass the pool that serves user
+// queries. A listener that rebuilds its table from old events would compete with them for connections.
 func openStore(ctx context.Context, ownPool *pgxpool.Pool) (*pgxstore.Store, error) {
 	err := pgxstore.CreateTable(ctx, ownPool, "checkpoints")
 	if err != nil {

@@ -64,8 +64,8 @@ type Append[T any] struct {
 	// follows means that the append was pipelined: it must be stored after the previous append, but we sent it without
 	// waiting for that append's reply (rule 3 of the package doc).
 	follows bool
-	// unchecked means that the server cannot enforce this append's order, so we must verify it. It is set when two
-	// consecutive appends are in flight together and neither expects a specific stream version.
+	// unchecked means that we must verify that this append was stored in order. We set it on both of two consecutive
+	// appends that are in flight together without an exact expected version. The server accepts those in either order.
 	unchecked bool
 	retries   bool // the request that carries this append has failed and is being retried
 	// group restricts batching: only appends with the same value may share a request. It is 0 until the append is
@@ -131,9 +131,9 @@ type Queue[T any] struct {
 	// we are still waiting to resend other appends.
 	lastFailed bool
 
-	// stored records where recent pipelined appends landed in the stream, oldest call first. When we resend an append,
-	// we compare its event number with these to see whether it landed out of order. Appends that expect a specific
-	// version are left out, because the server enforces their order. Old entries are dropped once no longer needed.
+	// stored lets us detect that a retry has reordered appends. Say we send A and then B. A fails, B is stored as event
+	// 7, and A's retry is stored as event 8. To notice that, we must remember B's number. The slice holds such numbers
+	// for appends marked unchecked, in the order in which they were submitted, until they are no longer needed.
 	stored []storedAppend
 }
 

@@ -153,8 +153,8 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	return true
 }
 
-// classifyRejected decides what to do with one append of a failed batch, so that it ends as if it had been sent alone.
-// The parameter "again" says that an earlier append of the batch will be resent, and may yet change the stream.
+// classifyRejected decides whether one append of a failed batch fails too or is resent. Batching must not change any
+// append's result. Pass again = true if an earlier append of the batch will be resent.
 func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
 	case r.Outcome == Invalid: // one event may be bad, or a proxy may find the batch too large; resend separately
@@ -176,6 +176,7 @@ func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Ve
 		// The server reported a conflict although the version matches. The same batch would fail again, so split it up.
 		return alone
 	case a.Expected == r.Current || again:
+		// The stream is at the version that this append expects, or may get there when an earlier append is resent.
 		return Again
 	}
 	return Done
