@@ -34,11 +34,11 @@ func (r *run) split(ctx context.Context) error {
 	}
 	epoch := slices.Max(epochs) + 2
 
-	// Without leases, another instance may have just created the partitions and started them. We would overwrite their
-	// progress, so check that the listener is still unpartitioned.
+	// If the store has no leases, two instances can get here at once. Check that the other one has not partitioned the
+	// listener already, or we would overwrite the progress of its partitions.
 	//
-	// This must come after choosing the epoch. Otherwise the other instance could finish between the two steps. We
-	// would then choose a higher epoch than it did, which would allow us to overwrite its partitions.
+	// Keep this check after the choice of epoch. In the reverse order, the other instance could finish right after the
+	// check. We would then read its epoch and pick a higher one, and a higher epoch may overwrite a lower one.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
@@ -110,12 +110,12 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch increments the generation number in a new partition's checkpoint. This must happen before the partition
-// handles events, because each of its commits checks that the store has the incremented number.
+// raiseEpoch increments the epoch, a generation number in a new partition's checkpoint. The partition can commit events
+// only while the database has the incremented number.
 //
-// The point is to stop the partition if a database failover undoes the partitioning. A failover loses the newest writes
-// first, so it would undo the increment too. If we kept committing, the partitions would later be created again at the
-// old position, and repeat our work.
+// This stops the partition if a database failover loses the record that says the listener has partitions. Such a
+// failover loses the increment too, because it was written later.
+// See docs/maintainers/listener.md, "Partitions: epochs".
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
@@ -123,6 +123,7 @@ func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, 
 	if err != nil {
 		return states.Own{}, err
 	}
-	// Reload the state, to notice if a failover had already undone the partitioning before our increment.
+	// The database has a separate record that says the listener has partitions. A failover just before the write above
+	// may have lost that record. Read it again, so that the caller stops this partition if it is gone.
 	return r.loadOwn(ctx, store)
 }
