@@ -130,8 +130,8 @@ func (r *request) answerFailed(err error) error {
 		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))
 	}
 
-	// Report a timeout, which tells the client that the events may have been stored. That goes even for a refusal such
-	// as "not leader". Only for single-stream appends have we verified that a refusal means nothing was stored.
+	// This multi-stream append may have been stored, so report a timeout, which means "outcome unknown". Do so even
+	// after "not leader". We have not verified that a server stores nothing when it refuses this kind of append.
 	r.leads.checked.Store(false)
 	return r.answerSeveral(messages.CommitTimeout, []byte(tcpext.CallEnded.Text(s.Message)))
 }

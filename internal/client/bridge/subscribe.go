@@ -75,8 +75,8 @@ func (r *request) endSubscription(err error) {
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
 		if kind != unauthenticated {
-			// Make sure that the client gets BadRequest. A temporary failure would otherwise be sent as "not handled,
-			// try again", which a client does not expect once it is subscribed.
+			// A subscribed client does not expect the "try again" reply that reject sends for temporary errors. So turn
+			// err into a plain error, which is sent as BadRequest. A failed login keeps its own reply.
 			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
 		r.reject(r.id, err)
@@ -234,9 +234,8 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		// This error reaches the client as NotFound. Most others become BadRequest, which makes some clients fall back
-		// to filtering the log themselves. They would silently find nothing, because this filter names a secondary
-		// index that only the server can read.
+		// Make the reply NotFound rather than BadRequest. After BadRequest, some clients fetch all events and apply the
+		// filter themselves. They would silently match nothing, because this filter only names a server-side index.
 		return errNoIndex
 	}
 	return err
@@ -370,9 +369,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			}
 
 			next = after
-			// Tell the client how far the server has scanned the log. The position is either that of an event, with
-			// both offsets equal, or (offset, 0) while the server is catching up. Only this library's client
-			// understands the second form.
+			// Pass on the server's report of how far it has scanned the log. If Commit equals Prepare, the report
+			// points at an event, which every client understands. While the server scans old events, it sends a Prepare
+			// of 0 instead, which only our own client understands.
 			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
@@ -389,9 +388,10 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns the position after which a gRPC subscription to $all starts. A new subscription starts
-// after the last event, and the second result is then the end of the log. An interrupted one resumes where it left off,
-// which the caller passes as the last argument.
+// startOfSubscription returns the log position after which a subscription to $all begins. A new subscription skips all
+// existing events. An interrupted one resumes from the position given in next.
+//
+// logEnd applies only to a new subscription. It equals start, unless we subscribe to an index that lags behind the log.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
@@ -401,8 +401,8 @@ func (r *request) startOfSubscription(ctx context.Context, f *feed, next Positio
 		return start, endOfAll, err
 	}
 
-	// A secondary index may lag behind the log, so subscribe after the index's own last event. Otherwise the client
-	// would miss events that are not indexed yet, because it gets older events by reading the index.
+	// A client gets old events by reading the index, and newer ones from this subscription. Suppose that the log has
+	// 100 events, but only 90 are indexed yet. Subscribing after event 100 would lose ten, so start at the index's end.
 	start, err = r.lastOf(ctx, f.index)
 	if err != nil || f.index == nil {
 		return start, start, err

@@ -11,9 +11,8 @@ import (
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// dialThroughBridge lets c speak the TCP protocol to a gRPC server. The function that it returns starts a protocol
-// translator, the bridge, and yields an in-memory pipe to it. Closing the pipe stops the bridge. The bridge reaches the
-// server through the given dial function, and the string argument is the address which that function dials.
+// dialThroughBridge returns a dial function that makes a gRPC server look like one that speaks the TCP protocol. Each
+// dial starts a protocol translator, the bridge, and returns an in-memory pipe to it. Closing the pipe stops it.
 func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tls.Config) dialFunc {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		cfg := bridge.Config{
@@ -32,7 +31,7 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 			cfg.Token = d.token
 		}
 		if config == nil {
-			cfg.RejectTokens = secure.CheckPlainToken(to)
+			cfg.RejectTokens = secure.CheckPlainToken(to) // check the address that we really dial; addr may differ
 		}
 
 		b, err := bridge.Dial(ctx, cfg)

@@ -145,8 +145,8 @@ func (q *request) Shrink(cause error, connection int64) bool {
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
-		// The caller asked for just one page (Count > 0), and we expect too few bytes to reserve room for them (window
-		// == 0). Size is unlikely to have broken the connection, so keep it for many retries.
+		// A large reply can make a TCP server drop the connection, but that is an unlikely cause here. This is a
+		// one-page read that is typically small or uses gRPC. So retry many times before asking for fewer events.
 		return 7
 	case q.isChosen:
 		// The caller asked for this many events and may rely on getting them all. Try the same size once more.

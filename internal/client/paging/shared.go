@@ -113,9 +113,9 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk notes that a read has cut its page to count events, because large replies may have broken the
-// connection. If that is very few, it briefly caps the pages that other Readers choose too, so that they don't break it
-// again. Otherwise the client's limit on bytes in flight is protection enough.
+// recordShrunk records the smaller page size with which a read retries after a lost connection. A tiny size suggests
+// huge events, and other reads of them could break the connection again. So for a few seconds, a tiny size caps all
+// automatically sized pages. With smaller events, the client's limit on bytes in flight is protection enough.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -27,14 +27,13 @@ type sample struct {
 	mayGrow    bool          // this page arrived quickly and wasn't retried at a smaller size, so the next may grow
 }
 
-// nextCount returns how many events to request for the next page, at most limit. usual is the default page size.
-//
-// While reads go well, pages grow to as many events as we can fetch and handle in pageTime. Below the default size they
-// may double however slow they seem, because the time for a small page can be mostly network latency.
+// nextCount returns how many events to request for the next page, at most limit. While reads go well, it aims for as
+// many as we can fetch and handle in pageTime. The first argument is the default page size.
 func (s *sample) nextCount(usual, limit int64) int64 {
 	n := min(s.count, usual)
 	if s.mayGrow {
 		inTime := int64(pageTime / max(s.eventTime, 1))
+		// A small page's time can be mostly network latency, so always allow doubling up to the default size.
 		n = max(min(2*s.count, usual), min(growth*s.count, inTime))
 	}
 	return max(1, min(n, limit, pageBytes/max(s.eventBytes, 1)))
