@@ -7,10 +7,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends is the backlog of appends that cannot be sent until the previous gRPC call has all its replies.
+// waitingAppends is the backlog of appends that cannot be sent until the previous gRPC call has all its replies. There
+// is no backpressure, so clients must limit their own requests in flight.
 //
-// There is no backpressure, so clients must limit their own requests in flight. This library's client avoids adding
-// retries to the backlog. It calls Holds to see whether an append is still here, and if so extends the timeout.
+// Retrying an append that is still here would only lengthen the backlog. So our client gives such an append more time.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}

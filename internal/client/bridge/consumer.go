@@ -66,8 +66,9 @@ func (c *consumer) requests() *queue {
 	return c.acks
 }
 
-// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. It drops the one
-// duplicate that a reconnect causes. Other redeliveries, as after an ack timeout, do reach the client.
+// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. After a
+// reconnect, the server resends every unacknowledged message. The client already has those, so we drop the first repeat
+// of each. Other repeats, as after an ack timeout, do go through.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,8 +143,8 @@ func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()
 	isWorthWaiting := func() bool { return time.Since(startedAt) < finishTime && c.holdsFrom(time.Now()) }
-	// Wait for all messages that the client has now. Wait for newer ones only until finishTime has passed, because they
-	// keep arriving and a busy client might never be done.
+	// Wait until the client has acked or nacked every message that it had when we started. More messages keep arriving,
+	// and a busy client might never ack them all. So wait for those acks only until finishTime has passed.
 	for c.holdsFrom(startedAt) || isWorthWaiting() {
 		if time.Since(keptAlive) >= silenceTime/2 && c.keepAlive() {
 			keptAlive = time.Now()

@@ -18,9 +18,11 @@ type source struct {
 	cancelCall context.CancelCauseFunc
 	next       pageStart // where the next page must start in order to reuse this call
 
-	searches bool // the call is a subscription, which we use as a filtered read when matches are rare
-	// drains means that once we have all requested events, we wait for the node to end the call. Proxies would log a
-	// cancellation as an error. It is false for filtered reads, because the node can be slow to end those.
+	// searches is set if the call is a subscription instead of a read. Both deliver the events that match a filter. We
+	// subscribe when matches are rare, because only a subscription reports its progress between matches.
+	searches bool
+	// drains is set if we let the server end the call after the last event, instead of canceling it. Proxies log
+	// canceled calls as errors. We do cancel filtered reads, because the server can be slow to end those.
 	drains   bool
 	left     int64    // how many more events the call may deliver
 	previous Position // position of the latest event read from an index, to check the order; initially endOfAll

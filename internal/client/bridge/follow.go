@@ -32,8 +32,8 @@ type feed struct {
 	// Returning false stops the gRPC call with ErrEndedEarly.
 	push func() bool
 
-	// end is how far we know the stream to extend: an event number, or a log position for $all. When the subscription
-	// is silent, we ask the node where the stream ends. If that is no longer here, the gRPC call may be stuck.
+	// end is the stream's last event number as far as we know, or a log position for $all. If the subscription goes
+	// silent, we ask the server for the current value. A different answer suggests that the gRPC call is stuck.
 	end atomic.Int64
 	// silenceTimeout is how long the gRPC call may be silent before we check whether it is stuck. It doubles each time
 	// we replace a call that seemed stuck, and goes back to its initial value when an event arrives.

@@ -162,7 +162,8 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
 	case isBrokenOff || mayBeApplied(err):
 		return r.unknownOutcome(status)
-	// An exception on the node normally leaves the outcome unknown. Here it is how the node rejects bad settings.
+	// The server rejects invalid settings by throwing an unhandled exception, which kindOf classifies as undecided. The
+	// case above took all other undecided errors, so report a definite failure.
 	case kind == failed || kind == undecided:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:

@@ -16,8 +16,8 @@ import (
 type httpError struct {
 	kind   kind
 	status rpc.Status
-	// httpStatus is the reply's HTTP status code. gRPC sends even its errors with 200, and we reserve that value for
-	// them. It is 0 if there was no reply, or a 200 reply that was not gRPC.
+	// httpStatus is the reply's HTTP status code, or 0 if there was no reply. A non-gRPC reply with status 200 is also
+	// stored as 0. That way, 200 always means a gRPC error, which the protocol sends with that status.
 	httpStatus int
 	untouched  bool // the node has certainly not carried out the request
 }
@@ -98,9 +98,11 @@ func errorOfStatus(reply *http.Response) *httpError {
 	return e
 }
 
-// errorOfProxy returns an error if a gRPC status may come from a proxy, since Envoy reports its own failures that way.
-// It returns nil if the status is recognizably the node's, for example by an "exception" trailer. It also returns nil
-// for Unauthenticated, where it does not matter who rejected the credentials.
+// errorOfProxy returns an error if a proxy, rather than the database server, may have sent s. Proxies such as Envoy
+// send gRPC statuses for their own failures too.
+//
+// It returns nil if s clearly comes from the database, for example because it has an "exception" trailer. It also
+// returns nil for Unauthenticated, because it does not matter who rejected the credentials.
 func errorOfProxy(s *rpc.Status) *httpError {
 	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
 	e.httpStatus = http.StatusOK

@@ -37,8 +37,9 @@ func (b *Bridge) checkIndex(name string) error {
 	if b.cfg.OwnClient {
 		return err
 	}
-	// The error above would reach the client as BadRequest, which some take to mean "filter the events yourself". An
-	// index is requested as a filter on a name such as "$idx-all". No real stream has it, so they would find nothing.
+	// Give third-party clients a different error, so that they fail visibly. They would get the one above as
+	// BadRequest, and might fall back to filtering events themselves. They would then mistake an index name such as
+	// "$idx-all" for a stream name, and silently find no events.
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
@@ -51,9 +52,10 @@ func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	// The node seeks by Prepare alone, the log offset at which an event was written. A Prepare of 0 would mean the
-	// start of the index, so send the commit offset instead. Do the same for a backward read. It must include the
-	// events that others committed while p's transaction was still open, and those lie between the two offsets.
+	// Events are ordered by Commit, but the server starts an index read at Prepare. That goes wrong in two cases, so
+	// send the commit offset in both fields:
+	//   - Backward from {Commit: 200, Prepare: 150}, the read would start at 150 and miss an event at 180.
+	//   - Forward from {Commit: 200, Prepare: 0}, the read would start over at the beginning of the index.
 	case backward || p.Prepare == 0:
 		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
@@ -132,8 +134,8 @@ func (r *request) nextInIndex(ctx context.Context, filter *rpcpb.Filter, after i
 	return next, err
 }
 
-// checkOrder returns an error if an index delivers an event out of log order. Passing the event on could lose it: a
-// subscriber that is catching up with this read would take it for one that it has already seen.
+// checkOrder returns an error if an index delivers events out of log order. Subscribers treat any event older than
+// their latest as a duplicate, and skip it. Without this error, a late event could be silently lost.
 func (r *request) checkOrder(p *allPage, at Position) error {
 	previous := r.cursor.previous
 	r.cursor.previous = at

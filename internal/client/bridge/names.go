@@ -40,8 +40,8 @@ func (r *request) checkASCII(ctx context.Context) error {
 
 // openAgain retries a gRPC call that got HTTP 500. On success, the caller must close the new call.
 //
-// A 500 means either an outage or an error that the node could not send, because gRPC trailers cannot hold a non-ASCII
-// name. If other reads work and the 500 repeats, we return the last argument, the caller's guess at that error.
+// The server sends a bare 500 when its real error would mention a non-ASCII stream or group name, such as "café". If
+// the server otherwise works and the 500 repeats, we blame the name. We then return "hidden", the likely real error.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
@@ -129,8 +129,8 @@ func (r *request) explainJoin(ctx context.Context, stream, group string, open fu
 		return nil, err
 	}
 
-	// For a non-ASCII name, the server sends HTTP 500 in place of two errors: "no such consumer group" and "too many
-	// consumers". If we lack permission to look up the group, guess the first, which is more likely.
+	// If the stream or group name is not ASCII, HTTP 500 means that the group is either missing or full. So a group
+	// that exists must be full. If the lookup above was denied, assume that it is missing, which is more likely.
 	hidden := errNoGroup
 	if exists {
 		hidden = errGroupFull

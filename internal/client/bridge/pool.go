@@ -10,8 +10,9 @@ import (
 // which is harmless: net/http then opens extra connections.
 const callsPerConnection = 100
 
-// pool gives each connection its own http.Transport, so that a gRPC call waits for one dial at most. With a shared
-// Transport, all waiting calls would race for each new connection. Only so many fit, and the rest would wait again.
+// pool gives each connection its own http.Transport, so that a gRPC call waits for one dial at most. A connection
+// carries only 100 calls at once. If 1,000 calls shared a Transport, all would race for the first new connection, and
+// 900 would have to wait again.
 type pool struct {
 	model *http.Transport
 

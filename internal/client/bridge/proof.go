@@ -31,19 +31,19 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 	switch {
 	case !part.Continues:
 		return true
-	// This reader may switch to live events after its last page. If the server was swapped meanwhile, those could come
-	// from a different log than the pages did. So the last page always waits for a check of the server's identity.
+	// Return false to hold back the last page until we have confirmed that no proxy has switched us to another server.
+	// The reader may subscribe to new events next, and those must come from the same database as its pages.
 	case isOfPager && p.isLastPage:
 		return false
 	}
 	return !p.hasNewCall || p.overlaps
 }
 
-// confirmNode keeps a long read from mixing pages from different databases. It runs before each page is sent.
+// confirmNode keeps a multi-page read from mixing events of two databases. Call it before giving the client a page.
 //
-// If the read continued on a new gRPC call, a proxy may have routed that call elsewhere. So confirmNode starts a health
-// check, which fails if our address now leads to a different cluster. It waits for the result, unless we already know
-// that the page continues the same event log.
+// A proxy can route any new gRPC call to a different server. So if this page needed a new call, confirmNode starts a
+// health check, which fails if we have reached another cluster. It can usually skip waiting for the result if that call
+// reread the previous page's last event and found it unchanged.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
 		r.cursor.probe = r.health.askForProbe()
@@ -54,14 +54,15 @@ func (r *request) confirmNode(ctx context.Context) error {
 	return r.health.waitForAnswer(ctx, r.cursor.probe)
 }
 
-// recordOverlap checks that a new gRPC call continues the same event log. Such a call starts by rereading the previous
-// page's last event, so we note whether the event just received has that event's ID.
+// recordOverlap notes whether the event just received is the one that ended the previous page. A new gRPC call rereads
+// that event, because a proxy may have routed the call to another database. A match shows that the data is the same.
 func (r *request) recordOverlap() {
 	r.proof.overlaps = r.part.PreviousID != uuid.Nil && r.part.PreviousID == historyID(&r.got.Event)
 }
 
-// recordPageEvent remembers the ID of the event just added to the page. A later gRPC call may reach a different server,
-// and rereads this event to find out. size is the event's encoded size, including any link.
+// recordPageEvent remembers the ID of the event just added to the page. If the next page needs a new gRPC call, we read
+// this event again. Getting the same ID shows that we are still reading the same database. size is how many bytes of
+// event data were added to the page.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
 	// Downloading a large event twice, just to detect a replaced server, can be slower than running a health check. So
