@@ -74,16 +74,16 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter picks out the records of skipped events that a listener will not receive again if it resumes at the given
-// checkpoint. It searches the listener's input stream from there, and returns the records whose events it cannot find.
-// After a crash the search ends quickly, because all the skipped events lie just past the checkpoint.
+// notAfter reads the listener's stream from the given checkpoint on, looking for the event that each failure record
+// names. It returns the records whose event never turns up. A listener that resumes there will not see those events.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil
 	}
 
-	// A stream may consist of links to other events, and copying it to another server can renumber the links. So
-	// identify a link by its target. That does not work in the global log, $all, which contains the target as well.
+	// Choose a key by which to recognize each event. Some are links, which point to another event. Copying a stream to
+	// another server can renumber its links, so we use the target as the key. But the global log, $all, has both the
+	// link and its target, and we would mistake one for the other. So there we use the link's own stream and number.
 	isAll := l.cfg.Stream == eventstore.AllStreams
 	nameOf := func(r *Record) eventinfo.Name {
 		if isAll {
@@ -110,7 +110,7 @@ func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records 
 		}
 		delete(missing, name)
 		if len(missing) == 0 {
-			break
+			break // usually early, because a crash sets the listener back only to its last checkpoint
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(records), func(r Record) bool { return !missing[nameOf(&r)] }), nil

@@ -22,8 +22,8 @@ import (
 // invalidationsKey is the stream metadata key that says which records of skipped events must not be replayed.
 const invalidationsKey = "voidFailures"
 
-// invalidation cancels the replay of some skipped events. A listener that restarts from a checkpoint before a skipped
-// event receives that event again. Replaying the event as well would apply it twice.
+// invalidation crosses entries off the list of failed events that are to be retried later. A listener that restarts
+// from an earlier checkpoint receives some of those events again anyway. Retrying them too would apply them twice.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`             // only entries numbered below this, not newer ones
@@ -64,16 +64,17 @@ func readInvalidations(
 	return invalidationsOf(&m), nil
 }
 
-// covers reports whether any invalidation in the list cancels the replay of a skipped event. r and number are the
-// contents and the sequence number of that event's failure record.
+// covers reports whether r, an entry in the log of failed events, has been marked obsolete and must not be retried. The
+// second argument is the entry's number in that log.
 func (list invalidationList) covers(r *metadata, number int64) bool {
 	return slices.ContainsFunc(list, func(v invalidation) bool {
 		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
 	})
 }
 
-// end returns how far the cancellations for a listener or partition reach into its log of skipped events. No entry with
-// this sequence number or a higher one has been canceled. Canceling a newer entry therefore changes the result.
+// end returns a cutoff in the numbered log of failed events that a listener or partition has yet to retry. If it is 8,
+// only entries below 8 can have been marked "do not retry". Callers compare two results to find out whether any newer
+// entries were marked in between.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -86,9 +87,9 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated makes sure that a failure record that we just wrote has not been canceled, as another instance
-// may do at startup. The expected argument says how far cancellations reached in the log before we wrote the record. If
-// that has changed, ours may be among the canceled records, and we return ErrObsolete.
+// checkNotInvalidated returns ErrObsolete if the failed event that we just logged for a retry must be logged again.
+// Another instance may have started meanwhile, and marked our entry "do not retry" because it expects to handle the
+// event itself. That would change the result of the end method. Pass the result from before the write as expected.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {

@@ -54,8 +54,9 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// If the stored checkpoint is already past the event, it does not matter whether our record is still valid.
-		// Whoever saved that checkpoint has either handled the event or made sure that it has a valid record.
+		// We logged this event for a later retry, but another instance may have crossed it off that list. That is
+		// harmless once the stored checkpoint is past the event. Whoever moved the checkpoint there has either handled
+		// the event or checked that it is on the list.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -70,7 +71,7 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	if e.Event == nil {
 		record.Data = e.Link.Data // copy the link verbatim; it may be malformed, and parsing it would lose its text
 	}
-	if l.isRemoved(ctx, eventinfo.Target(e)) {
+	if l.isRemoved(ctx, eventinfo.Target(e)) { // when in doubt, write a link, as the event may still exist
 		record.Type = checkpoints.RemovedType
 	}
 
@@ -82,8 +83,7 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	return err
 }
 
-// isRemoved reports whether the server has certainly removed the named event. When in doubt it returns false, because
-// the caller would otherwise not link to an event that may still exist.
+// isRemoved reports whether the named event has certainly been deleted from the server. When in doubt it returns false.
 func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	page, err := l.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1,
 		l.cfg.Call(), eventstore.RawLinks(), eventstore.Backward())
@@ -117,12 +117,11 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 	return m
 }
 
-// idOf returns the ID for a record of e's failure. The server ignores an append that repeats an ID. We make the ID
-// deterministic, so that retrying after a lost reply adds no second record.
-//
-// However, e can fail again after its first record was replayed, deleted or canceled, and then needs a new one. So the
-// ID also includes three values that change when those things happen.
+// idOf returns the ID under which to log e's failure. The same failure always gets the same ID, and the server ignores
+// a write that repeats an ID. So resending the write after a lost reply does not log the failure twice.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
+	// If the event fails again after its log entry was deleted, retried or marked obsolete, it needs a new ID. So mix
+	// in truncateBefore, replayed and invalidatedEnd, which change in those three cases.
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())
 	switch {

@@ -52,8 +52,8 @@ func (w *writeLock) lock(ctx context.Context) error {
 	return nil
 }
 
-// unlock releases the mutex. The application could not write to SQLite while we were writing. To make up for that, we
-// add a fraction of that time to the pause that we owe it.
+// unlock releases the mutex, and keeps count of the time that we spend writing. When that gets too high, the lock
+// method sleeps for a moment, so that the application gets a turn to write to SQLite.
 func (w *writeLock) unlock() {
 	w.owed += time.Since(w.since) / workPerPause
 	w.since = time.Now()
