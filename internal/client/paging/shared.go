@@ -21,8 +21,8 @@ type Shared struct {
 	shrunk   shrunk
 }
 
-// shrunk holds a temporary cap on the number of events per page, for all Readers of a client. The server drops the
-// connection when its replies get too large. Once one read has run into huge events, the cap keeps other reads from
+// shrunk holds a temporary cap on the number of events in all automatically sized pages of a client. The server drops
+// the connection when its replies get too large. Once one read has run into huge events, the cap keeps other reads from
 // breaking the connection again.
 type shrunk struct {
 	count int64

@@ -20,7 +20,8 @@ func (Probe) Command() messages.Command { return messages.Ping }
 func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 
 // waitForEarlierAppends keeps c from overtaking appends that were started before it, since servers can reorder
-// requests. For example, deleting a stream first waits for the pending appends to that stream to complete.
+// requests. For example, deleting a stream first waits for the pending appends to that stream to complete. Reads never
+// wait.
 func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 	switch c.request.(type) {
 	case Probe, *emptyAppend:
