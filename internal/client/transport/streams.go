@@ -44,7 +44,7 @@ type streamQueue struct {
 	// watched makes each async append fail the moment its context is canceled. We set it after a failed send or a
 	// disconnect, when the queue may stall. Normally we notice a cancellation only on sending or awaiting the append.
 	watched bool
-	scope   orderScope    // the connection and login that pipelined requests must share to stay in order
+	scope   orderScope    // the connection and credentials that pipelined requests must share to stay in order
 	failure error         // why the last attempt has failed, or nil
 	changed chan struct{} // created for waitFor to block on; closed when the queue next changes
 }
