@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// A read of $all fails if its start position is in the middle of a record. On most servers, the error looks like that
+// A read of $all normally fails if it starts in the middle of a record. On most servers, the error looks like that
 // of a temporary failure, and its text varies by version. So we blame the position only after several failed reads, and
 // only if the server is otherwise working.
 const (
@@ -76,7 +76,7 @@ func (s *positionChecks) remove(p *positionCheck) {
 }
 
 // readAll reads the first event of $all at or after a checkpoint. It fails with ErrHistoryChanged if the server keeps
-// rejecting the checkpoint as invalid. A checkpoint is valid when it is saved, so the log must have changed since.
+// rejecting the checkpoint as invalid. For a checkpoint that was once valid, that means that the log has changed.
 func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOption) (Page, error) {
 	for attempt := 1; ; attempt++ {
 		page, rejection, err := h.readWithLock(ctx, at, opts)
