@@ -46,9 +46,9 @@ func (r *timedReader) Read(b []byte) (int, error) {
 
 // recordArrival notes that the server is alive, which any byte proves, and sends a sign of life back if one is due.
 //
-// The server pings a silent client, and hangs up if nothing comes back. On a slow network, the ping can be stuck behind
-// other data until it is too late. So if we have only been receiving, we send a pong without waiting for the ping.
-// Sending our own ping would work too, but the server would have to answer it over the same slow network.
+// The server sends a heartbeat to a silent client, and hangs up if nothing comes back. On a slow network, it can be
+// stuck behind other data until it is too late. So if we have only been receiving, we send a heartbeat reply unasked.
+// A heartbeat request would work too, but the server would have to answer it over the same slow network.
 func (r *timedReader) recordArrival() {
 	c := r.c
 	now, writes := c.now(), c.writes.Load()
