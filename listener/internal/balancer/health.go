@@ -13,8 +13,8 @@ import (
 // An instance that cannot keep up, or cannot reach the event store, hands all its partitions to the other instances.
 // That removes capacity when it is needed most, so canOthersTakeOver first checks that it is likely to help.
 //
-// Rolling deployments depend on this. Suppose the old pods are too slow, and the new version is faster. A new pod is
-// not ready until every partition has caught up. If the old pods kept their partitions, that might never happen.
+// Rolling deployments need the handover. Suppose the old pods are too slow, and the new version is faster. A new pod
+// is not ready until every partition has caught up. If the old pods kept their partitions, that might never happen.
 
 // condition is how well this instance is doing.
 type condition struct {

@@ -98,7 +98,7 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 	return nil, nil, errkind.FromStore(fmt.Errorf("acquire the lease: %w", err))
 }
 
-// joinRun lets the caller share the running listener's lease. The listener keeps the lease until the caller calls
+// joinRun lets the caller share the running listener's lease. The lease is not released until the caller calls
 // unregister. If there is no lease to share yet, joinRun returns nils, and onAcquired is called once there is one.
 func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
 	m.mu.Lock()
