@@ -113,7 +113,7 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 	}
 
 	// We may return before the goroutine below has measured the lag, and the old result might wrongly say "caught up".
-	// So record the lag as unknown for now, in the same way as after a failed measurement.
+	// So assume for now that the listener is behind, as we do after a failed measurement.
 	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
 	waiting, cancel := context.WithTimeout(ctx, outageWait)

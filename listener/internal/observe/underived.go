@@ -139,7 +139,7 @@ func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
 }
 
 // getsLink reports whether the server, with default settings, would add a pointer to e to the listener's stream. It
-// does that for "$ce-X" if e's stream name starts with "X-", and for "$et-X" if e's type is X.
+// does that for "$ce-X" if e's stream name starts with "X-", and for "$et-X" if e is a non-system event of type X.
 func (f *finder) getsLink(e *eventstore.Event) bool {
 	category, isCategory := strings.CutPrefix(f.cfg.Stream, "$ce-")
 	if isCategory {

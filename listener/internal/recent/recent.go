@@ -169,7 +169,8 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 }
 
 // matcher returns a predicate that finds the named event in the ring buffer. A server that has lost data can reuse an
-// event number, so the predicate also compares the creation time. Pass the zero time if it is not known.
+// event number, so the predicate also compares the creation time, except for a name in the listener's own stream. Pass
+// the zero time if it is not known.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
 	// An event can have two addresses: its position in the listener's stream, and its number in the stream to which it
 	// was first written. The ring buffer stores both, so compare whichever the caller has given.

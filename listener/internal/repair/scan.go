@@ -30,7 +30,7 @@ var (
 )
 
 // scan works out which events the listener has applied to the read model, so that a repair can reapply exactly those.
-// An event is not applied if it comes after the listener's checkpoint, or was skipped because the handler failed on it.
+// An event is not applied if it comes after the listener's checkpoint, or was skipped or postponed after a failure.
 // Finding these takes many reads, so one scan serves all the streams that we repair.
 //
 // It is valid for one connection only, because the next connection may lead to another node or a restored backup.
@@ -56,8 +56,8 @@ type scan struct {
 type part struct {
 	name string
 
-	// expected is this partition's checkpoint as we first loaded it. We assume that all earlier events are in the read
-	// model. If the checkpoint later moves back from here, some may be missing, so we return an error.
+	// expected is this partition's checkpoint as we first loaded it. We assume that the listener is past all earlier
+	// events. If the checkpoint later moves back from here, as in a reset, that no longer holds, so we return an error.
 	expected states.Expected
 	held     *held.Log
 }
@@ -125,8 +125,9 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Refuse a partition that has not yet written a checkpoint of its own. Until it has, we could not detect a
-		// database failover that undoes the partitioning. See "Partitions: epochs" in docs/maintainers/listener.md.
+		// Refuse a partition that has not yet updated its checkpoint, the only one that our transaction reads. If a
+		// database failover undoes the partitioning, we notice only because it undoes that later update too.
+		// See "Partitions: epochs" in docs/maintainers/listener.md.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
