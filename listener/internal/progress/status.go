@@ -189,7 +189,7 @@ func (a Activity) WithModelOf(head *Tracker) Activity {
 }
 
 // add merges one partition's status into s, which covers the whole listener. Only one problem can be shown, so the
-// first wins. The exception is "failed events await a retry", which is so mild that any other problem replaces it.
+// first wins. The exception is that failed events await a retry, which is so mild that any other problem replaces it.
 func (s *Status) add(p *Status) {
 	s.Handled += p.Handled
 	s.GivenUp += p.GivenUp
