@@ -26,8 +26,8 @@ func (r *run) split(ctx context.Context) error {
 	}
 
 	// Old partitions may still be running, for example if a failover made the store forget about them. To fence them
-	// off, give ours a higher generation number, or epoch. Each partition increments its epoch once at startup, and an
-	// old one may be just about to do so. Adding two keeps us ahead even then.
+	// off, give ours a higher generation number, or epoch. Each partition increments its epoch on its first start, and
+	// an old one may be just about to do so. Adding two keeps us ahead even then.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
@@ -114,8 +114,8 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 // only while the database has the incremented number.
 //
 // This stops the partition if a database failover loses the record that says the listener has partitions. Such a
-// failover loses the increment too, because it was written later.
-// See docs/maintainers/listener.md, "Partitions: epochs".
+// failover loses the increment too, because it was written later. If the partition kept running, its replacement would
+// apply the same events again. See docs/maintainers/listener.md, "Partitions: epochs".
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
