@@ -22,8 +22,8 @@ import (
 // invalidationsKey is the stream metadata key that says which records of skipped events must not be replayed.
 const invalidationsKey = "voidFailures"
 
-// invalidation crosses entries off the list of failed events that are to be retried later. A listener that restarts
-// from an earlier checkpoint receives some of those events again anyway. Retrying them too would apply them twice.
+// invalidation crosses entries off the list of skipped events that await a replay. A listener that restarts from an
+// earlier checkpoint receives some of those events again anyway. Replaying them too would apply them twice.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`             // only entries numbered below this, not newer ones
@@ -74,7 +74,7 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 
 // end returns a cutoff in the numbered log of failed events that a listener or partition has yet to retry. If it is 8,
 // only entries below 8 can have been marked "do not retry". Callers compare two results to find out whether any newer
-// entries were marked in between.
+// entries may have been marked in between.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {

@@ -117,8 +117,8 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 	return m
 }
 
-// idOf returns the ID under which to log e's failure. The same failure always gets the same ID, and the server ignores
-// a write that repeats an ID. So resending the write after a lost reply does not log the failure twice.
+// idOf returns the ID under which to log e's failure. The same failure normally gets the same ID, and the server
+// ignores a write that repeats an ID. So resending the write after a lost reply does not log the failure twice.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
 	// If the event fails again after its log entry was deleted, retried or marked obsolete, it needs a new ID. So mix
 	// in truncateBefore, replayed and invalidatedEnd, which change in those three cases.
