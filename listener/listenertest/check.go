@@ -103,7 +103,7 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, run only the final scenario, which sleeps for a second and builds the read model again. Say
+		// After a failure, run only the final scenario, which builds the read model again a second later. Say
 		// the handler stores time.Now(). The restart scenario may fail first, and wrongly blame the restart. The final
 		// scenario finds the real cause, so we report its error instead.
 		if first != nil && s.kind != later {
