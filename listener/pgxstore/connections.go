@@ -109,7 +109,7 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 // prepared on it.
 //
 // Behind a pooler such as PgBouncer, it is enough that the connection responds, because our transaction begins by
-// deallocating old statements. We detect a pooler by its process ID, which differs from the backend's.
+// deallocating old statements. We detect a pooler by the process ID it announces, which differs from the backend's.
 func isFresh(ctx context.Context, conn *pgx.Conn, since time.Time) bool {
 	const query = `SELECT pg_backend_pid(),
 		EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < now() - $1::float8 * interval '1 s')`

@@ -64,9 +64,9 @@ func (e Effects[T]) suffixes(f *trial, s listener.Store) {
 func commit[T any](T) error           { return nil }
 func errOf(_ string, err error) error { return err }
 
-// has checks that a transaction was committed in full. Our test transactions save a checkpoint, and also write a copy
-// of it to a row, so both must have the wanted value. We read them through a second instance of the store, as another
-// process would, and change nothing.
+// has checks that a transaction was committed in full or not at all. Our test transactions save a checkpoint, and also
+// write a copy of it to a row, so both must have the wanted value. We read them through a second instance of the store,
+// as another process would, and change nothing.
 func (e Effects[T]) has(f *trial, want eventstore.Checkpoint) {
 	f.loads(f.store, want, nil)
 	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
