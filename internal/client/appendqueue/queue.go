@@ -64,8 +64,9 @@ type Append[T any] struct {
 	// follows means that the append was pipelined: it must be stored after the previous append, but we sent it without
 	// waiting for that append's reply (rule 3 of the package doc).
 	follows bool
-	// unchecked means that we must verify that this append was stored in order. We set it on both of two consecutive
-	// appends that are in flight together without an exact expected version. The server accepts those in either order.
+	// unchecked means that we must verify that this append was stored in order. We set it on two consecutive appends
+	// that must stay in order, but are in flight together without an exact expected version. The server accepts those
+	// in either order.
 	unchecked bool
 	retries   bool // the request that carries this append has failed and is being retried
 	// group restricts batching: only appends with the same value may share a request. It is 0 until the append is

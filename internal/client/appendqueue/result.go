@@ -110,8 +110,8 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	}
 }
 
-// classifyStored decides the fate of one append in a batch that the server reported as successful. Success can be
-// partial: a cluster may keep only the first r.Events events. This append's events start at the given offset.
+// classifyStored decides the fate of one append in a batch that ended in success. Success can be partial:
+// an earlier attempt may have stored only the first r.Events events. This append starts at the given event offset.
 func (q *Queue[T]) classifyStored(a *Append[T], offset int, r *Result) Verdict {
 	switch {
 	case offset >= r.Events && a.Events > 0:

@@ -6,8 +6,9 @@ type appendFailure struct {
 	err  error
 	seen failureStage
 
-	// isDirect means that we see no sign of a proxy between us and the node. Only then can "not leader" or "not ready"
-	// prove that nothing was stored. A proxy may have sent the same append before, perhaps to another node.
+	// isDirect means that we seem to talk straight to a cluster member, with no sign of a proxy. Only then can
+	// "not leader" or "not ready" prove that nothing was stored. A proxy may have sent the same append before, perhaps
+	// to another node.
 	isDirect   bool
 	isOnlyOpen bool // this is the newest append on its gRPC call, and the only one still without a reply
 	isInChain  bool

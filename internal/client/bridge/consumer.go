@@ -46,8 +46,8 @@ func (c *consumer) join(acks *queue, window int32) {
 	}
 }
 
-// leave is called when the subscription's streaming gRPC call ends. It notes the unacknowledged messages, which the
-// node will resend after we reconnect. It returns the call's queue of outgoing acks, or nil if no call was open.
+// leave stops using the subscription's gRPC call, which has ended or soon will. It notes the unacknowledged messages,
+// which the node will resend after we reconnect. It returns the call's queue of acks, or nil if no call was open.
 func (c *consumer) leave() (acks *queue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,9 +116,9 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	return c.acks
 }
 
-// keepAlive sends an empty ack if the client is still processing a message, so that proxies do not close the gRPC call
-// as idle. It reports whether the client is that busy. If so, the caller should not reconnect just because the node is
-// silent. The redelivery would use up one of the message's retries.
+// keepAlive sends an empty ack if the client is still processing a message, which keeps some proxies from closing the
+// gRPC call as idle. It reports whether the client is that busy. If so, the caller should not reconnect just because
+// the node is silent. The redelivery would use up one of the message's retries.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
 
@@ -144,7 +144,7 @@ func (c *consumer) finish(ctx context.Context) error {
 	startedAt := time.Now()
 	isWorthWaiting := func() bool { return time.Since(startedAt) < finishTime && c.holdsFrom(time.Now()) }
 	// Wait until the client has acked or nacked every message that it had when we started. More messages keep arriving,
-	// and a busy client might never ack them all. So wait for those acks only until finishTime has passed.
+	// and a busy client might never ack them all. So wait for these newer ones only until finishTime has passed.
 	for c.holdsFrom(startedAt) || isWorthWaiting() {
 		if time.Since(keptAlive) >= silenceTime/2 && c.keepAlive() {
 			keptAlive = time.Now()
