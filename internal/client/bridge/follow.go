@@ -50,8 +50,8 @@ const (
 	// that brings no events, we wait twice as long, up to maxSilenceTime.
 	silenceTime    = 20 * time.Second
 	maxSilenceTime = 5 * time.Minute
-	// checkShare limits how often we check whether a silent subscription is stuck: we pause 10 times as long as the
-	// last check took. A check can download a large event, and must not use up the bandwidth of a slow network.
+	// checkShare limits how often we check whether a silent subscription is stuck: we pause at least 10 times as long
+	// as the last check took. A check can download a large event, and must not use up the bandwidth of a slow network.
 	checkShare = 10
 	// deliveryTime is how long we wait for a subscription to deliver an event that a separate read has already found.
 	deliveryTime = 2 * time.Second

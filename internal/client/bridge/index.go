@@ -39,7 +39,7 @@ func (b *Bridge) checkIndex(name string) error {
 	}
 	// Give third-party clients a different error, so that they fail visibly. They would get the one above as
 	// BadRequest, and might fall back to filtering events themselves. They would then mistake an index name such as
-	// "$idx-all" for a stream name, and silently find no events.
+	// "$idx-all" for a prefix of stream names, and silently find no events.
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
@@ -52,7 +52,7 @@ func indexStart(p Position, backward bool) Position {
 	switch {
 	case p == endOfAll:
 		return p
-	// Events are ordered by Commit, but the server starts an index read at Prepare. That goes wrong in two cases, so
+	// The log is ordered by Commit, but the server starts an index read at Prepare. That goes wrong in two cases, so
 	// send the commit offset in both fields:
 	//   - Backward from {Commit: 200, Prepare: 150}, the read would start at 150 and miss an event at 180.
 	//   - Forward from {Commit: 200, Prepare: 0}, the read would start over at the beginning of the index.
