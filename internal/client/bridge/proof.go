@@ -42,7 +42,7 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 // confirmNode keeps a multi-page read from mixing events of two databases. Call it before giving the client a page.
 //
 // A proxy can route any new gRPC call to a different server. So if this page needed a new call, confirmNode starts a
-// health check, which fails if we have reached another cluster. It can usually skip waiting for the result if that call
+// health check, which fails if the server was replaced. We can usually skip waiting for the result if that call
 // reread the previous page's last event and found it unchanged.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
@@ -55,14 +55,14 @@ func (r *request) confirmNode(ctx context.Context) error {
 }
 
 // recordOverlap notes whether the event just received is the one that ended the previous page. A new gRPC call rereads
-// that event, because a proxy may have routed the call to another database. A match shows that the data is the same.
+// that event, because a proxy may have routed the call to another database. If it matches, so does the log up to it.
 func (r *request) recordOverlap() {
 	r.proof.overlaps = r.part.PreviousID != uuid.Nil && r.part.PreviousID == historyID(&r.got.Event)
 }
 
 // recordPageEvent remembers the ID of the event just added to the page. If the next page needs a new gRPC call, we read
-// this event again. Getting the same ID shows that we are still reading the same database. size is how many bytes of
-// event data were added to the page.
+// this event again. Getting the same ID shows that the server has the same log up to there. size is the event's encoded
+// size, including any link to it.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
 	// Downloading a large event twice, just to detect a replaced server, can be slower than running a health check. So

@@ -234,8 +234,8 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		// Make the reply NotFound rather than BadRequest. After BadRequest, some clients fetch all events and apply the
-		// filter themselves. They would silently match nothing, because this filter only names a server-side index.
+		// Make the reply NotFound rather than BadRequest. After BadRequest, a client may fetch all events and apply the
+		// filter itself. It would silently match nothing, because this filter only names a server-side index.
 		return errNoIndex
 	}
 	return err
@@ -389,9 +389,9 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 }
 
 // startOfSubscription returns the log position after which a subscription to $all begins. A new subscription skips all
-// existing events. An interrupted one resumes from the position given in next.
+// events that can already be read. An interrupted one resumes from the position given in next.
 //
-// logEnd applies only to a new subscription. It equals start, unless we subscribe to an index that lags behind the log.
+// For a new subscription, logEnd is the log's end. It equals start, unless we subscribe to an index that ends earlier.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
