@@ -81,12 +81,11 @@ func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records 
 		return nil, nil
 	}
 
-	// Choose a key by which to recognize each event. Some are links, which point to another event. Copying a stream to
-	// another server can renumber its links, so we use the target as the key. But the global log, $all, has both the
-	// link and its target, and we would mistake one for the other. So there we use the link's own stream and number.
+	// Identify each event by its stream and number. If it is a link to another event, use those of its target, because
+	// links can be renumbered when a stream is copied to another server.
 	isAll := l.cfg.Stream == eventstore.AllStreams
 	nameOf := func(r *Record) eventinfo.Name {
-		if isAll {
+		if isAll { // the global log contains both a link and its target, so they need different keys
 			return eventinfo.Name{Stream: r.Stream, Number: r.Number}
 		}
 		return eventinfo.Target(&r.Event)
@@ -96,6 +95,7 @@ func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records 
 		missing[nameOf(&records[i])] = true
 	}
 
+	// This read is usually short. After a crash, the events that we look for come soon after the last checkpoint.
 	for e, err := range l.cfg.Client.ReadStream(ctx, l.cfg.Stream, from, l.cfg.PageOptions()...) {
 		if errors.Is(err, eventstore.ErrStreamNotFound) && !isAll {
 			break
@@ -110,7 +110,7 @@ func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records 
 		}
 		delete(missing, name)
 		if len(missing) == 0 {
-			break // usually early, because a crash sets the listener back only to its last checkpoint
+			break
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(records), func(r Record) bool { return !missing[nameOf(&r)] }), nil

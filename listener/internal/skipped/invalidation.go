@@ -45,11 +45,12 @@ func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
 	return list
 }
 
-// readInvalidations reads, from a failure stream's metadata, the list that says which of its records are obsolete. It
-// uses ReadEvent because Client.Metadata does not accept the caller's read options.
+// readInvalidations returns the list that says which skipped events must no longer be replayed. That list is kept in
+// the metadata of the stream where the listener records the events that it skips.
 func readInvalidations(
 	ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption,
 ) (invalidationList, error) {
+	// Read the metadata as a raw event, because Client.Metadata does not accept the caller's read options.
 	e, err := c.ReadEvent(ctx, "$$"+stream, eventstore.End, append(slices.Clip(opts), eventstore.RawLinks())...)
 	// A user may be allowed to read the stream but not its metadata. Treat that as if there were no metadata.
 	if errkind.IsMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) {
@@ -72,9 +73,8 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 	})
 }
 
-// end returns a cutoff in the numbered log of failed events that a listener or partition has yet to retry. If it is 8,
-// only entries below 8 can have been marked "do not retry". Callers compare two results to find out whether any newer
-// entries may have been marked in between.
+// end returns a high-water mark for the failure records that a listener or partition has canceled. A result of 8 means
+// that it has canceled no record numbered 8 or higher.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -87,11 +87,11 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if the failed event that we just logged for a retry must be logged again.
-// Another instance may have started meanwhile, and marked our entry "do not retry" because it expects to handle the
-// event itself. That would change the result of the end method. Pass the result from before the write as expected.
+// checkNotInvalidated returns ErrObsolete if another instance may have canceled the failure record that we just wrote.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
+	// An instance that starts up cancels the failure records of events that it will handle itself. To notice that,
+	// check whether the high-water mark of canceled records has moved since just before our write.
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {
 		err = ErrObsolete
 	}

@@ -54,9 +54,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// We logged this event for a later retry, but another instance may have crossed it off that list. That is
-		// harmless once the stored checkpoint is past the event. Whoever moved the checkpoint there has either handled
-		// the event or checked that it is on the list.
+		// If the stored checkpoint is already past the failed event, there is nothing left to check. Whoever moved it
+		// there has either handled the event or made sure that it is recorded for a retry.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -71,7 +70,8 @@ func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEv
 	if e.Event == nil {
 		record.Data = e.Link.Data // copy the link verbatim; it may be malformed, and parsing it would lose its text
 	}
-	if l.isRemoved(ctx, eventinfo.Target(e)) { // when in doubt, write a link, as the event may still exist
+	// Do not write a link to a deleted event, because that can break the built-in projections of old servers.
+	if l.isRemoved(ctx, eventinfo.Target(e)) {
 		record.Type = checkpoints.RemovedType
 	}
 

@@ -35,10 +35,7 @@ type statements struct {
 	release          string
 }
 
-// endedByHandler appears in the database's error message if the handler has committed or rolled back our transaction.
-//
-// In that case we must not save the checkpoint. A check in Go would be too late, because we may send the save and
-// COMMIT together. Plain SQL has no RAISE, so the save forces an error by casting this text to a number.
+// endedByHandler is the error text for a handler that has itself committed or rolled back our SQL transaction.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
 // These lists pair each placeholder in the statements with its SQL in one dialect.
@@ -75,7 +72,9 @@ func newStatements(quoted string, isSQLite bool) statements {
 	const (
 		columns = `SELECT checkpoint, owner, token, expires, {now}`
 		named   = ` FROM {table} WHERE name = ?`
-		insert  = `INSERT INTO {table} AS stored (name, checkpoint, expires)
+		// A save must fail if the handler has ended our transaction, which shows as a different transaction ID. Plain
+		// SQL has no RAISE, so in that case we force an error by casting the error text to a number.
+		insert = `INSERT INTO {table} AS stored (name, checkpoint, expires)
 			VALUES (?, ?, CAST(CASE WHEN {transaction} = ? THEN '0' ELSE '` + endedByHandler + `' END AS BIGINT))`
 		orUpdate = ` ON CONFLICT (name) DO UPDATE SET checkpoint = excluded.checkpoint,
 			expires = CASE WHEN stored.token = ? THEN {now} + ? ELSE stored.expires END`
