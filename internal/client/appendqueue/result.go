@@ -130,11 +130,8 @@ type storedAppend struct {
 	number   int64
 }
 
-// confirmOrder reports whether an append was stored in call order, judging by the event number that it got. If so, it
-// remembers the number for checking other appends.
-//
-// Suppose that appends A and B accept any stream version. If A has to be resent, the server may store B first. An
-// append that was sent only once cannot be out of place, and always passes.
+// confirmOrder uses the event number that an append received to check that the server stored it in the order in which
+// it was submitted.
 func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int {
 		return cmp.Compare(m.sequence, sequence)
@@ -142,6 +139,7 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	isTooEarly := i > 0 && q.stored[i-1].number > number
 	isTooLate := i < len(q.stored) && q.stored[i].number < number
 	isOutOfOrder := isTooEarly || isTooLate
+	// When two appends have swapped places, blame only an append that was resent, not the one that overtook it.
 	if a.group != 0 && isOutOfOrder {
 		return false
 	}

@@ -7,10 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends is the backlog of appends that cannot be sent until the previous gRPC call has all its replies. There
-// is no backpressure, so clients must limit their own requests in flight.
-//
-// Retrying an append that is still here would only lengthen the backlog. So our client gives such an append more time.
+// waitingAppends is the backlog of appends that cannot be sent until the previous gRPC call has all its replies.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}
@@ -19,9 +16,8 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold adds an append to the backlog of appends that we cannot send yet. If the backlog grows far beyond the client's
-// limit on bytes in flight, hold disconnects the client. Rejecting only this append would break the order, because
-// later appends could still be stored.
+// hold adds an append to the backlog of unsent appends. There is no backpressure, so clients must limit how much they
+// have in flight.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()
@@ -29,6 +25,8 @@ func (b *Bridge) hold(a pendingAppend) {
 
 	w.ids[a.id] = struct{}{}
 	w.bytes += a.bytes
+	// Disconnect a client whose backlog is far beyond its limit on bytes in flight. Rejecting only this append would
+	// break the order, because later appends could still be stored.
 	if w.bytes/2 > max(b.cfg.AppendBytes, messages.MaxFrame) {
 		b.fail(errBacklog)
 	}

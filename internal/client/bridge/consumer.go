@@ -40,7 +40,7 @@ func (c *consumer) join(acks *queue, window int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.acks = acks
-	c.limit = 2*int(min(window, 1<<20)) + 16
+	c.limit = 2*int(min(window, 1<<20)) + 16 // out of reach for a client that acks its messages in time
 	if c.held == nil {
 		c.held = make(map[uuid.UUID]delivery)
 	}
@@ -85,8 +85,8 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 		return false
 	}
 
-	// The limit is over twice as many unacknowledged messages as the node allows. If we reach it, the client must be
-	// letting messages time out instead of acking them. Forget them all, or the map would grow forever.
+	// If the client lets messages time out instead of acking them, our records of those messages pile up forever. So
+	// discard all records at a limit, even though the client may then get some messages twice.
 	if len(c.held) >= c.limit {
 		clear(c.held)
 		clear(c.copies)
@@ -116,9 +116,8 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	return c.acks
 }
 
-// keepAlive sends an empty ack if the client is still processing a message, which keeps some proxies from closing the
-// gRPC call as idle. It reports whether the client is that busy. If so, the caller should not reconnect just because
-// the node is silent. The redelivery would use up one of the message's retries.
+// keepAlive reports whether the client is still processing a message. If so, it sends an empty ack, which keeps some
+// proxies from closing the gRPC call as idle.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
 

@@ -171,6 +171,7 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 // hasMissedEvents checks whether a subscription's gRPC call, which has received nothing for a while, is stuck. It
 // returns true if a separate read finds new events in the stream and the call still receives nothing.
 func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
+	// Do not reconnect while the client is processing a message. The node would resend it, using up one of its retries.
 	if r.subscription.consumer.keepAlive() {
 		return false
 	}
@@ -185,16 +186,13 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	return true
 }
 
-// endOf asks the node where the subscribed stream ends now: an event number, or a log position for $all. It may be
-// called while another goroutine serves r.
-//
-// Callers use the result to detect new events. For a secondary index, it is good only for that: it changes if there are
-// new events, but may not be the true end.
+// endOf asks the node where the subscribed stream ends now, so that the caller can tell whether it has new events. The
+// result is an event number, or a log position for $all.
 func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 
-	reader := &request{Bridge: r.Bridge, sender: r.sender}
+	reader := &request{Bridge: r.Bridge, sender: r.sender} // another goroutine may be using r
 	// We only need to know whether the index has grown, so look for one event after the last that we know of. Asking
 	// for its true end would make the node sort the whole index.
 	if f.index != nil {

@@ -62,7 +62,8 @@ func (r *request) closeGap(ctx context.Context, stream string, resolve bool, las
 	return r.cfg.Foreign.CloseGap(ctx, Reader{reader}, stream, resolve, last, next)
 }
 
-// warn logs an error that we do not pass on to a third-party client. For this library's own client it does nothing.
+// warn logs a subscription's error when we run as a gateway for third-party clients. When we run inside this library's
+// client, we leave the logging to that client.
 func (b *Bridge) warn(ctx context.Context, message, stream string, err error) {
 	if b.cfg.Foreign != nil {
 		b.cfg.Foreign.Warn(ctx, message, stream, slog.Any("err", err))

@@ -39,9 +39,6 @@ func (r *request) checkASCII(ctx context.Context) error {
 }
 
 // openAgain retries a gRPC call that got HTTP 500. On success, the caller must close the new call.
-//
-// The server sends a bare 500 when its real error would mention a non-ASCII stream or group name, such as "café". If
-// the server otherwise works and the 500 repeats, we blame the name. We then return "hidden", the likely real error.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
@@ -49,6 +46,8 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 
 	c, err := open()
 	if mayHideError(err, name) {
+		// The server works, yet the 500 repeats. It must be failing to encode an error that mentions a non-ASCII name,
+		// so return the caller's guess at that error.
 		return nil, hidden
 	}
 	return c, err
@@ -129,9 +128,9 @@ func (r *request) explainJoin(ctx context.Context, stream, group string, open fu
 		return nil, err
 	}
 
-	// If the stream or group name is not ASCII, HTTP 500 means that the group is either missing or full. So a group
-	// that exists must be full. If the lookup above was denied, assume that it is missing, which is more likely.
-	hidden := errNoGroup
+	// The server cannot send an error that mentions a non-ASCII name, so we have to guess why it refused the join. The
+	// group is either missing or full, so if it exists, it must be full.
+	hidden := errNoGroup // also the likelier cause if we were not allowed to look up the group
 	if exists {
 		hidden = errGroupFull
 	}

@@ -10,9 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
-// A long read is fetched in pages, and a proxy may route a later page to a server with different events. To detect
-// that, each new gRPC call rereads the previous page's last event where it can. If the event is the same, so is the log
-// up to there. Otherwise we spend a round trip on checking that the server was not replaced.
+// A long read is fetched in pages, and a proxy may switch to another database between two of them. This file detects
+// such a switch, so that one read does not mix events from both databases.
 
 // pageProof holds the facts from which we decide whether a page comes from the same event log as the previous page. A
 // proxy may have switched to another server in between.
@@ -22,8 +21,8 @@ type pageProof struct {
 	isLastPage bool // the page reaches the end of the stream or the log
 }
 
-// isEnough reports whether we can hand a page of a long read to the client right away. If not, we must first confirm
-// that the server has not been replaced since the previous page. All rules for skipping that step belong here.
+// isEnough reports whether we may assume, without waiting for a health check, that a page came from the same database
+// as the previous page. Keep all rules for that decision here.
 func (p pageProof) isEnough(part tcpext.Part) bool {
 	// Reads through Client.Pager get a stricter rule below. We recognize them because no other multi-page read asks for
 	// the stream's last event number.
@@ -65,8 +64,8 @@ func (r *request) recordOverlap() {
 // size, including any link to it.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
-	// Downloading a large event twice, just to detect a replaced server, can be slower than running a health check. So
-	// forget its ID, which makes the next page rely on the health check instead.
+	// Forget a large event, or the next page might download it again just to confirm that the server has the same log.
+	// A health check, which we then use instead, can be faster than that download.
 	if size >= mark.LargeRecord {
 		r.lastID = uuid.Nil
 	}
