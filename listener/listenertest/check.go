@@ -103,14 +103,14 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, run only the final scenario, which builds the read model again a second later. Say
-		// the handler stores time.Now(). The restart scenario may fail first, and wrongly blame the restart. The final
-		// scenario finds the real cause, so we report its error instead.
+		// After a failure, skip to the last scenario, which checks whether the handler depends on the current time.
 		if first != nil && s.kind != later {
 			continue
 		}
 
 		err = c.try(ctx, s)
+		// Keep the first error, unless the last scenario finds a fault too. A handler that stores time.Now() can fail
+		// any scenario, but only the last one names the real cause.
 		if first == nil || errors.As(err, new(*finding)) {
 			first = err
 		}

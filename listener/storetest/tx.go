@@ -133,11 +133,12 @@ func (e Effects[T]) isolation(f *trial) {
 	e.has(f, eventstore.At(20))
 }
 
-// listen returns a builder of transactional listeners. For each event, they call the given callback, and then write the
-// event's checkpoint to the read model as data.
+// listen returns a function that creates a test listener on the given store. The listener handles each event in a
+// transaction, in which it calls the callback and then writes a test row.
 func (e Effects[T]) listen(f *trial, s listener.Store, before func(T) error) builder {
 	return func(c *eventstore.Client, cfg listener.Config) (*listener.Listener, error) {
 		return listener.NewTx(c, cfg, s.(listener.TxStore[T]), func(ctx context.Context, tx T, event eventstore.ResolvedEvent) error {
+			// Copy the checkpoint into a row, so that a test can check that both were committed together.
 			return errors.Join(before(tx), e.Put(ctx, tx, f.name, event.Checkpoint().String()))
 		})
 	}

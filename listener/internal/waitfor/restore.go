@@ -18,20 +18,20 @@ import (
 // before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
 // checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed looks for WaitFor calls whose event is now behind the listener's checkpoint, and remembers that
-// checkpoint. A restore from a backup may have made the checkpoint invalid, so it returns the calls that must check
-// with the server first. The mark argument identifies the event to look up for that check, or is zero.
+// recordPassed finds the WaitFor calls whose event the listener's checkpoint has passed. It returns those that cannot
+// succeed until we have verified that checkpoint with the server.
 func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// Keep the earliest checkpoint that we saw beyond the awaited event. To rule out a restore from a backup,
-		// WaitFor returns only once the server's log reaches this checkpoint. If we kept moving it forward, a lagging
-		// replica might never get there.
+		// WaitFor cannot return until the server's log reaches the checkpoint that we record here. So keep the earliest
+		// one: a lagging replica might never catch up with a checkpoint that keeps moving.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
+			// A zero mark means that we do not ask the server for the listener's last event. Either that event is
+			// unknown, or it was read on the current connection, which a restore from a backup would have closed.
 			w.mark = mark
 		}
 		if w.at == g.cfg.From { // the user chose this start, so trust it even beyond the end of the stream

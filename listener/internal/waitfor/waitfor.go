@@ -252,14 +252,13 @@ func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*even
 			return nil, err
 		case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 			return &page.Events[0], nil
-		case page.Last >= name.Number:
-			// The event was written but cannot be read, so report it as deleted. One case deserves a short retry first.
-			// If the user has just appended to a deleted stream, the server says "stream not found" for a moment
-			// longer. We need no retry if the listener has already received the event, and so knows its position.
+		case page.Last >= name.Number: // the event was written, but cannot be read
+			// If the listener has received the event, WaitFor can take its position from there, so we need not retry.
 			_, isKnown := g.lookUpRecent(name, time.Time{})
 			if err == nil || isKnown || time.Since(start) >= restoreTimeout {
 				return nil, errDeleted
 			}
+			// Just after an append to a deleted stream, the server still says "stream not found" for a moment. Retry.
 		case time.Since(start) >= timing.FollowerLag:
 			return nil, fmt.Errorf("%w: after %v the stream still has only %s",
 				eventstore.ErrEventNotFound, timing.FollowerLag, eventinfo.Count(page.Last+1, "event"))
