@@ -27,10 +27,10 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
-	// The node is missing from every member list that has a leader. Either the cluster has removed it, or the cluster
-	// knows it by another address. We can rule out the latter if we picked addr from a member list ourselves. The node
-	// then counts as cut off, provided that a reply from our own cluster shows a leader.
+	// No member list that has a leader includes addr. If we originally took addr from a member list, the cluster has
+	// since removed the node. Otherwise the cluster may just know it by another address.
 	_, isFromGossip := g.connectionHealth(addr)
+	// Ignore a leader whose list has none of the members that we know, because it may lead a different cluster.
 	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })
 }
 

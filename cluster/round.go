@@ -81,9 +81,7 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 	return views, nil
 }
 
-// repeatShortRounds polls the nodes for the member list until it gets one or ctx is done. Config.Timeout is both the
-// polling interval and the timeout of each request. That is too short for slow nodes, so run it in parallel with an
-// attempt that has a longer timeout.
+// repeatShortRounds asks the nodes for the member list every Config.Timeout, until it gets one or ctx is done.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
 	// Start the first retry slightly later than Config.Timeout. If a node answers the original request just in time, we
 	// then send no needless requests.
@@ -94,8 +92,8 @@ func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool
 			continue
 		}
 
-		short := g.newRound(g.cfg.Timeout, busy)
-		views, _ = short.run(ctx, isEnough) // if all retries fail, we report the original attempt's error
+		short := g.newRound(g.cfg.Timeout, busy) // too short for slow nodes, but our caller also runs a longer attempt
+		views, _ = short.run(ctx, isEnough)      // if all retries fail, we report the original attempt's error
 		g.cache.stopExpecting(short)
 	}
 	return views
@@ -218,8 +216,8 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// We have no request to send now. Set a timer anyway, so that the overload check at the top of this function soon
-	// runs again. If the nodes are stalling by then, that check keeps other goroutines from sending them more requests.
+	// There is nothing to send now, but ask to be called again soon. While we wait for replies, we must keep checking
+	// whether the nodes have become overloaded.
 	return time.After(busyDelay)
 }
 

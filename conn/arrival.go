@@ -44,14 +44,11 @@ func (r *timedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// recordArrival notes that the server is alive, which any byte proves, and sends a sign of life back if one is due.
-//
-// The server sends a heartbeat to a silent client, and hangs up if nothing comes back. On a slow network, it can be
-// stuck behind other data until it is too late. So if we have only been receiving, we send a heartbeat reply unasked.
-// A heartbeat request would work too, but the server would have to answer it over the same slow network.
+// recordArrival notes that bytes have arrived, which proves that the server is alive. If we have sent nothing for a
+// while, it also tells the server that we are alive.
 func (r *timedReader) recordArrival() {
 	c := r.c
-	now, writes := c.now(), c.writes.Load()
+	now, writes := c.now(), c.writes.Load() // counts a write in progress too, as the server may have answered it
 	c.lastRead.Store(int64(now))
 
 	switch {
@@ -59,10 +56,14 @@ func (r *timedReader) recordArrival() {
 		r.writes = writes
 		r.quietSince = now
 	case now-r.quietSince >= earlyReplyInterval:
+		// The server hangs up unless we answer its heartbeat in time. On a slow network, that heartbeat can be stuck
+		// behind other data, so send the answer without waiting for it.
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		// A heartbeat request would work too, but the server would have to answer it over the same slow network.
 		c.out.appendPriority(messages.HeartbeatResponse, c.table.id(c.NextTicket()))
-		// Count this reply's write now, or we would later take it for new traffic and restart the quiet period.
+		// Sending this reply will increment c.writes. Count it in advance, or the case above would mistake it for other
+		// traffic and put off our next reply.
 		r.writes = writes + 1
 		r.quietSince = now
 	}

@@ -159,11 +159,12 @@ func (t *table) find(k Ticket) *entry {
 	return t.overflow[k]
 }
 
-// add registers a request. If its slot is occupied, the table grows, or at its maximum size uses the overflow map. We
-// also use the map if the occupant is a subscription or the like. It may stay forever, so it would collide at any size.
+// add registers a request. If its slot is taken, add grows the table or puts the request in the overflow map.
 func (t *table) add(e entry) {
 	slot := t.slot(e.ticket)
 	for slot.waiter != nil {
+		// Do not grow the table because of a request that can stay open forever, such as a subscription. However many
+		// slots there are, new requests would wrap around and hit its slot again.
 		if len(t.slots) == maxSlots || slot.mode == exchange {
 			slot = new(entry)
 			t.overflow[e.ticket] = slot
@@ -246,25 +247,22 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
-// expire handles a request whose deadline has passed. Normally it removes the request, and returns its reply handler
-// and an ErrTimeout to report. It returns nil, nil if there is nothing to report, as when the reply has just arrived.
-//
-// A handler that implements Patient need not time out just because sending is slow. Until its request is fully written,
-// expire extends the deadline and returns an UnsentError, so that the handler can decide whether to go on.
-//
-// Set isHeld if we have written the request, but our gRPC layer has not sent it yet. It then counts as not written.
+// expire handles a request whose deadline has passed. It returns the request's reply handler and the timeout error to
+// pass to it, or nil, nil if there is nothing to report.
 func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
 	e := t.find(k)
 	if e == nil {
-		return nil, nil
+		return nil, nil // for example, the reply has just arrived
 	}
 
 	w = e.waiter
 	left := e.endOffset - written
-	if isHeld {
+	if isHeld { // the request is still queued in our gRPC layer, so none of it has reached the server
 		left = int64(e.size)
 	}
 
+	// Some handlers prefer not to time out while their request is still being sent. For those, extend the deadline and
+	// return an UnsentError, so that they can decide whether to keep waiting.
 	_, canExtend := w.(Patient)
 	needsMoreTime := left > 0 || e.unsent
 	if canExtend && needsMoreTime {

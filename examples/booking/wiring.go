@@ -25,6 +25,7 @@ func openStore(ctx context.Context, ownPool *pgxpool.Pool) (*pgxstore.Store, err
 // listener to calendar-v2. Progress is saved by name, so only a new name fills the table from the first event.
 func newListener(client *eventstore.Client, store *pgxstore.Store) (*listener.Listener, error) {
 	cfg := listener.Config{Name: "calendar-v1", Stream: eventstore.AllStreams, Where: eventstore.Category("room"), Report: true}
+	// If an event fails 5 times, postpone it and its room's later events, and carry on with the other rooms.
 	cfg.OnFailure = listener.RetryThenHold(5) // no room depends on another
 	return listener.NewTx(client, cfg, store, typed.TxHandler(roomEvents, updateNights))
 }
