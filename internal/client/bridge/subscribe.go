@@ -101,10 +101,9 @@ func (r *request) endSubscription(err error) {
 	_ = r.answer(messages.SubscriptionDropped, &m)
 }
 
-// isAboutRequest reports whether a rejection blames the request itself, rather than a proxy or an unhealthy node. Call
-// it only for errors for which kindOf returns the constant failed.
+// isAboutRequest reports whether a rejected request was itself at fault, rather than a proxy or an unhealthy server.
 func isAboutRequest(err error) bool {
-	_, s := kindOf(err)
+	_, s := kindOf(err) // s is not nil, because the caller passes only errors of the kind "failed"
 	return asHTTPError(err) == nil && s.Code != rpc.Unknown && s.Code != rpc.Internal && s.Code != rpc.Unimplemented
 }
 
@@ -369,13 +368,14 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			}
 
 			next = after
-			// Pass on the server's report of how far it has scanned the log. If Commit equals Prepare, the report
-			// points at an event, which every client understands. While the server scans old events, it sends a Prepare
-			// of 0 instead, which only our own client understands.
+			// The server has reported how far it has scanned, as a log position. A position is a pair of offsets, and
+			// an ordinary event has the same value in both.
 			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
 			}
+			// While scanning old events, the server reports positions such as (500, 0). Third-party clients would not
+			// understand those, so only our own client gets them.
 			if isEvent || r.cfg.OwnClient {
 				r.pushFrame(messages.CheckpointReached, func(b []byte) []byte {
 					return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare)
@@ -388,15 +388,13 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns the log position after which a subscription to $all begins. A new subscription skips all
-// events that can already be read. An interrupted one resumes from the position given in next.
-//
-// For a new subscription, logEnd is the log's end. It equals start, unless we subscribe to an index that ends earlier.
+// startOfSubscription returns the log position after which a subscription to $all should begin. For a new subscription,
+// that is the last event that can already be read.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 
-	if r.subscription.confirmed {
+	if r.subscription.confirmed { // the subscription was interrupted, so resume where it left off
 		start, err = r.startFor(ctx, next)
 		return start, endOfAll, err
 	}
@@ -407,6 +405,6 @@ func (r *request) startOfSubscription(ctx context.Context, f *feed, next Positio
 	if err != nil || f.index == nil {
 		return start, start, err
 	}
-	logEnd, err = r.lastOf(ctx, nil)
+	logEnd, err = r.lastOf(ctx, nil) // the client must still be told where the whole log ends
 	return start, logEnd, err
 }

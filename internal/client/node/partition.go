@@ -77,9 +77,8 @@ func isNodeOf(c *Conn, m cluster.Member) bool {
 	return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, c.Addr())
 }
 
-// dropFormerLeader closes c and returns nil if our cluster considers the node at c's address dead. c may be nil. This
-// guards against a stale redirect: an isolated follower keeps naming its old leader, whose address may belong to
-// another cluster by now.
+// dropFormerLeader keeps us from following a redirect to a dead leader, whose address another cluster may have reused.
+// If our cluster lists the node at c's address as dead, it closes c and returns nil instead of c.
 func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 	gossip, canDetect := d.members.(partitionDetector)
 	if c == nil || !canDetect {
