@@ -145,8 +145,8 @@ func (q *request) Shrink(cause error, connection int64) bool {
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
-		// A large reply can make a TCP server drop the connection, but that is an unlikely cause here. This is a
-		// one-page read that is typically small or uses gRPC. So retry many times before asking for fewer events.
+		// The page size is probably not what broke the connection, so keep it for many retries. We mostly get here with
+		// a small page, or over gRPC, where large replies don't cause disconnects.
 		return 7
 	case q.isChosen:
 		// The caller asked for this many events and may rely on getting them all. Try the same size once more.

@@ -113,12 +113,12 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk records the smaller page size with which a read retries after a lost connection. A tiny size suggests
-// huge events, and other reads of them could break the connection again. So for a few seconds, a tiny size caps all
-// automatically sized pages. With smaller events, the client's limit on bytes in flight is protection enough.
+// recordShrunk is called when a read has lost the connection and cut its page to count events. It may briefly cap other
+// reads at that size too, so that they don't break the connection again.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// A count this low suggests huge events. For ordinary events, the client's limit on bytes in flight is enough.
 	if count < transport.PageWindow/maxEventCost {
 		s.shrunk = shrunk{min(count, s.shrunk.limit()), time.Now()}
 	}

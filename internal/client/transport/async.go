@@ -8,8 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// async is the state of a call that runs in the background until it completes or its context is canceled. There may be
-// no goroutine waiting to clean up after it, so the transport itself stops counting it as in flight.
+// async is the state of a call that runs in the background until it completes or its context is canceled.
 type async struct {
 	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned
 	state atomic.Uint32   // a combination of the bits below
@@ -102,6 +101,7 @@ func (c *Call) finishAsync(err error) {
 	if c.async.stopWatching != nil {
 		c.async.stopWatching()
 	}
+	// Free the call's slot under the limit on calls in flight now, because its caller may never wait for the result.
 	if c.write != nil {
 		c.t.LeaveAppend(c.write)
 	} else {

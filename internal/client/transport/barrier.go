@@ -85,8 +85,8 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns a channel that is closed when the named queue next changes, or nil if there is nothing to wait
-// for. It ignores appends with a sequence number above last. If an error is delaying the queue, it returns that too.
+// nextChange lets a caller wait for the appends in the named queue, up to sequence number last. It returns a channel
+// that is closed when it is time to check again, or nil if the wait is over.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +96,6 @@ func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <
 		return nil, nil
 	}
 	isSubmitting := q.submitting != 0 && q.submitting <= last
-	// If a pipelined append overtakes the one before it, the server may reject it, and we must resend it. So while the
-	// queue is pipelining or retrying, we wait for the replies even with sentOnly.
 	if q.IsPast(last, sentOnly) && !isSubmitting {
 		return nil, nil
 	}
@@ -105,5 +103,5 @@ func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <
 	if q.changed == nil {
 		q.changed = make(chan struct{})
 	}
-	return q.changed, q.failure
+	return q.changed, q.failure // failure is the error that is delaying the appends, if any
 }

@@ -77,7 +77,8 @@ func (q *streamQueue) drop(m *Write) {
 		// could append the same events again, and the new request could overtake this one.
 		b.abandoned = true
 	case !b.outcomeUnknown && !b.awaitsReply && !b.replied:
-		// The server has certainly not stored the batch, so dissolve it. The other appends are sent again without m.
+		// The server has certainly not stored the batch, so we can still leave out the canceled append. This error
+		// returns the other appends to the queue, which sends them in a new request.
 		b.unsendable = errWithdrawn
 	default:
 		// The batch may already be stored, and the server recognizes a retry only if it has the same events. So m's
@@ -114,8 +115,8 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		again.attempts--
 		again.replied = false
 	}
-	// Suppose we send appends A and B as one batch, and lose the reply. Before resending, we read the stream and find
-	// only A. That is reported here as Stored, and it removes the doubt about B too: B is not stored.
+	// After a lost reply, we may read the stream and find that only the first appends of a batch were stored. We then
+	// know that the rest were not, so their outcome is no longer in doubt.
 	if result.Outcome == appendqueue.Stored {
 		again.outcomeUnknown = false
 	}

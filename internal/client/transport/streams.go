@@ -372,12 +372,12 @@ func (s *streams) setDisconnected(disconnected bool) {
 	}
 }
 
-// countWaiting makes every pending append count toward the limit on waiting calls while we are disconnected. A request
-// that waits for a connection already counts as one call, even if it carries several appends. So with 5 pending appends
-// and 2 requests, we add 3.
+// countWaiting updates how many queued appends count toward Config.MaxWaiting, which limits the calls that may wait for
+// a connection while the client is disconnected.
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
+		// The transport has already counted one append for each pending request, so add only the rest.
 		n = max(0, s.appends-s.requests)
 	}
 	if n != s.counted {

@@ -199,13 +199,13 @@ func (m *membership) share() []int {
 		return nil
 	}
 
-	// List the partitions that each instance has now. Plan, below, lets it keep a fair number from the front of its
-	// list. If a partition keeps failing or lagging on one instance, that instance offers it to the next one in the
-	// ring. Put it at the front of the recipient's list, so that it is likely to move there.
+	// List the partitions that each instance would like to run, so that rebalancing moves as few as possible.
 	claims := make([][]int, len(list))
 	for i := range list {
+		// An instance that keeps failing or lagging on a partition offers it to the next instance in the list.
 		offers := list[(i+len(list)-1)%len(list)].Offers
 		rest := slices.DeleteFunc(slices.Clone(list[i].Partitions), func(p int) bool { return slices.Contains(offers, p) })
+		// Put offered partitions first, because an instance that claims more than its share gets only the first ones.
 		claims[i] = slices.Concat(offers, rest)
 	}
 	return shares.Plan(m.cfg.Partitions, claims)[own]
