@@ -95,12 +95,13 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		return s, err
 	}
 
-	// Match the events that are on their way from the global log to the listener's stream. Skip the user's own filter
-	// function, Config.Pick. It may look at an event's entry in that stream, which does not exist yet.
+	// The server builds the listener's stream from events in the global log. Look for the ones that it will add.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil
 		}
+		// Do not call the user's own filter function, Config.Pick. It may inspect the event's entry in the listener's
+		// stream, and the server has not written that entry yet.
 		return f.cfg.Filter == nil || f.cfg.Filter.Match(e.Event), nil
 	}
 
@@ -122,8 +123,8 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	// An entry that the server generated from its global log names a position in that log. If this one does not, assume
-	// that an application writes the stream directly. No events can then be on their way, so return an empty range.
+	// If the last entry was not generated from the global log, assume that an application writes the stream directly.
+	// Such a stream cannot lag behind the log, so there is nothing to search for.
 	if !hasCause {
 		return scan{}, nil
 	}

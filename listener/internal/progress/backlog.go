@@ -222,10 +222,8 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// To save requests, fetch the end of the stream only while the listener is behind. Between two handler calls,
-		// Status can briefly show no lag although more events are buffered. IsBehind counts those, so ask it too, or we
-		// would underestimate the backlog.
-		if t.Status().Behind >= endInterval || t.IsBehind() {
+		// To save requests, fetch the end of the stream only while the listener is behind.
+		if t.Status().Behind >= endInterval || t.IsBehind() { // Status alone can overlook buffered events
 			err := invoke.Handler(func() (err error) { // turns a panic in a user's client hook into an error
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)
 				return err

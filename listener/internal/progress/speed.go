@@ -43,7 +43,7 @@ func (r *rate) perSecond() float64 {
 	return float64(events) / (now.Seconds() - float64(first))
 }
 
-// speedWindow is the period over which catch-up speed is averaged. The real period may be longer, or at first shorter.
+// speedWindow is roughly how far back we look to estimate how fast a listener is catching up.
 const speedWindow = 10 * time.Second
 
 // speed estimates how fast a listener is closing the gap to the end of its stream. Throughput alone would mislead: a
@@ -82,8 +82,8 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 
 // remaining estimates how long the listener needs to catch up, or returns 0 if there is no estimate.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
-	// Compute the speed from two samples of the backlog, not from its current size, which is an underestimate. We count
-	// handled events at once, but new ones only when we take a sample. So a growing backlog could seem to shrink.
+	// Measure how much the backlog shrank between two samples. Do not use the arguments for this: the stream may have
+	// grown since its end was fetched, so a growing backlog could seem to shrink.
 	gained := v.older.left - v.last.left
 	left := offsetOf(end) - offsetOf(at)
 	if gained <= 0 || left <= 0 || time.Since(v.last.time) > speedWindow {

@@ -116,8 +116,8 @@ func (t *Tracker) status() Status {
 // disconnectedFor returns how long the event store has been unreachable, or 0. We count that time as lag, so that a
 // listener does not look caught up during an outage.
 func (s *Status) disconnectedFor() time.Duration {
-	// Go by the problem that our periodic connection check reports. We cannot ask the subscription, because one that
-	// is shared between partitions reports an outage only once it is over.
+	// A background check sets s.Problem while the client is disconnected. Rely on that, because a subscription may not
+	// report an outage until it is over.
 	if s.Problem != problems.ServerFails.String() {
 		return 0
 	}
@@ -188,8 +188,7 @@ func (a Activity) WithModelOf(head *Tracker) Activity {
 	return a
 }
 
-// add merges one partition's status into s, which covers the whole listener. Only one problem can be shown, so the
-// first wins. The exception is that failed events await a retry, which is so mild that any other problem replaces it.
+// add merges one partition's status into s, which covers the whole listener.
 func (s *Status) add(p *Status) {
 	s.Handled += p.Handled
 	s.GivenUp += p.GivenUp
@@ -213,6 +212,7 @@ func (s *Status) add(p *Status) {
 		s.State = p.State
 		s.Since = p.Since
 	}
+	// Only one problem can be shown. Keep the first, unless it merely says that some events are waiting for a retry.
 	isMild := s.Problem == "" || s.Problem == problems.EventsHeld.String()
 	if isMild && p.Problem != "" {
 		s.Problem = p.Problem

@@ -109,12 +109,12 @@ func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 		return
 	}
 
-	// Make sure that we found the right event before we clear its failure. In the listener's own stream, the lookup
-	// above goes by event number alone, and numbers can change when data is copied to a new server.
+	// Check that this entry really is the event that was replayed. The lookup above may have matched only an event
+	// number, and events can be renumbered when they are migrated to a new server.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
 	wasUnresolved := e.stream == 0
 	if received.Stream != r.stream || hasThisTarget || wasUnresolved {
-		e.givenUpAt = 0
+		e.givenUpAt = 0 // the replay succeeded, so the event no longer counts as failed
 	}
 }
 
@@ -168,9 +168,7 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 	return nil
 }
 
-// matcher returns a predicate that finds the named event in the ring buffer. A server that has lost data can reuse an
-// event number, so the predicate also compares the creation time, except for a name in the listener's own stream. Pass
-// the zero time if it is not known.
+// matcher returns a predicate that recognizes an event in the ring buffer, given its stream and number.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
 	// An event can have two addresses: its position in the listener's stream, and its number in the stream to which it
 	// was first written. The ring buffer stores both, so compare whichever the caller has given.
@@ -181,6 +179,7 @@ func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bo
 
 	stream := hashOf(name.Stream)
 	return func(e *entry) bool {
+		// A server that has lost data can reuse an event number, so compare the creation time too, if it is known.
 		hasTime := created.IsZero() || e.created == created.UnixNano()
 		return e.stream == stream && e.number == name.Number && hasTime
 	}

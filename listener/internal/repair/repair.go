@@ -98,14 +98,14 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	return errors.Join(errs...)
 }
 
-// withScan calls attempt with a scan, which tells it which events the listener has applied. The scan is reused until
-// the client reconnects. After a temporary failure, such as a failover or a lagging replica, withScan retries with a
-// new scan for up to timing.FollowerLag. So attempt must be idempotent.
+// withScan runs the callback, and retries it for up to timing.FollowerLag after a temporary failure, such as a failover
+// or a lagging replica. The callback must be idempotent.
 func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error {
 	backoff := pause.Doubling(timing.FirstPoll, timing.FollowerPoll)
 	var giveUpAt time.Time
 	for {
 		var err error
+		// A scan caches which events the listener has applied. Reuse it unless the client has reconnected.
 		if j.scan == nil || j.scan.checkConnection() != nil {
 			j.scan, err = newScan(ctx, j.Settings, j.StateStore)
 		}

@@ -56,8 +56,7 @@ type scan struct {
 type part struct {
 	name string
 
-	// expected is this partition's checkpoint as we first loaded it. We assume that the listener is past all earlier
-	// events. If the checkpoint later moves back from here, as in a reset, that no longer holds, so we return an error.
+	// expected is the checkpoint as we first loaded it. It lets us notice if the listener is rewound while we work.
 	expected states.Expected
 	held     *held.Log
 }
@@ -125,8 +124,8 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Refuse a partition that has not yet updated its checkpoint, the only one that our transaction reads. If a
-		// database failover undoes the partitioning, we notice only because it undoes that later update too.
+		// Require each partition to have saved its checkpoint since the listener was partitioned. If a database
+		// failover undoes the partitioning, that save is lost too, which is how we notice.
 		// See "Partitions: epochs" in docs/maintainers/listener.md.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
@@ -174,8 +173,8 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	if err != nil {
 		return err
 	}
-	// So far, end is the last event that we can read, but the server's internal records may follow it. A checkpoint
-	// that is a plain log offset, rather than "after event X", may point among those. Compare it with the true end.
+	// A checkpoint that is a raw log offset may validly point past the last event, into the server's hidden records.
+	// Count those as part of the log, or we would mistake this server for a lagging replica.
 	if !at.Checkpoint.Exclusive() {
 		end, err = log.End(ctx, at.Checkpoint)
 		if err != nil {
@@ -243,9 +242,8 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	if !s.layout.IsSplit() {
 		return nil
 	}
-	// Check that the partition layout is unchanged. It is stored in the listener's main checkpoint, which a database
-	// failover can revert and Store.Save can overwrite. The partitions' own checkpoints would still exist, but would no
-	// longer tell us which events the read model contains.
+	// Fail if the listener's partitioning has changed since we loaded it, say through a database failover or a manual
+	// Store.Save. Otherwise we would rely on checkpoints that the listener no longer uses.
 	whole, err := s.stateStore.LoadWhole(ctx)
 	if err == nil && whole.Layout != s.layout {
 		return errkind.ErrCheckpointMoved
@@ -260,6 +258,7 @@ func (s *scan) appliedEvents(
 	ctx context.Context, events *streamEvents, stored checkpoints.State,
 ) ([]eventstore.ResolvedEvent, error) {
 	p := s.partOf(events.stream)
+	// Fail if the listener was rewound or reset since we loaded its checkpoint, or we could apply too many events.
 	err := states.Expected{Layout: p.expected.Layout, At: p.expected.At, Held: stored.Held}.Check(stored)
 	if err != nil {
 		return nil, err

@@ -66,9 +66,6 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 }
 
 // listStreams reads the global log to find the listener's streams, except those created after Verify was called.
-//
-// It also remembers the newest event of each stream, to save searching the log for it later. Verify needs to see that
-// event in the log, because one that is too new to be there would be mistaken for already handled.
 func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
@@ -95,6 +92,7 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			if !v.streams.has(e.Original().Stream) {
 				v.streams.add(e.Original().Stream)
 			}
+			// Remember that this event is in the log, which saves searching for it when we verify its stream.
 			v.streams.record(&e)
 
 			if v.isLogDue() {
