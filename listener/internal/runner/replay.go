@@ -80,6 +80,7 @@ func (r *replay) run(ctx context.Context) (err error) {
 			return errors.Join(err, r.saveAndTruncate(ctx))
 		}
 
+		// An event that fails again gets a new record. An interrupted replay can leave the old one behind.
 		isReplaced := record.Event.Link.Number < newest[identify(&record.Failure)]
 		err = r.replayNext(ctx, &record, record.IsObsolete || isReplaced)
 		if err != nil {
@@ -112,18 +113,17 @@ func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), eventstore.Start, r.cfg.ReadOptions())
 }
 
-// failedEvent identifies an event on which the handler failed. An event can arrive through a link, a pointer to it in
-// another stream. So we keep both names: what we received, and the event that it points to. We need both, because a
-// stream can link to one event twice, and copying data to a new server can renumber the links.
+// failedEvent identifies an event on which the handler failed. Its two fields differ only if we received a link, which
+// is a pointer to an event in another stream.
 type failedEvent struct{ received, target eventinfo.Name }
 
+// identify returns a map key for a failed event. A link and its target are both part of it, because neither is unique.
+// Two links can share a target, and copying a stream to a new server can renumber its links.
 func identify(f *skipped.Failure) failedEvent {
 	return failedEvent{received: eventinfo.Name{Stream: f.Stream, Number: f.Number}, target: eventinfo.Target(&f.Event)}
 }
 
-// newestRecords maps each skipped event to the number of its newest failure record, so that we replay it only once. An
-// event has two records if it failed again in a replay that was interrupted before it could retire the old one.
-// Canceled records are ignored, as are records numbered higher than the argument.
+// newestRecords maps each skipped event to the number of its newest failure record, so that we replay it only once.
 func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent]int64, error) {
 	newest := make(map[failedEvent]int64)
 	for record, err := range r.records(ctx) {

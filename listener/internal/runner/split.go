@@ -36,14 +36,13 @@ func (r *run) split(ctx context.Context) error {
 
 	// If the store has no leases, two instances can get here at once. Check that the other one has not partitioned the
 	// listener already, or we would overwrite the progress of its partitions.
-	//
-	// Keep this check after the choice of epoch. In the reverse order, the other instance could finish right after the
-	// check. We would then read its epoch and pick a higher one, and a higher epoch may overwrite a lower one.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
 		return stored == unsplit || isUnsaved
 	}
+	// Keep this check after the read of the partitions' generation numbers. Otherwise another instance could create the
+	// partitions in between, and we would pick a higher number and overwrite them.
 	err = r.sink.replace(ctx, states.Entry{State: unsplit, Mark: r.point.Mark}, isUnsplit)
 	if err != nil {
 		return err
@@ -78,9 +77,7 @@ func (r *run) split(ctx context.Context) error {
 	return nil
 }
 
-// storedEpochs returns the epoch, or generation number, in each partition's stored checkpoint, or 0 if it has none. A
-// checkpoint that we cannot fully decode is not an error. It is left over from old partitions, and we are about to
-// overwrite it.
+// storedEpochs returns the generation number in each partition's stored checkpoint, or 0 if it has none.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
@@ -93,8 +90,7 @@ func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	return epochs, nil
 }
 
-// createPartition stores a partition's first checkpoint. If events were postponed after a handler failure, the
-// partition takes over those with its keys.
+// createPartition stores a partition's first checkpoint, so that it starts where the unpartitioned listener stopped.
 func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	part := r.cfg.ForPartition(number)
 	ref, err := held.NewLog(part).Inherit(ctx, r.heldQueue.set.Load())
@@ -110,13 +106,11 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch increments the epoch, a generation number in a new partition's checkpoint. The partition can commit events
-// only while the database has the incremented number.
-//
-// This stops the partition if a database failover loses the record that says the listener has partitions. Such a
-// failover loses the increment too, because it was written later. If the partition kept running, its replacement would
-// apply the same events again. See docs/maintainers/listener.md, "Partitions: epochs".
+// raiseEpoch makes sure that a new partition stops if a database failover undoes the split into partitions. Otherwise
+// its events would be applied twice. See docs/maintainers/listener.md, "Partitions: epochs".
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
+	// Increment the generation number in our checkpoint, and from now on commit only while the database has it. A
+	// failover that loses the split into partitions also loses this later write, which stops us.
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
 	err := to.replace(ctx, own.Expected().Next(own.At, own.Held), isUnchanged)
