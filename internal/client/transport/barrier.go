@@ -96,6 +96,8 @@ func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <
 		return nil, nil
 	}
 	isSubmitting := q.submitting != 0 && q.submitting <= last
+	// If an append overtakes the one before it, the server may reject it, and we must resend it. So while the queue is
+	// pipelining or retrying, we wait for the replies even with sentOnly.
 	if q.IsPast(last, sentOnly) && !isSubmitting {
 		return nil, nil
 	}

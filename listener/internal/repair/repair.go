@@ -105,7 +105,7 @@ func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error 
 	var giveUpAt time.Time
 	for {
 		var err error
-		// A scan caches which events the listener has applied. Reuse it unless the client has reconnected.
+		// A scan caches which events the listener has applied. Reuse it, except on a retry or after a reconnect.
 		if j.scan == nil || j.scan.checkConnection() != nil {
 			j.scan, err = newScan(ctx, j.Settings, j.StateStore)
 		}
