@@ -103,7 +103,7 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, skip to the last scenario, which checks whether the handler depends on the current time.
+		// After a failure, skip to the last scenario. It checks that a rebuild a second later gives the same data.
 		if first != nil && s.kind != later {
 			continue
 		}

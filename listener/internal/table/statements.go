@@ -36,6 +36,7 @@ type statements struct {
 }
 
 // endedByHandler is the error text for a handler that has itself committed or rolled back our SQL transaction.
+// PostgreSQL quotes this text when the checkpoint save then fails, which is how we recognize that error.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
 // These lists pair each placeholder in the statements with its SQL in one dialect.
@@ -72,8 +73,8 @@ func newStatements(quoted string, isSQLite bool) statements {
 	const (
 		columns = `SELECT checkpoint, owner, token, expires, {now}`
 		named   = ` FROM {table} WHERE name = ?`
-		// A save must fail if the handler has ended our transaction, which shows as a different transaction ID. Plain
-		// SQL has no RAISE, so in that case we force an error by casting the error text to a number.
+		// A save must fail if the handler has ended our transaction. PostgreSQL then reports another transaction ID.
+		// Plain SQL has no RAISE, so in that case we force an error by casting the error text to a number.
 		insert = `INSERT INTO {table} AS stored (name, checkpoint, expires)
 			VALUES (?, ?, CAST(CASE WHEN {transaction} = ? THEN '0' ELSE '` + endedByHandler + `' END AS BIGINT))`
 		orUpdate = ` ON CONFLICT (name) DO UPDATE SET checkpoint = excluded.checkpoint,
