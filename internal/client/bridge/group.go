@@ -162,7 +162,7 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
 	case isBrokenOff || mayBeApplied(err):
 		return r.unknownOutcome(status)
-	// The server rejected the change. This includes unhandled exceptions, which are how it reports invalid settings.
+	// The change was rejected. This includes unhandled exceptions, which are how the server reports invalid settings.
 	case kind == failed || kind == undecided:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:
