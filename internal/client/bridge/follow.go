@@ -187,7 +187,7 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 }
 
 // endOf asks the node where the subscribed stream ends now, so that the caller can tell whether it has new events. The
-// result is an event number, or a log position for $all.
+// result is an event number, or a log position for $all. For a secondary index, it may fall short of the true end.
 func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
