@@ -80,7 +80,7 @@
 //	srv := eventstoretest.Run(t, eventstoretest.NoAuth())
 //	config, err := kurrentdb.ParseConnectionString(srv.GRPCURL())
 //
-// All faults except those of [Server.Intercept] work on these connections. See docs/how-to/test-server.md.
+// All faults except those of [Server.Intercept] work on these connections. See docs/programs/test-server.md.
 //
 // # Virtual time
 //

@@ -12,7 +12,7 @@
 //
 // A [Server] listens on a TCP port and an HTTP port. The HTTP port serves gRPC as well as the HTTP API for users,
 // projections, persistent subscriptions and streams. Clients see the same data and positions whichever protocol they
-// use. The official clients of other languages can connect too, as described in docs/how-to/test-server.md.
+// use. The official clients of other languages can connect too, as described in docs/programs/test-server.md.
 //
 // # Storage
 //
@@ -23,7 +23,7 @@
 //
 // A [Dialect] selects the version of a real server to emulate, from 3.9.3 to 26.1. The default is 4.1. Over gRPC,
 // [Dialect260] and [Dialect261] behave like KurrentDB, and all other dialects behave like EventStoreDB 23.10.
-// docs/reference/embedded-server.md says which dialects were compared with recordings of real servers, and
+// docs/programs/embedded-server.md says which dialects were compared with recordings of real servers, and
 // testdata/server-differences.md lists the deliberate differences.
 //
 // # Clusters

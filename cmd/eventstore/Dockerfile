@@ -1,4 +1,4 @@
-# An image of eventstore serve for tests, see docs/how-to/container.md. GoReleaser builds it from a directory that has the program
+# An image of eventstore serve for tests, see docs/programs/container.md. GoReleaser builds it from a directory that has the program
 # for Linux. No instruction runs a program, so one machine builds both architectures without emulation.
 # Docker needs BuildKit for --chmod, and Podman needs --format docker for HEALTHCHECK.
 

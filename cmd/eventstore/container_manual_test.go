@@ -20,7 +20,7 @@ func findIn(t *testing.T, file, pattern string) []string {
 	return found[1:]
 }
 
-const containerPage = "../../docs/how-to/container.md"
+const containerPage = "../../docs/programs/container.md"
 
 // Docker before 23 uses BuildKit only on request. Podman 4.3 drops the health check in its own format, and a directory
 // that only WORKDIR has made.

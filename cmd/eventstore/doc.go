@@ -9,12 +9,12 @@
 // Run "eventstore help" for a list of commands, and "eventstore help COMMAND" for the flags of one. The manual covers
 // them in detail:
 //
-//   - docs/reference/cli.md: the client commands, environment variables and exit codes
+//   - docs/programs/cli.md: the client commands, environment variables and exit codes
 //   - docs/how-to/incidents.md: status
-//   - docs/how-to/test-server.md: dev
-//   - docs/reference/embedded-server.md: serve
-//   - docs/how-to/move-data.md: copy, verify, export, import and translate
+//   - docs/programs/test-server.md: dev
+//   - docs/programs/embedded-server.md: serve
+//   - docs/programs/move-data.md: copy, verify, export, import and translate
 //   - docs/how-to/restore.md: backup and salvage
-//   - docs/how-to/gateway.md: gateway
-//   - docs/reference/web-ui.md: page, which serves the web UI
+//   - docs/programs/gateway.md: gateway
+//   - docs/programs/web-ui.md: page, which serves the web UI
 package main

@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The code of reference/embedded-server.md.
+// The code of programs/embedded-server.md.
 func Example_serverInAProgram() {
 	ctx := context.Background()
 

@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// The code of how-to/move-data.md.
+// The code of programs/move-data.md.
 
 func saveTranslation(ctx context.Context, store listener.Store, name string) error {
 	var at eventstore.Checkpoint

@@ -4,7 +4,7 @@
 // # TestMove
 //
 // A seed gives a plan (plan_test.go): two dialects and protocols, a way to move, and the moments of the kills. The test
-// writes a database with each feature that docs/how-to/move-data.md names (streams_test.go, groups_test.go). It moves the database
+// writes a database with each feature that docs/programs/move-data.md names (streams_test.go, groups_test.go). It moves the database
 // while a writer and a consumer run, and kills the command and the servers meanwhile (move_test.go). It checks that:
 //
 //   - The dry run refuses a target on which the move would fail, and writes nothing (obstacles_test.go).

@@ -12,7 +12,7 @@
 //
 // With --connect, events are stored on the server or cluster in that connection string. Otherwise chief runs an
 // embedded server without a port, which keeps them in memory or, with --db, in a directory. The variables
-// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY are equivalent to these flags, and docs/chief/README.md in the repository
+// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY are equivalent to these flags, and docs/programs/chief/README.md in the repository
 // lists all other variables. "chief run" is an alias for compose files that were written for Chief of State.
 //
 // Once it is ready, serve prints the addresses of its ports in this order: gRPC, HTTP API, manager, and health checks
@@ -26,7 +26,7 @@
 //	chief readside [--address HOST:PORT] list | offset | pause | resume | skip | restart | to-end | skipped | replay | forget
 //
 // readside inspects and controls the read sides of a running "chief serve". The address can also be set in
-// CHIEF_ADDRESS. See docs/chief/read-sides.md.
+// CHIEF_ADDRESS. See docs/programs/chief/read-sides.md.
 //
 // # backup and scavenge
 //
@@ -34,13 +34,13 @@
 //	chief scavenge [--address HOST:PORT]
 //
 // These commands maintain the database of a running "chief serve --db", which must have been started with
-// CHIEF_MANAGER_ADDRESS. They take the same TLS flags as readside. See docs/chief/restore.md.
+// CHIEF_MANAGER_ADDRESS. They take the same TLS flags as readside. See docs/programs/chief/restore.md.
 //
 // # import
 //
 //	chief import [--connect CONNECTION | --db DIR] [--journal URL] [--dry-run] [--skip ENTITY]...
 //
-// import copies entities from the PostgreSQL database of Chief of State. See docs/chief/migration.md.
+// import copies entities from the PostgreSQL database of Chief of State. See docs/programs/chief/migration.md.
 //
 // # Exit status
 //

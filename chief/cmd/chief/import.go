@@ -34,7 +34,7 @@ func (*importCommand) Help() string {
 	return "Entities keep their states and revisions, and read sides resume from their offsets. " +
 		"Stream names start with COS_SERVICE_NAME, so each application needs its own. The old database is not modified. " +
 		"If the import is interrupted, run it again to resume. Do not start chief serve until it has succeeded. " +
-		"See docs/chief/migration.md for the steps."
+		"See docs/programs/chief/migration.md for the steps."
 }
 
 // Validate is called by kong. An error says that the command line is wrong.

@@ -580,7 +580,7 @@ func TestImportNeedsAPlaceForTheEvents(t *testing.T) {
 
 // The page for people who move has a row for each flag.
 func TestThePageHasTheFlagsOfImport(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/chief/migration.md")
+	page, err := os.ReadFile("../../../docs/programs/chief/migration.md")
 	require.NoError(t, err)
 	var help, stderr bytes.Buffer
 	require.Zero(t, run(t.Context(), []string{"import", "--help"}, process{nil, &help, &stderr}))

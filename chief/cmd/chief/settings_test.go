@@ -197,7 +197,7 @@ func TestLogs(t *testing.T) {
 func TestThePagesHaveTheVariables(t *testing.T) {
 	documented := make(map[string]bool)
 	for _, name := range []string{"README.md", "clients.md", "read-sides.md"} {
-		page, err := os.ReadFile("../../../docs/chief/" + name)
+		page, err := os.ReadFile("../../../docs/programs/chief/" + name)
 		require.NoError(t, err)
 		for _, row := range regexp.MustCompile("(?m)^\\| `(?:COS|OTEL|LOG|CHIEF)_[^|]*").FindAllString(string(page), -1) {
 			for _, variable := range regexp.MustCompile(`[A-Z_]+`).FindAllString(row, -1) {

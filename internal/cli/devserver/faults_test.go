@@ -269,7 +269,7 @@ func TestConcurrentResetsSucceed(t *testing.T) {
 }
 
 func TestEachRouteIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/how-to/test-server.md")
+	page, err := os.ReadFile("../../../docs/programs/test-server.md")
 	require.NoError(t, err)
 	for _, route := range new(Server).routes() {
 		require.Contains(t, string(page), "`"+strings.NewReplacer("{$}", "", "{node}", "N").Replace(route.pattern))

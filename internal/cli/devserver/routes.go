@@ -47,7 +47,7 @@ func (s *Server) routes() []route {
 	}
 }
 
-// Routes returns the handler for the fault routes, which are described in docs/how-to/test-server.md. Serve it on a
+// Routes returns the handler for the fault routes, which are described in docs/programs/test-server.md. Serve it on a
 // separate listener, so that the faults do not affect it. That page leaves out these details:
 //
 //   - /reset also deletes the users and groups, and triggers an election in a cluster.

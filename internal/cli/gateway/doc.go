@@ -1,5 +1,5 @@
 // Package gateway lets TCP clients in any language use a server that supports only gRPC. It accepts connections and
-// runs a bridge for each. docs/how-to/gateway.md describes it for operators.
+// runs a bridge for each. docs/programs/gateway.md describes it for operators.
 //
 // A session sits between the socket and the bridge. It checks each request against the limits, and rewrites the few
 // replies that only our own client would understand. The gateway never retries a request and has no credentials of its

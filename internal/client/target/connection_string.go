@@ -28,7 +28,7 @@ type netKey struct {
 	key   string                         // the equivalent key of this client
 	value func(v string) (string, error) // converts the value to our format; an empty result selects our default
 	check func(v string) error           // for an option that we accept but ignore: rejects invalid values
-	note  string                         // why the key has no effect, as in docs/reference/client-mappings.md
+	note  string                         // why the key has no effect, as in docs/appendix/client-mappings.md
 }
 
 var netKeys = []netKey{

@@ -13,12 +13,12 @@ import (
 
 var code = regexp.MustCompile("`([^`]+)`")
 
-// tables reads docs/reference/settings.md and docs/reference/client-mappings.md: the rows of each table, by heading.
+// tables reads docs/reference/settings.md and docs/appendix/client-mappings.md: the rows of each table, by heading.
 func tables(t *testing.T) map[string][][]string {
 	t.Helper()
 	settings, err := os.ReadFile("../../../docs/reference/settings.md")
 	require.NoError(t, err)
-	mappings, err := os.ReadFile("../../../docs/reference/client-mappings.md")
+	mappings, err := os.ReadFile("../../../docs/appendix/client-mappings.md")
 	require.NoError(t, err)
 	found := make(map[string][][]string)
 	heading := ""

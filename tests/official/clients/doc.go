@@ -1,3 +1,3 @@
 // Package clients tests the embedded server with the official Go and Node.js clients. It also contains the code of
-// docs/how-to/test-server.md.
+// docs/programs/test-server.md.
 package clients

@@ -94,7 +94,7 @@ func TestTheNamesInTheTablesExist(t *testing.T) {
 	packages := loadPackages(t, officialModule+"/kurrentdb", ourModule, ourModule+"/admin", ourModule+"/persistent",
 		ourModule+"/subscription", "context")
 	for page, heading := range map[string]string{
-		"../../../docs/reference/client-mappings.md": "\n## Official Go client\n",
+		"../../../docs/appendix/client-mappings.md": "\n## Official Go client\n",
 		"../../../docs/how-to/migrate.md":            "Rename the fields\n",
 		"without-counterpart.md":                     "in this table.\n",
 	} {

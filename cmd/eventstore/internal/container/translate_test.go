@@ -226,7 +226,7 @@ func TestEachSupportedSettingHasAnEffect(t *testing.T) {
 
 // The program prints the names that it ignores or refuses, but only the manual lists those that it supports.
 func TestTheManualHasTheSupportedSettings(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/how-to/container.md")
+	page, err := os.ReadFile("../../../../docs/programs/container.md")
 	require.NoError(t, err)
 	for _, r := range table {
 		if r.effect != supported {

@@ -1,5 +1,5 @@
 // Package page serves the web UI, which shows the status, streams, events, groups and listeners of a server. See
-// docs/reference/web-ui.md.
+// docs/programs/web-ui.md.
 //
 // The files directory contains the HTML, CSS and JavaScript. The JavaScript calls the routes under /api/, each of which
 // makes a bounded number of requests to the server with the credentials of its session. Live views poll once a second,

@@ -37,7 +37,7 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	state, err := checkpoints.Decode(c)
 	if state.IsPartitioned() {
 		return c, fmt.Errorf("the checkpoint %q is from a listener with partitions, and does not show how far all of them are; "+
-			"let the listener catch up, and translate the last event of the source instead (see docs/how-to/move-data.md)", text)
+			"let the listener catch up, and translate the last event of the source instead (see docs/programs/move-data.md)", text)
 	}
 	if state.Held.IsSet {
 		return c, fmt.Errorf("the listener of the checkpoint %q holds events, which it would lose; "+
