@@ -56,6 +56,9 @@ type Target struct {
 // Settings are query parameters, as in tcp://node?name=billing&maxAttempts=3, and are listed in
 // docs/reference/settings.md. ParseTarget also accepts the connection strings of the .NET TCP client, such as
 // "ConnectTo=tcp://node:1113; HeartbeatTimeout=500". Its errors never contain the password.
+//
+// You can mix the keys of the official clients with those of this one. Unknown and repeated keys are errors, even
+// though some official clients ignore them.
 func ParseTarget(s string) (Target, error) {
 	t, err := target.Parse(s)
 	return Target(t), err

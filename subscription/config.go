@@ -25,7 +25,8 @@ type Config struct {
 	Where eventstore.Filter
 	// RawLinks disables link resolution. By default a link is delivered together with its target, except that
 	// AllStreams delivers the links of system projections unresolved, so that each event arrives once. To get their
-	// targets, name their streams in Where, as in eventstore.StreamPrefix("$ce-").
+	// targets, name their streams in Where, as in eventstore.StreamPrefix("$ce-"), or in the Stream of a fan-out's
+	// consumer. Links that you have written yourself are resolved as usual.
 	RawLinks bool
 	// Borrowed avoids copying live events. An event is then valid only until the next call to Recv, like the result of
 	// [bufio.Scanner.Bytes]. Use [eventstore.ResolvedEvent.Clone] to keep it longer.

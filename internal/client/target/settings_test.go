@@ -108,9 +108,9 @@ func TestDocumentedTargetsAreValid(t *testing.T) {
 	}
 }
 
-// The targets in docs/how-to/clusters.md are valid, and the settings exist.
+// The targets in the text of docs/reference/settings.md are valid, and the settings for a failover exist.
 func TestGuideToClustersIsValid(t *testing.T) {
-	b, err := os.ReadFile("../../../docs/how-to/clusters.md")
+	b, err := os.ReadFile("../../../docs/reference/settings.md")
 	require.NoError(t, err)
 	source, err := os.ReadFile("../../../options.go")
 	require.NoError(t, err)
@@ -131,7 +131,9 @@ func TestGuideToClustersIsValid(t *testing.T) {
 	require.Greater(t, targets, 5)
 	require.Greater(t, settings, 2)
 	rows := 0
-	for line := range strings.Lines(prose[strings.Index(strings.ToLower(prose), "| setting |"):]) {
+	_, table, _ := strings.Cut(prose, "| Setting | Effect on a failover |")
+	table, _, _ = strings.Cut(table, "\n\n")
+	for line := range strings.Lines(table) {
 		if !strings.HasPrefix(line, "| `") {
 			continue
 		}
@@ -140,7 +142,7 @@ func TestGuideToClustersIsValid(t *testing.T) {
 			require.True(t, keyNamed(name[1]) != nil || strings.HasPrefix(name[1], "With"), name[1])
 		}
 	}
-	require.Equal(t, 7, rows)
+	require.Equal(t, 4, rows)
 }
 
 func TestTheNearestName(t *testing.T) {
