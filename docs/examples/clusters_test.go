@@ -14,7 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The code of how-to/clusters.md.
+// reference/settings.md links to this example. Its connection string has addresses that the client can reach, as in
+// kurrentdb://localhost:2113,localhost:2123.
 
 func connectFromOutside(ctx context.Context, connectionString string, outside map[string]string) (*eventstore.Client, error) {
 	// outside maps each advertised address, such as "172.20.0.12:2113", to one that the client can reach, such as "localhost:2123".

@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The code of how-to/indexes.md.
+// The examples of categories and indexes in reference/reads.md.
 
 func followAccounts(ctx context.Context, client *eventstore.Client, store listener.Store, handle listener.Handler) error {
 	l, err := listener.New(client, listener.Config{
@@ -30,6 +30,8 @@ func followAccounts(ctx context.Context, client *eventstore.Client, store listen
 	return l.Run(ctx)
 }
 
+// convertCheckpoint finds the last event that a listener on $ce-account has handled, and saves its position in $all
+// under a new name.
 func convertCheckpoint(ctx context.Context, client *eventstore.Client, store listener.Store) error {
 	old, err := store.Load(ctx, "balances")
 	if err != nil {

@@ -3,9 +3,9 @@ package examples_test
 import (
 	"context"
 	"fmt"
-	"log"
+	"os"
+	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,13 +14,12 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
 // The code of reference/reads.md.
 
-func _(ctx context.Context, client *eventstore.Client) error {
+func printAccount(ctx context.Context, client *eventstore.Client) error {
 	for e, err := range client.ReadStream(ctx, "account-7", eventstore.Start) {
 		if err != nil {
 			return err
@@ -30,6 +29,7 @@ func _(ctx context.Context, client *eventstore.Client) error {
 	return nil
 }
 
+// printPeriod prints the events that were created from begin on, and before end.
 func printPeriod(ctx context.Context, client *eventstore.Client, begin, end time.Time) error {
 	from, err := subscription.Since(ctx, client, "account-7", begin)
 	if err != nil {
@@ -47,28 +47,23 @@ func printPeriod(ctx context.Context, client *eventstore.Client, begin, end time
 	return nil
 }
 
-func Example_period() {
-	var hour atomic.Int64
-	at := func(hour int64) time.Time { return time.Date(2026, 1, 31, int(hour), 0, 0, 0, time.UTC) }
-	srv, err := server.Start(server.Config{HTTP: server.Off, Now: func() time.Time { return at(hour.Load()) }})
-	exitOn(err)
-	defer srv.Close()
-	ctx := context.Background()
-	client, err := eventstore.Connect(ctx, srv.AdminURL())
-	exitOn(err)
-	defer client.Close()
-	for _, eventType := range []string{"opened", "deposited", "withdrawn", "closed"} {
-		hour.Add(1)
-		_, err = client.AppendOne(ctx, "account-7", eventstore.Any, eventstore.JSONEvent(eventType, nil))
-		exitOn(err)
-	}
+func TestAPeriodIncludesItsBeginningButNotItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		start := time.Now()
+		for _, eventType := range []string{"opened", "deposited", "withdrawn", "closed"} {
+			appendTypes(t, client, "account-7", eventType)
+			time.Sleep(time.Minute)
+		}
 
-	exitOn(printPeriod(ctx, client, at(2), at(4)))
-	// Output:
-	// 1 deposited
-	// 2 withdrawn
+		printed := standardOutputOf(t, func() {
+			require.NoError(t, printPeriod(t.Context(), client, start.Add(time.Minute), start.Add(3*time.Minute)))
+		})
+		require.Equal(t, "1 deposited\n2 withdrawn\n", printed)
+	})
 }
 
+// printStreams takes each name from the data of a link, such as "0@account-7", because the link's target may be deleted.
 func printStreams(ctx context.Context, client *eventstore.Client) error {
 	for e, err := range client.ReadStream(ctx, "$streams", eventstore.Start, eventstore.RawLinks()) {
 		if err != nil {
@@ -80,37 +75,22 @@ func printStreams(ctx context.Context, client *eventstore.Client) error {
 	return nil
 }
 
-func Example_streams() {
-	srv, err := server.Start(server.Config{HTTP: server.Off, Projections: true})
-	exitOn(err)
-	defer srv.Close()
-	ctx := context.Background()
-	client, err := eventstore.Connect(ctx, srv.AdminURL())
-	exitOn(err)
-	defer client.Close()
-	for _, stream := range []string{"account-7", "account-7", "user-zoë@example.org"} {
-		_, err = client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent("noted", nil))
-		exitOn(err)
-	}
-	sub, err := subscription.Open(ctx, client, subscription.Config{Stream: "$streams", From: eventstore.At(1)})
-	exitOn(err)
-	defer sub.Close()
-	_, err = sub.Recv(ctx) // the projection has caught up
-	exitOn(err)
+func TestTheListOfStreamsIncludesDeletedOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Projections()).Client(t)
+		appendTypes(t, client, "account-7", "opened", "closed")
+		appendTypes(t, client, "user-zoë@example.org", "noted")
+		time.Sleep(time.Second) // for the projections
+		_, err := client.Delete(t.Context(), "account-7", eventstore.Any)
+		require.NoError(t, err)
+		time.Sleep(time.Second)
 
-	exitOn(printStreams(ctx, client))
-	// Output:
-	// account-7
-	// user-zoë@example.org
+		printed := standardOutputOf(t, func() { require.NoError(t, printStreams(t.Context(), client)) })
+		require.Equal(t, "account-7\nuser-zoë@example.org\n$$account-7\n", printed)
+	})
 }
 
-func exitOn(err error) {
-	if err != nil {
-		log.Fatal(err)
-	}
-}
-
-func _(ctx context.Context, client *eventstore.Client) error {
+func printAllAccounts(ctx context.Context, client *eventstore.Client) error {
 	for e, err := range client.ReadAll(ctx, eventstore.Start, eventstore.Category("account")) {
 		if err != nil {
 			return err
@@ -142,4 +122,38 @@ func TestCountingAllLeavesOutLinksAndIncludesDeletedEvents(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, 3, count)
 	})
+}
+
+func TestReadingAStreamAndACategory(t *testing.T) {
+	ctx := t.Context()
+	client := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
+	require.ErrorIs(t, printAccount(ctx, client), eventstore.ErrStreamNotFound)
+
+	appendTypes(t, client, "account-7", "opened")
+	appendTypes(t, client, "order-1", "placed")
+	appendTypes(t, client, "account-8", "opened")
+	appendTypes(t, client, "account-7", "closed")
+
+	printed := standardOutputOf(t, func() { require.NoError(t, printAccount(ctx, client)) })
+	require.Equal(t, "0 opened\n1 closed\n", printed)
+
+	printed = standardOutputOf(t, func() { require.NoError(t, printAllAccounts(ctx, client)) })
+	require.Regexp(t, `^\S+ account-7 opened\n\S+ account-8 opened\n\S+ account-7 closed\n$`, printed)
+}
+
+// standardOutputOf returns what run prints. It replaces os.Stdout, so a parallel test must not call it.
+func standardOutputOf(t *testing.T, run func()) string {
+	t.Helper()
+	file, err := os.Create(filepath.Join(t.TempDir(), "stdout"))
+	require.NoError(t, err)
+	defer file.Close()
+
+	original := os.Stdout
+	os.Stdout = file
+	defer func() { os.Stdout = original }()
+	run()
+
+	printed, err := os.ReadFile(file.Name())
+	require.NoError(t, err)
+	return string(printed)
 }
