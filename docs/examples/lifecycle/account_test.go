@@ -4,13 +4,16 @@ package lifecycle_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/eventsrc/eventsrctest"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -22,7 +25,11 @@ type (
 		Cents int64
 		Rate  float64
 	}
-	Closed  struct{}
+	Closed   struct{}
+	MovedOut struct {
+		To    string
+		Cents int64
+	}
 	MovedIn struct {
 		Owner string
 		Cents int64
@@ -33,6 +40,7 @@ func (Opened) accountEvent()    {}
 func (Deposited) accountEvent() {}
 func (Withdrawn) accountEvent() {}
 func (Closed) accountEvent()    {}
+func (MovedOut) accountEvent()  {}
 func (MovedIn) accountEvent()   {}
 
 var accountEvents = typed.NewRegistry[AccountEvent](
@@ -40,6 +48,7 @@ var accountEvents = typed.NewRegistry[AccountEvent](
 	typed.JSON[Deposited]("money-deposited"),
 	typed.JSON[Withdrawn]("money-withdrawn"),
 	typed.JSON[Closed]("account-closed"),
+	typed.JSON[MovedOut]("account-moved-out"),
 	typed.JSON[MovedIn]("account-moved-in"),
 )
 
@@ -54,6 +63,7 @@ type Account struct {
 	Owner    string
 	Cents    int64
 	IsClosed bool
+	MovedTo  string
 }
 
 func evolve(a Account, e typed.Event[AccountEvent]) Account {
@@ -64,6 +74,10 @@ func evolve(a Account, e typed.Event[AccountEvent]) Account {
 		a.Cents += e.Cents
 	case Withdrawn:
 		a.Cents -= e.Cents
+	case MovedOut:
+		a.IsClosed = true
+		a.MovedTo = e.To
+		a.Cents -= e.Cents
 	case MovedIn:
 		a.Owner = e.Owner
 		a.Cents = e.Cents
@@ -71,6 +85,13 @@ func evolve(a Account, e typed.Event[AccountEvent]) Account {
 		a.IsClosed = true
 	}
 	return a
+}
+
+func evolveAndHide(_ string, s eventsrc.State[Account], e typed.Event[AccountEvent]) eventsrc.State[Account] {
+	if _, ok := e.Value.(Closed); ok {
+		return s.Delete()
+	}
+	return s.With(evolve(s.Value, e))
 }
 
 type (
@@ -89,7 +110,9 @@ func start(t *testing.T, server *eventstoretest.Server, cfg config) process {
 	t.Helper()
 	client := server.Client(t)
 	stream := eventsrc.NewStream(eventsrc.On(client), "account", accountEvents)
-	cfg.Evolve = evolve
+	if cfg.EvolveState == nil {
+		cfg.Evolve = evolve
+	}
 	return process{client, stream, eventsrc.NewView(stream, cfg)}
 }
 
@@ -126,10 +149,10 @@ func open(ctx context.Context, accounts *view) error {
 
 func closeAccount(s eventsrc.State[Account]) ([]AccountEvent, error) {
 	switch {
+	case s.Value.IsClosed, s.Status == eventsrc.StatusDeleted:
+		return nil, nil // so that a repeat succeeds
 	case !s.Exists():
 		return nil, errNotFound
-	case s.Value.IsClosed:
-		return nil, nil // so that a repeat succeeds
 	}
 	return []AccountEvent{Closed{}}, nil
 }
@@ -179,17 +202,68 @@ func TestAClosedAccountRefusesDecisionsButNotInserts(t *testing.T) {
 
 func TestEvolveStateLetsAClosedAccountLookMissing(t *testing.T) {
 	ctx := t.Context()
-	accounts := eventsrc.NewView(eventsrc.NewStream(eventsrc.Memory(), "account", accountEvents), config{
-		EvolveState: func(_ string, s eventsrc.State[Account], e typed.Event[AccountEvent]) eventsrc.State[Account] {
-			if e.Value == (Closed{}) {
-				return s.Delete()
-			}
-			return s.With(evolve(s.Value, e))
-		},
-	})
+	accounts := eventsrc.NewView(eventsrc.NewStream(eventsrc.Memory(), "account", accountEvents), config{EvolveState: evolveAndHide})
 	fund(t, accounts)
 	_, err := accounts.UpdateState(ctx, "7", closeAccount)
 	require.NoError(t, err)
 	require.Equal(t, errNotFound, find(ctx, accounts))
 	require.NoError(t, open(ctx, accounts))
+}
+
+func TestWhenStateTestsADecisionOfUpdateState(t *testing.T) {
+	accounts := eventsrc.NewView(eventsrc.NewStream(eventsrc.Memory(), "account", accountEvents), config{Evolve: evolve})
+
+	account := eventsrctest.For(t, accounts)
+	account.WhenState(withdraw(1)).ThenError(errNotFound)
+	account.Given(Opened{Owner: "Ann"}).WhenState(closeAccount).Then(Closed{})
+	account.Given(Opened{Owner: "Ann"}, Closed{}).WhenState(withdraw(1)).ThenError(errClosed)
+}
+
+func create(ctx context.Context, stream *eventsrc.Stream[AccountEvent]) error {
+	_, err := stream.Save(ctx, "7", stream.IfSequence(-1, Opened{Owner: "Ann"}))
+	return err
+}
+
+func TestIfSequenceCreatesAnAccountOnlyOnce(t *testing.T) {
+	server := eventstoretest.Run(t)
+	one := start(t, server, config{})
+	other := start(t, server, config{})
+	require.NoError(t, create(t.Context(), one.stream))
+
+	for _, p := range []process{one, other} {
+		require.ErrorAs(t, create(t.Context(), p.stream), new(*eventsrc.RejectedError))
+	}
+}
+
+func TestIfSequenceCreatesAnAccountInOneRoundTrip(t *testing.T) {
+	const withSnapshots, withoutSnapshots = true, false
+	roundTrips := func(hasSnapshots bool, call func(process) error) int64 {
+		server := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+		var cfg config
+		if hasSnapshots {
+			cfg.Snapshots = eventsrc.SnapshotsOn(server.Client(t))
+		}
+		p := start(t, server, cfg)
+
+		var requests atomic.Int64
+		server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.WriteEvents || f.Command == messages.ReadEvent || f.Command == messages.ReadStreamEventsForward {
+				requests.Add(1)
+			}
+			return eventstoretest.Pass
+		})
+		require.NoError(t, call(p))
+		return requests.Load()
+	}
+	save := func(p process) error { return create(t.Context(), p.stream) }
+	saveWithID := func(p process) error {
+		_, err := p.stream.Save(t.Context(), "7", p.stream.IfSequence(-1, Opened{}).With(eventsrc.RequestID("open-7")))
+		return err
+	}
+	update := func(p process) error { return open(t.Context(), p.accounts) }
+
+	require.EqualValues(t, 1, roundTrips(withSnapshots, save))
+	require.EqualValues(t, 2, roundTrips(withSnapshots, saveWithID))
+	require.EqualValues(t, 2, roundTrips(withoutSnapshots, update))
+	require.EqualValues(t, 3, roundTrips(withSnapshots, update))
 }

@@ -2,6 +2,7 @@ package lifecycle_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -14,11 +15,22 @@ import (
 
 func deleteAccount(ctx context.Context, client *eventstore.Client, accounts *view) error {
 	closed, err := accounts.UpdateState(ctx, "7", closeAccount)
+	if isDeleted(ctx, client, "account-7", err) {
+		return nil // so that a repeat succeeds
+	}
 	if err != nil {
 		return err
 	}
 	_, err = client.Delete(ctx, "account-7", eventstore.ExpectedVersion(closed.Sequence))
 	return err
+}
+
+func isDeleted(ctx context.Context, client *eventstore.Client, stream string, err error) bool {
+	if !errors.Is(err, eventsrc.ErrTruncated) {
+		return errors.Is(err, eventstore.ErrStreamDeleted)
+	}
+	exists, err := client.StreamExists(ctx, stream)
+	return err == nil && !exists
 }
 
 // inTwoProcesses runs a test with and without AllowTruncated. The teller has cached an open account with 100 cents.
@@ -49,7 +61,6 @@ func TestAfterAClosingEventNoProcessWritesToADeletedAccount(t *testing.T) {
 			require.ErrorIs(t, err, want)
 			require.ErrorIs(t, find(ctx, p.accounts), want)
 		}
-		require.ErrorIs(t, deleteAccount(ctx, admin.client, admin.accounts), want)
 		_, err := teller.accounts.UpdateState(ctx, "7", withdraw(100), eventsrc.Once("fee/1"))
 		require.ErrorIs(t, err, eventsrc.ErrTruncated)
 		exists, err := admin.client.StreamExists(ctx, "account-7")
@@ -85,6 +96,78 @@ func TestWithoutAClosingEventAProcessWithdrawsFromADeletedAccount(t *testing.T) 
 		require.NoError(t, err)
 		require.EqualValues(t, -100, account.Value.Cents)
 	})
+}
+
+func TestADeletionCanBeRepeatedAfterACrashAtAnyStep(t *testing.T) {
+	for name, cfg := range map[string]config{"closed": {}, "hidden": {EvolveState: evolveAndHide}} {
+		t.Run(name, func(t *testing.T) {
+			ctx := t.Context()
+			server := eventstoretest.Run(t)
+			crashed := start(t, server, cfg)
+			fund(t, crashed.accounts)
+			_, err := crashed.accounts.UpdateState(ctx, "7", closeAccount)
+			require.NoError(t, err)
+
+			for range 2 {
+				p := start(t, server, cfg)
+				require.NoError(t, deleteAccount(ctx, p.client, p.accounts))
+				exists, err := p.client.StreamExists(ctx, "account-7")
+				require.NoError(t, err)
+				require.False(t, exists)
+			}
+		})
+	}
+}
+
+func TestWithAllowTruncatedARepeatedDeletionFindsNoAccount(t *testing.T) {
+	server := eventstoretest.Run(t)
+	first := start(t, server, config{AllowTruncated: true})
+	fund(t, first.accounts)
+	require.NoError(t, deleteAccount(t.Context(), first.client, first.accounts))
+
+	second := start(t, server, config{AllowTruncated: true})
+	require.ErrorIs(t, deleteAccount(t.Context(), second.client, second.accounts), errNotFound)
+}
+
+func TestALiveAccountThatHasLostEventsDoesNotCountAsDeleted(t *testing.T) {
+	for _, lost := range []int64{1, 2} {
+		ctx := t.Context()
+		server := eventstoretest.Run(t)
+		fund(t, start(t, server, config{}).accounts)
+		p := start(t, server, config{})
+		require.NoError(t, p.client.TruncateBefore(ctx, "account-7", lost))
+
+		err := find(ctx, p.accounts)
+		require.ErrorIs(t, err, eventsrc.ErrTruncated)
+		require.False(t, isDeleted(ctx, p.client, "account-7", err))
+		require.ErrorIs(t, deleteAccount(ctx, p.client, p.accounts), eventsrc.ErrTruncated)
+	}
+}
+
+func TestAnAccountCountsAsDeletedAfterEitherKindOfDeletion(t *testing.T) {
+	ctx := t.Context()
+	p := start(t, eventstoretest.Run(t), config{})
+	fund(t, p.accounts)
+	require.False(t, isDeleted(ctx, p.client, "account-7", find(ctx, p.accounts)))
+
+	require.NoError(t, deleteAccount(ctx, p.client, p.accounts))
+	require.True(t, isDeleted(ctx, p.client, "account-7", find(ctx, p.accounts)))
+
+	_, err := p.client.HardDelete(ctx, "account-7", eventstore.Any)
+	require.NoError(t, err)
+	require.True(t, isDeleted(ctx, p.client, "account-7", find(ctx, p.accounts)))
+}
+
+func TestIfSequenceWritesToADeletedAccount(t *testing.T) {
+	ctx := t.Context()
+	server := eventstoretest.Run(t)
+	admin := start(t, server, config{})
+	fund(t, admin.accounts)
+	require.NoError(t, deleteAccount(ctx, admin.client, admin.accounts))
+
+	p := start(t, server, config{})
+	require.NoError(t, create(ctx, p.stream))
+	require.ErrorIs(t, find(ctx, p.accounts), eventsrc.ErrTruncated)
 }
 
 func TestAHardDeleteStopsEveryProcessAtOnce(t *testing.T) {

@@ -1,7 +1,6 @@
 package lifecycle_test
 
 import (
-	"context"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,41 +9,6 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/typed"
 )
-
-func move(ctx context.Context, accounts, wallets *view) error {
-	old, err := accounts.UpdateState(ctx, "7", closeAccount)
-	if err != nil {
-		return err
-	}
-	_, err = wallets.UpdateState(ctx, "7", func(s eventsrc.State[Account]) ([]AccountEvent, error) {
-		if s.Exists() {
-			return nil, errExists
-		}
-		return []AccountEvent{MovedIn{Owner: old.Value.Owner, Cents: old.Value.Cents}}, nil
-	}, eventsrc.Once("move/account-7"))
-	return err
-}
-
-func TestInANewCategoryAnAccountLooksNewUntilItIsMoved(t *testing.T) {
-	ctx := t.Context()
-	server := eventstoretest.Run(t)
-	admin := start(t, server, config{})
-	teller := start(t, server, config{})
-	fund(t, teller.accounts)
-	wallets := eventsrc.NewView(eventsrc.NewStream(eventsrc.On(admin.client), "wallet", accountEvents), config{Evolve: evolve})
-	require.Equal(t, errNotFound, find(ctx, wallets))
-
-	require.NoError(t, move(ctx, admin.accounts, wallets))
-	_, err := teller.accounts.UpdateState(ctx, "7", withdraw(100))
-	require.Equal(t, errClosed, err)
-	_, err = wallets.UpdateState(ctx, "7", withdraw(40))
-	require.NoError(t, err)
-
-	require.NoError(t, move(ctx, admin.accounts, wallets))
-	wallet, err := wallets.Get(ctx, "7")
-	require.NoError(t, err)
-	require.Equal(t, Account{Owner: "Ann", Cents: 60}, wallet.Value)
-}
 
 func TestARenamedStateTypeNeedsItsOldNameForAnEpoch(t *testing.T) {
 	type Wallet Account
