@@ -39,6 +39,9 @@ const house = "account-house/1999-12-31"
 var (
 	orders = []string{"1", "2", "3", "4"}
 	placed = Placed{Seller: "house"} // overdue, and both credits have the same target
+
+	paid      = Paid{Cents: 100, At: time.Date(1999, 12, 31, 23, 0, 0, 0, time.UTC)}
+	confirmed = Confirmed{Seller: "house", Paid: Receipt(paid)}
 )
 
 func TestCrashesAndTakeoversChangeNothing(t *testing.T) {
@@ -90,11 +93,66 @@ func TestAllIsUsedOrReturnedAndAReplayChangesNothing(t *testing.T) {
 
 		store(t, client, "order-5", events.Encode(placed)) // it would take its payment now
 		store(t, client, house, events.Encode(slices.Repeat([]any{Credited{}}, 2000)...))
-		want := eventsByStream(t, client)
-		require.NoError(t, listener.StreamStore(client, "checkpoint-").Save(t.Context(), "checkout", eventstore.Start))
-		takeOver(t, client, func(*checkout) {})
-		require.Equal(t, want, eventsByStream(t, client))
+		requireAReplayStoresNothing(t, client)
 	})
+}
+
+func TestWhatAWebhookStoresTwiceCountsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		store(t, client, "order-1", events.Encode(placed))
+		for range 2 { // each copy has an event ID of its own
+			store(t, client, "payment-1/a", events.Encode(paid))
+			store(t, client, "payment-1/b", events.Encode(paid))
+			store(t, client, "goods-1/a", events.Encode(Reserved{}))
+		}
+		takeOver(t, client, func(*checkout) {})
+
+		got := eventsByStream(t, client)
+		want := []any{placed, PaymentTaken{"1/a", Receipt(paid)}, PaymentReturned{"1/b"}, GoodsTaken{"1/a"}, confirmed}
+		require.Equal(t, want, got["order-1"])
+		require.Empty(t, got["refund-1/a"])
+		require.Empty(t, got["release-1/a"])
+		require.Equal(t, []any{RefundRequested{}}, got["refund-1/b"], "another payment is still refunded, and only once")
+		require.Equal(t, []any{Credited{90}, Credited{10}}, got[house])
+		requireAReplayStoresNothing(t, client)
+	})
+}
+
+func TestIDsMayHaveSlashes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		store(t, client, "order-2026", events.Encode(placed))
+		store(t, client, "order-2026/7", events.Encode(placed))
+		store(t, client, streamOf("payment", "2026/7", "a"), events.Encode(paid))
+		store(t, client, streamOf("goods", "2026/7", "a"), events.Encode(Reserved{}))
+		store(t, client, streamOf("payment", "2026", "7/a"), events.Encode(paid))
+		takeOver(t, client, func(*checkout) {})
+
+		got := eventsByStream(t, client)
+		want := []any{placed, PaymentTaken{"2026/7/a", Receipt(paid)}, GoodsTaken{"2026/7/a"}, confirmed}
+		require.Equal(t, want, got["order-2026/7"])
+		require.Equal(t, []any{placed, PaymentTaken{"2026/7%2Fa", Receipt(paid)}}, got["order-2026"])
+		require.Equal(t, []any{Credited{90}, Credited{10}}, got[house])
+		requireAReplayStoresNothing(t, client)
+	})
+}
+
+// Parallel keeps events in sequence only if they have the same key.
+func TestAllStreamsOfAnOrderHaveTheSameKey(t *testing.T) {
+	for _, order := range []string{"7", "eu-7", "2026/7", "/7/"} {
+		for _, stream := range []string{"order-" + order, streamOf("payment", order, "a/b"), streamOf("goods", order, "a")} {
+			require.Equal(t, order, orderOf(eventstore.ResolvedEvent{Event: &eventstore.Event{Stream: stream}}), stream)
+		}
+	}
+}
+
+func requireAReplayStoresNothing(t *testing.T, client *eventstore.Client) {
+	t.Helper()
+	want := eventsByStream(t, client)
+	require.NoError(t, listener.StreamStore(client, "checkpoint-").Save(t.Context(), "checkout", eventstore.Start))
+	takeOver(t, client, func(*checkout) {})
+	require.Equal(t, want, eventsByStream(t, client))
 }
 
 // sample returns a server on which the process manager has taken each of its paths.
@@ -105,7 +163,7 @@ func sample(t *testing.T) *eventstore.Client {
 		store(t, client, "order-"+order, events.Encode(placed))
 	}
 	causes := map[string]typed.NewEvents{ // all payments have the same event ID
-		"payment": events.Encode(Paid{Cents: 100, At: time.Now().Add(-time.Hour)}),
+		"payment": events.Encode(paid),
 		"goods":   events.Encode(Reserved{}),
 	}
 	arrive := func(streams ...string) {
