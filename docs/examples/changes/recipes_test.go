@@ -314,7 +314,7 @@ func TestFixAnEventThatCannotBeDecoded(t *testing.T) {
 		"a wrong name": {
 			"paiid", `{"Cents":250}`, release{events: registry(typed.JSON("paid", typed.FormerName[firstPaid]("paiid"))), pays: first.pays},
 		},
-		"no JSON": {"paid", "\xff\x00", release{events: first.events, pays: first.pays, mends: true}},
+		"no JSON": {"paid", notJSON, release{events: first.events, pays: first.pays, mends: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inShop(t, first, func(t *testing.T, s *shop) {
