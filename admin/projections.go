@@ -98,6 +98,9 @@ func (a *Admin) Projection(ctx context.Context, name string) (Projection, error)
 // ProjectionState returns the state of a projection as JSON, or that of one partition if partition is not empty. The
 // result is empty for a partition that does not exist, and for system projections, which have no state. If the name
 // requires gRPC (see [Admin.CreateProjection]), the result in these cases is {} instead.
+//
+// A projection with foreachStream() or partitionBy() keeps a state for each partition. A partition is named after its
+// stream, or by what the partitionBy function returns.
 func (a *Admin) ProjectionState(ctx context.Context, name, partition string) (json.RawMessage, error) {
 	return a.projectionValue(ctx, name, "State", partition)
 }

@@ -34,7 +34,8 @@ type CreateProjectionOptions struct {
 }
 
 // CreateProjection creates and starts a continuous projection from a JavaScript query. It returns [ErrConflict] if the
-// name is in use, and [ErrUnsupported] if the server is too old for an option.
+// name is in use, and [ErrUnsupported] if the server is too old for an option. A name of more than 2,000 bytes is
+// rejected with [eventstore.ErrArgument], and so is a query or metadata above [MaxQuerySize].
 //
 // Servers accept a query that has errors. The projection's Status then becomes "Faulted", and StateReason holds the
 // error.

@@ -17,6 +17,14 @@ var ErrInMemory = errors.New("the database is in memory: backups require Config.
 //
 // To restore a backup, save it as eventstore.db in an empty directory and start a server with that directory as
 // Config.DB.
+//
+// The server cannot reuse free space in its file while a backup is being read, so the file may grow. On Windows and on
+// 32-bit systems, a write that needs to grow the file waits for the backup. On Windows, a scavenge fails during a
+// backup.
+//
+// A backup that starts after a successful scavenge contains no trace of the removed events. A backup that started
+// earlier may contain them, because it keeps reading the old file, which occupies disk space until the backup ends. The
+// file eventstore.db.scavenging, which a scavenge writes, cannot be used as a backup.
 func (s *Server) Backup(ctx context.Context, w io.Writer) error {
 	return s.backup(ctx, func(int64) io.Writer { return w })
 }

@@ -11,13 +11,63 @@
 // your handlers with [Telemetry.Handler] or [Telemetry.MessageHandler]. [Telemetry.Observe] and
 // [Telemetry.ObserveListener] export the statistics of a client and a listener.
 //
-// The metrics are listed in docs/how-to/observability.md in the repository. In names, attributes and the texts of
-// errors, a question mark replaces bytes that are not UTF-8, because OTLP cannot carry them.
+// docs/how-to/observability.md in the repository has rules for alerts. In names, attributes and the texts of errors, a
+// question mark replaces bytes that are not UTF-8, because OTLP cannot carry them.
+//
+// # Metrics of a client
+//
+// Once the hook is installed, the client records the following metrics, each shown with its type, unit and attributes.
+// "server" stands for server.address and server.port. The stream is not an attribute, because that would create a time
+// series for every stream.
+//
+//	db.client.operation.duration             histogram  s             db.system.name, db.operation.name, server,
+//	                                                                  error.type
+//	eventstoredb.client.dial.duration        histogram  s             server, error.type
+//	eventstoredb.client.heartbeat.duration   histogram  s             server
+//	eventstoredb.client.retries              counter    {retry}       db.operation.name, error.type
+//	eventstoredb.client.connection.opened    counter    {connection}  server
+//	eventstoredb.client.connection.lost      counter    {connection}  server, error.type
+//	eventstoredb.client.late_frames          counter    {frame}       server
+//
+// [Telemetry.Observe] adds these:
+//
+//	eventstoredb.client.connection.count        up-down counter  {connection}  1 while connected, otherwise 0
+//	eventstoredb.client.connection.reconnects   counter          {connection}  connections after the first
+//	eventstoredb.client.operation.in_flight     up-down counter  {operation}   operations in flight
+//	eventstoredb.client.operation.queued        up-down counter  {operation}   calls that wait for a connection, or
+//	                                                                           because too many are in flight
+//	eventstoredb.client.append.in_flight_size   up-down counter  By            the size of the appends in flight
+//	eventstoredb.client.io                      counter          By            bytes sent and received, by
+//	                                                                           network.io.direction
+//
+// Over gRPC, the byte counts and the heartbeat durations do not measure the network.
+//
+// # Metrics of a listener
+//
+// [Telemetry.ObserveListener] exports these, with the listener's name in the attribute eventstoredb.listener.name:
+//
+//	eventstoredb.listener.state              up-down counter  {listener}  1 for the current state, 0 for the others
+//	eventstoredb.listener.lag                up-down counter  {event}     events that are not handled yet
+//	eventstoredb.listener.behind             gauge            s           the age of the oldest unhandled event
+//	eventstoredb.listener.progress           gauge            1           the handled part of the stream, from 0 to 1
+//	eventstoredb.listener.held.keys          up-down counter  {key}       keys that RetryThenHold holds
+//	eventstoredb.listener.held.events        up-down counter  {event}     their events
+//	eventstoredb.listener.held.by_key        up-down counter  {event}     the same, with a series for each key
+//	eventstoredb.listener.handled            counter          {event}     events handled
+//	eventstoredb.listener.failures           counter          {failure}   failed calls to the handler or the store
+//	eventstoredb.listener.given_up           counter          {event}     events that were skipped or parked
+//	eventstoredb.listener.problem.duration   gauge            s           how long the current problem has lasted
+//
+// The attribute eventstoredb.listener.state names the state, such as following, and eventstoredb.listener.key names a
+// held key. The metric lag is omitted while it is unknown, for example when the listener is stopped. The metric behind
+// is 0 when the listener has caught up, and also grows while the server cannot be reached. The metric problem.duration
+// is 0 if the listener has no problem or is a healthy standby.
 //
 // # Spans of calls
 //
 // A call is one request to the server and its reply. A read makes one call per page, and a call that is retried keeps
-// its span. The db.kurrentdb attributes match those of the official clients.
+// its span. The span is named after the command of the TCP protocol, such as WriteEvents, even over gRPC. The
+// db.kurrentdb attributes match those of the official clients.
 //
 //	db.system.name                            eventstoredb
 //	db.operation.name                         the command, such as WriteEvents
@@ -31,7 +81,8 @@
 // A call fails if it gets no reply, if the server rejects the credentials, or if the reply is BadRequest. Its span then
 // has the status Error and a span event with the message. error.type is derived from the name of the client's error,
 // such as connection_lost for ErrConnectionLost. It is canceled or deadline_exceeded if the context was done, and the
-// Go type name for any other error. Regular replies, including ErrAccessDenied, are not failures.
+// Go type name for any other error. Regular replies, such as ErrWrongExpectedVersion, ErrStreamNotFound and
+// ErrAccessDenied, are not failures.
 //
 // There are no spans for calls that the client rejects before sending them, for waiting because of WithMaxInFlight, or
 // for live events. The timer-driven calls of listeners and read sides, such as renewing a lease, appear only in the

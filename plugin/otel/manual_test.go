@@ -67,7 +67,7 @@ func TestErrorTypesNameEachError(t *testing.T) {
 	}
 }
 
-func TestTheManualNamesEachMetric(t *testing.T) {
+func TestThePackageCommentNamesEachMetric(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
 		r := record()
 		c := srv.Client(t, eventstore.WithHooks(r))
@@ -94,13 +94,17 @@ func TestTheManualNamesEachMetric(t *testing.T) {
 			name, _, _ := strings.Cut(series, "{")
 			reported[name] = true
 		}
-		named := make(map[string]bool)
-		_, metrics, found := strings.Cut(manual(t), "## Metrics")
+
+		comment, err := os.ReadFile("doc.go")
+		require.NoError(t, err)
+		_, metrics, found := strings.Cut(string(comment), "// # Metrics")
 		require.True(t, found)
-		metrics, _, _ = strings.Cut(metrics, "\n## ")
-		for _, row := range regexp.MustCompile("(?m)^\\| `([a-z_.]+)` \\|").FindAllStringSubmatch(metrics, -1) {
+		metrics, _, _ = strings.Cut(metrics, "// # Spans")
+		named := make(map[string]bool)
+		for _, row := range regexp.MustCompile(`(?m)^//\t([a-z_.]+) `).FindAllStringSubmatch(metrics, -1) {
 			named[row[1]] = true
 		}
+
 		require.Equal(t, reported, named)
 		l.Stop()
 		require.NoError(t, <-done)

@@ -1,3 +1,3 @@
 // Package oncall runs the service that the manual teaches, in virtual time, and looks at it as someone on call would: at its
-// warnings, and at the alerts of docs/how-to/incidents.md.
+// warnings, and at the alerts of docs/how-to/observability.md.
 package oncall

@@ -91,7 +91,7 @@ func (p *prometheus) scrape(ctx context.Context) {
 // rules returns the file that the manual shows.
 func rules(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/how-to/incidents.md")
+	page, err := os.ReadFile("../../../docs/how-to/observability.md")
 	require.NoError(t, err)
 	block := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)
 	require.NotNil(t, block)
