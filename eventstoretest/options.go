@@ -55,6 +55,9 @@ type Network interface {
 // InMemory connects the clients, the proxy and the embedded server over an in-memory network. Use it in a
 // [testing/synctest] bubble, and call [Run] inside the bubble. It implies [ForceEmbedded]. [Server.Client] uses this
 // network automatically. For other clients, pass eventstore.WithDialer(srv.Dial).
+//
+// Using gRPC in a bubble requires Go 1.26. Over gRPC, a large append such as one of 100 KB can hang the test during
+// [Server.Pause], so test that in real time.
 func InMemory() Option {
 	return option(func(c *config) {
 		c.network = memnet.New()

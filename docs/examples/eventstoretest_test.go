@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The code of reference/eventstoretest.md.
+// The code of how-to/test-a-service.md.
 
 func TestAnOrderIsStored(t *testing.T) {
 	client := eventstoretest.Run(t).Client(t)

@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of reference/typed.md on protojson, and of how-to/personal-data.md on upcasters.
+// The code of the comment of typed.Encoded, and of how-to/personal-data.md on upcasters.
 
 func TestOnlyEncodedReadsTheKeysOfProtojson(t *testing.T) {
 	type OrderPlaced = pb.DeleteStream // any message with a field name of several words
