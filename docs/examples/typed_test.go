@@ -2,7 +2,6 @@ package examples_test
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"testing"
 
@@ -10,11 +9,10 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of reference/typed.md.
+// The code of how-to/change-an-application.md on registries and metadata. Its recipes are in the folder changes.
 
 type (
 	AccountEvent interface{ accountEvent() }
@@ -60,27 +58,44 @@ func writeAndRead(ctx context.Context, client *eventstore.Client, report func(ba
 	return nil
 }
 
-func _(client *eventstore.Client) error {
-	cfg := listener.Config{Name: "log", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
-	l, err := listener.New(client, cfg, typed.Handler(accountEvents,
-		func(_ context.Context, e typed.Event[AccountEvent]) error {
-			fmt.Println(e.Event.Stream, e.Value)
-			return nil
-		}))
-	_ = l
-	return err
-}
+func TestMetadataNamesTheUserAndTheCause(t *testing.T) {
+	client := eventstoretest.Run(t).Client(t)
+	_, err := client.Append(t.Context(), "account-7", eventstore.NoStream, accountEvents.Encode(Opened{Owner: "Ann"}))
+	require.NoError(t, err)
+	cause, err := client.LastEvent(t.Context(), "account-7")
+	require.NoError(t, err)
 
-func _(cause eventstore.ResolvedEvent) typed.NewEvents {
 	events := accountEvents.Encode(Deposited{Cents: 500}).With("user", "ann").CausedBy(cause)
-	return events
+	_, err = client.Append(t.Context(), "account-7", eventstore.Any, events)
+	require.NoError(t, err)
+
+	require.Equal(t, "ann", lastMetadataValue(t, client, "user"))
+	require.Equal(t, cause.Event.ID.String(), lastMetadataValue(t, client, typed.KeyCausation))
+	require.Equal(t, cause.Event.ID.String(), lastMetadataValue(t, client, typed.KeyCorrelation))
 }
 
-func _(ctx context.Context, client *eventstore.Client) error {
+func TestMetadataTravelsInTheContext(t *testing.T) {
+	ctx := t.Context()
+	client := eventstoretest.Run(t).Client(t)
+
 	events := accountEvents.MetadataFromContext()
 	ctx = typed.WithMetadata(ctx, "user", "ann")
 	_, err := client.Append(ctx, "account-7", eventstore.Any, events.EncodeContext(ctx, Deposited{Cents: 500}))
-	return err
+	require.NoError(t, err)
+
+	require.Equal(t, "ann", lastMetadataValue(t, client, "user"))
+}
+
+// lastMetadataValue returns a value from the metadata of the last event of account-7.
+func lastMetadataValue(t *testing.T, client *eventstore.Client, key string) (value string) {
+	t.Helper()
+	e, err := client.LastEvent(t.Context(), "account-7")
+	require.NoError(t, err)
+
+	found, err := typed.Metadata(e, key, &value)
+	require.NoError(t, err)
+	require.True(t, found, key)
+	return value
 }
 
 func TestTypedEventsOfTheManual(t *testing.T) {
