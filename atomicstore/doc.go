@@ -14,16 +14,42 @@
 //	})
 //
 // The function is called a validation. Put all checks there, because it is the only place where the history is known to
-// be complete.
+// be complete. If a rule depends on time, put the time in a field of the event, because the Created of an earlier event
+// can come from the server's clock or the local one.
+//
+// Create one store for each category, and share it among all requests. "go run ./examples/auction" is a complete
+// program, and docs/reference/eventsrc.md, "Choose a write API", compares this package with the alternatives.
 //
 // The store uses optimistic concurrency instead of locks, so any number of processes can write to the same scopes. Each
 // append carries the expected version that the validation saw, and after a conflict the validation runs again, so it
 // must not have side effects. Pass a [RequestID] to make a request idempotent.
 //
-// [Store] passes the list of all events to the validation. For scopes with many events, use [FoldedStore], which passes
-// a state that is built from them.
+// [Store.StoreAllIfValid] stores several events atomically, and [Store.Events] reads a scope. The nested module
+// atomicstore/atomicgrpc serves a store over gRPC, for programs in other languages.
 //
-// If the first events of a scope were deleted, requests fail with [ErrTruncated]. If its whole stream was deleted, the
-// scope starts over. Before you delete a stream, store a closing event after which your validations reject everything.
-// Otherwise a store that has cached the old events still validates against them.
+// # Large scopes
+//
+// [Store] passes the list of all events to the validation. For scopes with thousands of events, use [NewFolded], whose
+// store passes a state that is built from them. If that state has a map, a slice or a pointer, set
+// [FoldedConfig.Clone].
+//
+// The store caches the state, so it reads a whole scope only for its first request. If that is too slow, set
+// [FoldedConfig.Snapshots], and choose a new name there whenever you change or fix Fold. Otherwise the store continues
+// from the state that the old code has built, without an error.
+//
+// # Errors
+//
+//   - The error of your validation: nothing was stored.
+//   - [ErrValidationTimeout]: the validation took longer than [Config.Timeout], and nothing was stored.
+//   - [ErrQueueFull]: too many requests are waiting for the scope, and nothing was stored. Retry later.
+//   - [ErrTruncated]: the scope's first events were deleted, and no snapshot covers them. Set [Config.AllowTruncated]
+//     if your rules do not need them. A repeated request whose events were deleted is then stored again.
+//   - Any other error: if [eventstore.MaybeApplied] is true for it, the event may have been stored. Repeat the request
+//     with the same [RequestID].
+//
+// # Deleting a scope
+//
+// If the whole stream of a scope was deleted, the scope starts over, so the next validation gets no earlier events.
+// Before you delete a stream, store a closing event after which your validations reject everything. Otherwise a store
+// that has cached the old events still validates against them.
 package atomicstore

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of reference/eventsrc.md, "Stream names that do not fit".
+// The claims of reference/eventsrc.md, "Stream names that do not fit".
 
 func TestAHyphenOfACategoryMovesIntoTheKey(t *testing.T) {
 	ctx := t.Context()

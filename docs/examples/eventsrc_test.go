@@ -3,7 +3,6 @@ package examples_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -63,27 +62,6 @@ func readAccount(ctx context.Context, accounts *eventsrc.View[AccountEvent, Acco
 	return []eventsrc.State[Account]{now, mine, then, third}, err
 }
 
-func saveSeveral(ctx context.Context, stream *eventsrc.Stream[AccountEvent], accounts *eventsrc.View[AccountEvent, Account], isOpen func(Account) error) (eventsrc.Result, error) {
-	result, err := stream.Save(ctx, "7",
-		stream.IfSequence(41, Deposited{Cents: 5}), // only if event 41 is the last one
-		accounts.If("7", isOpen, Deposited{Cents: 6}),
-		stream.Insert(Withdrawn{Cents: 5}),
-	)
-	var rejected *eventsrc.RejectedError
-	if errors.As(err, &rejected) {
-		fmt.Println(err) // lists every reason
-	}
-	return result, err
-}
-
-func saveUser(ctx context.Context, client *eventstore.Client) error {
-	type User struct{ Name string }
-	users := eventsrc.NewValues[User](eventsrc.On(client), "user")
-	change, err := users.Save(ctx, "7", eventsrc.Put(User{Name: "Ann"}).IfAbsent())
-	fmt.Println(change.Kind) // "inserted", or "unchanged" if a value exists, which is not an error
-	return err
-}
-
 func TestTheViewsOfTheManual(t *testing.T) {
 	client := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	stream, accounts := openAccounts(client)
@@ -100,10 +78,6 @@ func TestTheViewsOfTheManual(t *testing.T) {
 	for i, cents := range []int64{496, 496, 0, 501} {
 		require.Equal(t, cents, states[i].Value.Cents, i)
 	}
-	isOpen := func(Account) error { return nil }
-	_, err = saveSeveral(ctx, stream, accounts, isOpen)
-	require.ErrorContains(t, err, "expected the last event to be 41, but the last event is 3")
-	require.NoError(t, saveUser(ctx, client))
 
 	withdraw := func(cents int64) func(Account) ([]AccountEvent, error) {
 		return func(a Account) ([]AccountEvent, error) {
