@@ -1,7 +1,7 @@
 // Command chart draws the ratios of this library to its peers. It reads the tables that the commands bench and
 // aggregates print, and writes SVG:
 //
-//	go run -C bench ./chart <bench/results.txt >docs/reference/performance.svg
+//	go run -C bench ./chart <bench/results.txt >bench/performance.svg
 package main
 
 import (

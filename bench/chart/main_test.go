@@ -56,7 +56,7 @@ func TestTheChartOfTheManualShowsTheResults(t *testing.T) {
 	require.NoError(t, err)
 	var svg strings.Builder
 	require.NoError(t, run(strings.NewReader(string(results)), &svg))
-	stored, err := os.ReadFile("../../docs/reference/performance.svg")
+	stored, err := os.ReadFile("../performance.svg")
 	require.NoError(t, err)
 	require.Equal(t, svg.String(), string(stored), "draw the chart again, as bench/README.md says")
 }

@@ -22,5 +22,5 @@
 // # Other tests
 //
 // TestPlantedBugsAreFound builds the command with bugs, and checks that TestMove would fail for each. TestMoveWithKills
-// interrupts a large copy. TestFigures prints the figures of bench/README.md and docs/reference/performance.md.
+// interrupts a large copy. TestFigures prints the figures of bench/README.md.
 package moving

@@ -133,7 +133,7 @@ func TestMoveWithKills(t *testing.T) {
 	}
 }
 
-// TestFigures prints the figures of docs/reference/performance.md, "Moving data". The variable EVENTS has the sizes, such as
+// TestFigures prints the figures of bench/README.md, "Moving data". The variable EVENTS has the sizes, such as
 // 100000,1000000. It fails only if a copy is wrong.
 func TestFigures(t *testing.T) {
 	testenv.FullLaneOnly(t) // the fast lane has TestMove

@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// This file is for users of Extreme, whom docs/how-to/migrate.md sends here.
+// This file is for users of Extreme, whom docs/appendix/client-mappings.md sends here.
 
 const lastEventsTable = `CREATE TABLE listeners (name text PRIMARY KEY, last_event bigint NOT NULL);`
 

@@ -27,7 +27,7 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// These tests print the figures of docs/reference/performance.md. The server has a process of its own, because its
+// These tests print the figures of bench/README.md. The server has a process of its own, because its
 // buffers would otherwise count as those of the client.
 
 // serverVariable makes the program of the test run serverMain.

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// This test logs how long a standby takes to continue with the default LeaseTTL, for docs/reference/performance.md. It
+// This test logs how long a standby takes to continue with the default LeaseTTL, for bench/README.md. It
 // checks that the table is right, but not the times.
 func TestTakeoverTimes(t *testing.T) {
 	testenv.FullLaneOnly(t)
