@@ -19,7 +19,7 @@
 // (/ready and /alive).
 //
 // On an interrupt or SIGTERM, it finishes the requests in progress and exits with status 0. A second signal terminates
-// it immediately.
+// it immediately. If nobody reads its output or its log, it waits up to 5 seconds for each of them.
 //
 // # readside
 //
