@@ -27,6 +27,17 @@
 // Servers older than 4.0 can lose events. They store the number of the first unacknowledged event but resume after it
 // when they reload the group, which happens at startup, after a failover and after Update.
 //
+// # Logs
+//
+// A worker logs these messages to the client's logger:
+//
+//   - "a persistent subscription has a problem": a message is retried, the window stays full, or the worker has lost
+//     the group.
+//   - "message parked": the worker has parked a message. The server does not report those that it parks itself.
+//   - "a handler panicked while Run was stopping": a handler panicked after the context of Run was done. Its message is
+//     delivered again.
+//   - "a persistent subscription has ended": Run returns a final error, for example because the group was deleted.
+//
 // # Memory
 //
 // To keep allocations low, messages are decoded and acknowledged in batches, and the messages of a batch share memory.
