@@ -34,12 +34,12 @@ func billOrders(ctx context.Context, client *eventstore.Client, bill biller) err
 	})
 }
 
-func _() persistent.Config {
+func billingOnAll() persistent.Config {
 	cfg := persistent.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Group: "billing"}
 	return cfg
 }
 
-func _(ctx context.Context, m *persistent.Message, bill biller) error {
+func billOrPark(ctx context.Context, m *persistent.Message, bill biller) error {
 	err := bill(ctx, m.ResolvedEvent)
 	if errors.Is(err, errInvalidOrder) {
 		return &persistent.NackError{Action: persistent.ActionPark, Reason: err.Error()}
@@ -62,6 +62,48 @@ func TestTheFirstWorkerRunsOnTheServerOfTheREADME(t *testing.T) {
 		stop()
 		return nil
 	}))
+}
+
+func TestAWorkerOnAllParksAnInvalidOrderAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := eventstoretest.Run(t, eventstoretest.InMemory())
+		client, err := eventstore.Connect(t.Context(), srv.GRPCURL(), eventstore.WithDialer(srv.Dial))
+		require.NoError(t, err)
+		defer client.Close()
+		for _, stream := range []string{"order-invalid", "invoice-1", "order-flaky"} {
+			_, err := client.AppendOne(t.Context(), stream, eventstore.NoStream, eventstore.JSONEvent("placed", nil))
+			require.NoError(t, err)
+		}
+
+		attempts := map[string]int{}
+		bill := func(_ context.Context, e eventstore.ResolvedEvent) error {
+			attempts[e.Event.Stream]++
+			switch {
+			case e.Event.Stream == "order-invalid":
+				return errInvalidOrder
+			case attempts[e.Event.Stream] == 1:
+				return errors.New("the bank does not answer")
+			}
+			return nil
+		}
+
+		sub, err := persistent.CreateAndJoin(t.Context(), client, billingOnAll(), persistent.DefaultSettings())
+		require.NoError(t, err)
+		defer sub.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.NoError(t, sub.Run(ctx, 1, func(ctx context.Context, m *persistent.Message) error {
+			return billOrPark(ctx, m, bill)
+		}))
+		require.Equal(t, map[string]int{"order-invalid": 1, "order-flaky": 2}, attempts)
+
+		parked := 0
+		for _, err := range client.ReadStream(t.Context(), "$persistentsubscription-$all::billing-parked", eventstore.Start) {
+			require.NoError(t, err)
+			parked++
+		}
+		require.Equal(t, 1, parked)
+	})
 }
 
 func placeOrders(t *testing.T, client *eventstore.Client, n int) {
