@@ -17,18 +17,40 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// What the code of this page calls.
-var updateBalance = func(context.Context, eventstore.ResolvedEvent) error { return nil }
+func ignoreEvent(context.Context, eventstore.ResolvedEvent) error { return nil }
 
-// The code of reference/listener.md.
+// The code of how-to/read-models.md that needs no database.
 
-func _(ctx context.Context, client *eventstore.Client) error {
+func runInMemory(ctx context.Context, client *eventstore.Client, updateBalance listener.Handler) error {
 	cfg := listener.Config{Name: "balances", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
 	l, err := listener.New(client, cfg, updateBalance)
 	if err != nil {
 		return err
 	}
 	return l.Run(ctx)
+}
+
+func TestAReadModelInMemoryBeginsAtTheFirstEventInEachProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		for _, stream := range []string{"account-1", "order-1", "account-2"} {
+			_, err := client.AppendOne(t.Context(), stream, eventstore.Any, eventstore.JSONEvent("opened", nil))
+			require.NoError(t, err)
+		}
+
+		for range 2 {
+			var handled []string
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			err := runInMemory(ctx, client, func(_ context.Context, e eventstore.ResolvedEvent) error {
+				handled = append(handled, e.Event.Stream)
+				return nil
+			})
+			cancel()
+
+			require.NoError(t, err)
+			require.Equal(t, []string{"account-1", "account-2"}, handled)
+		}
+	})
 }
 
 func writeAndWait(
@@ -61,7 +83,7 @@ func runListener(t *testing.T, l *listener.Listener) {
 func TestAWriteSucceedsAlthoughWaitForTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
-		l, err := listener.New(client, listener.Config{Name: "balances", Stream: "account-7"}, updateBalance)
+		l, err := listener.New(client, listener.Config{Name: "balances", Stream: "account-7"}, ignoreEvent)
 		require.NoError(t, err)
 		deposit := func() int {
 			response := httptest.NewRecorder()
@@ -113,7 +135,7 @@ func TestAnotherReadModelIsAheadInARebuild(t *testing.T) {
 	})
 }
 
-// The claim of how-to/independent-streams.md.
+// The claim of how-to/scale-a-read-model.md.
 func TestAPanicInKeyEndsRun(t *testing.T) {
 	for name, cfg := range map[string]listener.Config{"parallel": {Parallel: 2}, "partitions": {Partitions: 2}} {
 		t.Run(name, func(t *testing.T) {
@@ -124,7 +146,7 @@ func TestAPanicInKeyEndsRun(t *testing.T) {
 				cfg.Stream = "orders"
 				cfg.Store = listener.StreamStore(client, "checkpoint-")
 				cfg.Key = func(eventstore.ResolvedEvent) string { panic("undecodable") }
-				l, err := listener.New(client, cfg, updateBalance)
+				l, err := listener.New(client, cfg, ignoreEvent)
 				require.NoError(t, err)
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()

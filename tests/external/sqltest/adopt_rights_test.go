@@ -87,16 +87,16 @@ func TestAdoptionWithTheCommandsAsTheyAreWritten(t *testing.T) {
 	require.NoError(t, err, string(out))
 
 	a := newAdoption(t, setting{dialect: "26.1", stream: eventstore.AllStreams, partitions: 2})
-	shell := exec.CommandContext(a.ctx, "sh", "-ec", manual.Code(t, adoptPage, "'$all'")+manual.Code(t, adoptPage, "partition-0"))
+	shell := exec.CommandContext(a.ctx, "sh", "-ec", manual.Code(t, rightsPage, "'$all'")+manual.Code(t, rightsPage, "partition-0"))
 	target := strings.Replace(targetOf(a.server, a.dialect), "//", "//admin:changeit@", 1)
 	shell.Env = append(os.Environ(), "PATH="+folder, "GOEVENTSTORE_URL="+target)
 	out, err = shell.CombinedOutput()
 	require.NoError(t, err, string(out))
-	a.exec(manual.Code(t, adoptPage, "GRANT USAGE"))
+	a.exec(manual.Code(t, rightsPage, "GRANT USAGE"))
 	require.NoError(t, a.adopt())
 	require.NoError(t, a.survivePoison())
 
-	a.exec(manual.Code(t, adoptPage, "GRANT DELETE"))
+	a.exec(manual.Code(t, rightsPage, "GRANT DELETE"))
 	a.setDefaultReaders(adopter)
 	require.NoError(t, errors.Join(a.waitVerifyAndRepair()))
 	require.NoError(t, context.Cause(a.ctx), "no warning tells of a permission")
@@ -125,7 +125,7 @@ var (
 // grantsOf returns the permissions in the block of SQL that contains a string.
 func grantsOf(t *testing.T, text string) (all []permission) {
 	t.Helper()
-	for line := range strings.Lines(manual.Code(t, adoptPage, text)) {
+	for line := range strings.Lines(manual.Code(t, rightsPage, text)) {
 		match := grantLine.FindStringSubmatch(line)
 		require.NotNil(t, match, line)
 		for privilege := range strings.SplitSeq(match[1], ", ") {
@@ -138,7 +138,7 @@ func grantsOf(t *testing.T, text string) (all []permission) {
 // aclsOf returns the permissions in the block of commands that contains a string.
 func aclsOf(t *testing.T, text string) (all []permission) {
 	t.Helper()
-	for line := range strings.Lines(manual.Code(t, adoptPage, text)) {
+	for line := range strings.Lines(manual.Code(t, rightsPage, text)) {
 		match := aclLine.FindStringSubmatch(line)
 		require.NotNil(t, match, line)
 		for flag := range strings.FieldsSeq(strings.ReplaceAll(match[2], adopter, "")) {

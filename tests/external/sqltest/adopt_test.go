@@ -25,14 +25,14 @@ import (
 )
 
 const (
-	adoptPage = "how-to/adopt.md"
-	adopter   = "billing" // the role and the user of the page
-	poison    = "poison"  // the type of the events on which the first release fails
+	rightsPage = "how-to/read-models.md"
+	adopter    = "billing" // the role and the user of the page
+	poison     = "poison"  // the type of the events on which the first release fails
 )
 
 var asAdmin = eventstore.WithCredentials("admin", "changeit")
 
-// takeOver is the code of docs/how-to/adopt.md.
+// takeOver is the code of docs/how-to/change-a-read-model.md.
 func takeOver(ctx context.Context, store listener.Store, at eventstore.Checkpoint) error {
 	_, err := store.Load(ctx, "balances")
 	if errors.Is(err, listener.ErrNoCheckpoint) {
@@ -59,7 +59,7 @@ func TestTheTableOfThePageIsThatOfCreateTable(t *testing.T) {
 	require.NoError(t, pgxstore.CreateTable(t.Context(), pool, "checkpoints"))
 	want := describe()
 	require.Contains(t, want, "PRIMARY KEY (name)")
-	_, err := pool.Exec(t.Context(), "DROP TABLE checkpoints;"+manual.Code(t, adoptPage, "CREATE TABLE"))
+	_, err := pool.Exec(t.Context(), "DROP TABLE checkpoints;"+manual.Code(t, rightsPage, "CREATE TABLE checkpoints"))
 	require.NoError(t, err)
 	require.Equal(t, want, describe())
 }
@@ -132,7 +132,7 @@ func newAdoption(t *testing.T, s setting) *adoption {
 	a.exec(`REVOKE ALL ON SCHEMA public FROM PUBLIC;
 		CREATE TABLE balances (account text PRIMARY KEY, changes int NOT NULL);
 		INSERT INTO balances VALUES ('1', 2), ('2', 1)`)
-	a.exec(manual.Code(t, adoptPage, "CREATE TABLE"))
+	a.exec(manual.Code(t, rightsPage, "CREATE TABLE checkpoints"))
 
 	a.server = startDialect(t, s.dialect)
 	a.root = connectTo(t, targetOf(a.server, s.dialect), asAdmin)

@@ -136,8 +136,8 @@ func (d *deployment) streamsOf(v version) (names []string) {
 	})
 }
 
-// codeOfThePage returns the first block of code in the page about read models that contains a string.
+// codeOfThePage returns the first block of code in the page about rebuilds that contains a string.
 func codeOfThePage(t *testing.T, text string) string {
 	t.Helper()
-	return manual.Code(t, "how-to/read-models.md", text)
+	return manual.Code(t, "how-to/change-a-read-model.md", text)
 }
