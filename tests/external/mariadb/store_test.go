@@ -42,6 +42,7 @@ func TestTheStoreOfTheManual(t *testing.T) {
 	for name, test := range map[string]func(t *testing.T, source string){
 		"storetest": passesStoretest, "listenertest": passesListenertest, "outages": tellsOutagesFromBadEvents,
 		"a bad event": holdsABadEvent, "a frozen instance": endsAFrozenTransaction, "the guard": guardsWithoutTransactions,
+		"round trips": halvesRoundTripsWithAPreparedStatement,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, s.newDatabase(t)) })
 	}

@@ -7,7 +7,18 @@ package queries
 
 import (
 	"context"
+
+	"github.com/jackc/pgx/v5/pgconn"
 )
+
+const addCounter = `-- name: AddCounter :exec
+INSERT INTO counters (id, events) VALUES ($1, 1)
+`
+
+func (q *Queries) AddCounter(ctx context.Context, id string) error {
+	_, err := q.db.Exec(ctx, addCounter, id)
+	return err
+}
 
 const countEvent = `-- name: CountEvent :exec
 INSERT INTO counters (id, events) VALUES ($1, 1) ON CONFLICT (id) DO UPDATE SET events = counters.events + 1
@@ -16,4 +27,35 @@ INSERT INTO counters (id, events) VALUES ($1, 1) ON CONFLICT (id) DO UPDATE SET 
 func (q *Queries) CountEvent(ctx context.Context, id string) error {
 	_, err := q.db.Exec(ctx, countEvent, id)
 	return err
+}
+
+const increment = `-- name: Increment :execrows
+UPDATE counters SET events = events + 1 WHERE id = $1
+`
+
+func (q *Queries) Increment(ctx context.Context, id string) (int64, error) {
+	result, err := q.db.Exec(ctx, increment, id)
+	if err != nil {
+		return 0, err
+	}
+	return result.RowsAffected(), nil
+}
+
+const incrementAndGet = `-- name: IncrementAndGet :one
+UPDATE counters SET events = events + 1 WHERE id = $1 RETURNING events
+`
+
+func (q *Queries) IncrementAndGet(ctx context.Context, id string) (int64, error) {
+	row := q.db.QueryRow(ctx, incrementAndGet, id)
+	var events int64
+	err := row.Scan(&events)
+	return events, err
+}
+
+const incrementWithResult = `-- name: IncrementWithResult :execresult
+UPDATE counters SET events = events + 1 WHERE id = $1
+`
+
+func (q *Queries) IncrementWithResult(ctx context.Context, id string) (pgconn.CommandTag, error) {
+	return q.db.Exec(ctx, incrementWithResult, id)
 }
