@@ -19,7 +19,9 @@ import (
 //
 // The cache also remembers hashes of the values that each cached key has decrypted, in order to detect copies of erased
 // data. If another process has erased the key, then eventsrc, atomicstore and writes with a context from [TrackKeys]
-// reject an equal value for the same person with [ErrErased], and the cache drops that person's key.
+// reject an equal value for the same person with [ErrErased], and the cache drops that person's key. The cache
+// remembers up to 100,000 values, and forgets them all when it is full. A copy can then go undetected, so use TrackKeys
+// if you decrypt that many.
 func CachedKeys(keys Keys, keep time.Duration) Keys {
 	return &cachedKeys{Keys: keys, keep: keep, known: make(map[keyID]cachedKey), origins: make(map[uint64]keyID)}
 }

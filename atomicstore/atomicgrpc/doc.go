@@ -24,8 +24,11 @@
 //   - The request needs a validation, but the client has closed its side of the stream.
 //   - A function of the store, such as Config.Scope, panicked.
 //
+// No new event is stored if the message limit or the limit of 1,000 requests is exceeded.
+//
 // A validation_response without a validation_token fails all requests in progress, and ends the stream with
-// InvalidArgument. gRPC itself ends the stream if the client sends a message that is larger than the server accepts.
+// InvalidArgument. gRPC itself ends the stream if the client sends a message that is larger than the server accepts. A
+// gRPC server accepts 4 MiB by default.
 //
 // If another program has written a link into a scope, the client receives the link and not its target, so that it cannot
 // see other streams.

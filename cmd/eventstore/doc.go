@@ -10,11 +10,10 @@
 // them in detail:
 //
 //   - docs/programs/cli.md: the client commands, environment variables and exit codes
-//   - docs/how-to/incidents.md: status
+//   - docs/how-to/observability.md: status
 //   - docs/programs/test-server.md: dev
-//   - docs/programs/embedded-server.md: serve
+//   - docs/programs/embedded-server.md: serve, backup and salvage
 //   - docs/programs/move-data.md: copy, verify, export, import and translate
-//   - docs/how-to/restore.md: backup and salvage
 //   - docs/programs/gateway.md: gateway
 //   - docs/programs/web-ui.md: page, which serves the web UI
 //

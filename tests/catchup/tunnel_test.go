@@ -66,7 +66,7 @@ func (w *world) throughTunnel(t *testing.T, n int, settings string) *es.Client {
 }
 
 // The reply to a probe waits behind the events of the same read for longer than the default timeout. A forward read
-// does not need that reply. For the others, docs/reference/errors.md advises a longer timeout.
+// does not need that reply. For the others, docs/reference/settings.md, "Slow links", advises a longer timeout.
 func TestALongReadGetsThroughASlowTunnel(t *testing.T) {
 	const n = 1500
 	for name, tt := range map[string]struct {

@@ -19,7 +19,7 @@ type event struct {
 	failsUntil time.Time
 	isWanted   bool // by Stream, Where and Pick
 
-	// These excuse a missing row. See docs/reference/listener.md, "Delivery guarantees".
+	// These excuse a missing row. See docs/how-to/read-models.md, "Delivery guarantees".
 	isEarly   bool // it may precede From, because no CatchUp had returned when it was written
 	isRemoved bool // the server may withhold it
 	maySkip   bool // the handler has failed on it under a policy that then goes on, so it can need a replay
@@ -225,7 +225,7 @@ func (o *oracle) where(matches func(*event) bool) (events []*event) {
 }
 
 // visible returns the events that each node must show by now. A follower lags, and so does a leader that is cut off;
-// see docs/how-to/clusters.md, "Reads at a new leader".
+// see the comment of eventstore.RequireLeader.
 func (o *oracle) visible() []*event {
 	o.mu.Lock()
 	until := time.Now()

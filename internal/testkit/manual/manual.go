@@ -14,7 +14,8 @@ import (
 
 var codeBlock = regexp.MustCompile("(?s)```[a-z]+\n(.*?)```")
 
-// Code returns the first block of code that contains text. page is named from the directory docs, such as how-to/adopt.md.
+// Code returns the first block of code that contains text. page is named from the directory docs, such as
+// how-to/read-models.md.
 // The test must be in a package directly below tests/external.
 func Code(tb testing.TB, page, text string) string {
 	tb.Helper()
