@@ -30,6 +30,18 @@
 // resumes from their checkpoints. Searches always see a complete generation, so there is nothing to search until the
 // first one has been built.
 //
+// If the index was lost, restart the program, and the feed rebuilds it. If the checkpoints were lost, the feed resends
+// all documents. After the index or the event store was restored from a backup, you have to build a new generation.
+//
+// # Several instances
+//
+// If the checkpoint store grants leases, one instance is active while the others stand by. The active one decides which
+// generation is built, so do not run different values of [Config.Generation] for longer than a deployment takes.
+//
+// A process that has lost its lease can still change the index until it notices. So set [listener.Config.ReclaimLease]
+// only if you are sure that the old process has exited. To keep a suspended process from writing an outdated [Value],
+// store its Sequence with each document, and ignore values with a lower one.
+//
 // # Idempotent writes
 //
 // After a crash or a failed call, the index may receive documents that it has already stored. Each document therefore

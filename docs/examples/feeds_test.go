@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// The code of how-to/feeds.md.
+// The code of how-to/other-databases.md.
 
 func feedAccounts(
 	ctx context.Context, client *eventstore.Client, accounts *eventsrc.View[AccountEvent, Account], index feed.Index[feed.Value[Account]],
@@ -33,12 +33,6 @@ func feedAccounts(
 	}
 	return f.Run(ctx)
 }
-
-// The sources of the table.
-var (
-	_ = feed.Values[Account]
-	_ = feed.Events(accountEvents)
-)
 
 // accountIndex is an index whose first generation is already live, so a feed calls only the two methods below.
 type accountIndex struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// The code of how-to/brokers.md.
+// The code of how-to/other-databases.md.
 
 func publisherConfig(client *eventstore.Client, name string) listener.Config {
 	return listener.Config{

@@ -18,8 +18,9 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// The code of how-to/other-databases.md.
+// This file is for users to copy. docs/how-to/other-databases.md explains the guard, and what it does not cover.
 
+// writesFor returns the writes of a batch. They change nothing when an event is repeated.
 func writesFor(batch []eventstore.ResolvedEvent) ([]mongo.WriteModel, error) {
 	var writes []mongo.WriteModel
 	for _, e := range batch {
@@ -48,6 +49,7 @@ func writesFor(batch []eventstore.ResolvedEvent) ([]mongo.WriteModel, error) {
 	return writes, nil
 }
 
+// configure returns the arguments of newListener. The checkpoint is kept in the event store.
 func configure(client *eventstore.Client, db *mongo.Database) (*mongo.Collection, listener.Config) {
 	accounts := db.Collection("accounts", options.Collection().SetWriteConcern(writeconcern.Majority()))
 	cfg := listener.Config{
@@ -62,6 +64,8 @@ type collection interface {
 	BulkWrite(context.Context, []mongo.WriteModel, ...options.Lister[options.BulkWriteOptions]) (*mongo.BulkWriteResult, error)
 }
 
+// newListener returns the listener, which each instance creates and runs. A live event waits up to a second for others to
+// join its batch. Lower cfg.SaveAfter if that is too long.
 func newListener(client *eventstore.Client, accounts collection, cfg listener.Config) (*listener.Listener, error) {
 	return listener.NewBatch(client, cfg, func(ctx context.Context, batch []eventstore.ResolvedEvent) error {
 		writes, err := writesFor(batch)

@@ -52,7 +52,7 @@ func TestAHandlerCanRelyOnTheCountOfExecrows(t *testing.T) {
 			return err
 		}
 
-		tx.Queue(`DELETE FROM counters WHERE id = $1`, e.StreamKey())
+		tx.Queue(`DELETE FROM counters WHERE id = $1`, e.StreamKey()) // as an upsert would replace the row
 		return q.AddCounter(ctx, e.StreamKey())
 	})
 }
