@@ -103,6 +103,7 @@ func (m *ParkedMessage) setReason(metadata []byte) {
 const maxParked = 1000
 
 // Parked returns up to count of a group's most recently parked messages, newest first. count is capped at 1,000.
+// [Admin.ParkedCount] and [Admin.ReplayParked] still include all of them.
 func (a *Admin) Parked(ctx context.Context, stream, name string, count int) ([]ParkedMessage, error) {
 	count = min(max(count, 1), maxParked)
 	r := a.readerOfParked(ctx, stream, name)

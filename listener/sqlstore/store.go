@@ -161,8 +161,6 @@ func CreateTable(ctx context.Context, db *sql.DB, d Dialect, table string) error
 // New returns a store that uses an existing table of db; see [CreateTable]. The table name may contain letters, digits
 // and underscores, and may be qualified with a schema. Neither part may begin with a digit or have more than 63
 // characters. The name is quoted and therefore case-sensitive. Close the database only after Run has returned.
-//
-// The name of the table can have at most 63 characters.
 func New(ctx context.Context, db *sql.DB, d Dialect, table string) (*Store, error) {
 	driver, err := newDatabase(db, d)
 	if err != nil {
