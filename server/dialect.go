@@ -176,6 +176,9 @@ func DialectNames() []string {
 //
 // For 24.10 and its releases from 24.10.4 on, the result differs from [Dialect2310] in that metadata and types count
 // toward the size of an append.
+//
+// To emulate the multi-stream appends of 25.1 to 26.0.2, set Dialect.NoAppendRecords yourself, because asking for one
+// of those versions does not set it.
 func ParseDialect(name string) (Dialect, error) {
 	if version, ok := parseVersion(name); ok {
 		for _, preset := range slices.Backward(presets) {

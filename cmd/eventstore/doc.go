@@ -22,6 +22,16 @@
 // After Ctrl-C or SIGTERM, a command waits up to 5 seconds for the reader of its output, and as long for the reader of
 // its standard error. It then discards what is left, so the last line can be incomplete.
 //
+// # Shell completion
+//
+// The script of "eventstore completion" completes commands, groups and, if you may read $all, up to 1,000 recently
+// written streams.
+//
+// # The password of dev
+//
+// The password that "eventstore dev --tls" prints is always the default one, even if it has been changed in a --db
+// directory.
+//
 // # Filters of read and tail
 //
 // --count counts only events that pass the filters. In a stream such as $ce-account, --no-system applies to the link's
