@@ -69,7 +69,7 @@
 //
 // SQLite's errors are recognized by their text. So on any database, an error without a SQLSTATE counts as an outage if
 // it has SQLite's words for a lock or a failed disk, such as "database is locked" or "disk is full". That includes an
-// error of your own that quotes these words from an event.
+// error of your own that quotes these words from an event, so do not quote the text of an event in an error.
 //
 // A row that a security policy refuses has the code of a denied permission. It counts against its event only under
 // [listener.RetryThenHold], because a wrong policy refuses every row.
