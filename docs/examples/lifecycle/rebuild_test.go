@@ -17,8 +17,8 @@ type openAccounts struct {
 	cents int64
 }
 
-// handle ignores an event whose row is missing. For Closed, it subtracts what the row has added to the totals, so they
-// are right whichever earlier events a scavenge has kept.
+// handle ignores an event whose row is missing. For a closing event, it subtracts what the row has added to the totals,
+// so they are right whichever earlier events a scavenge has kept.
 func (m *openAccounts) handle(key string, event AccountEvent) {
 	if _, ok := event.(Opened); ok {
 		m.rows[key] = 0
@@ -81,6 +81,7 @@ func TestARebuildIsRightIfTheScavengeKeepsTheClosingEvent(t *testing.T) {
 			}
 		}
 		require.Equal(t, rebuild(nil), rebuild(append(kept, Closed{})), "%v", kept)
+		require.Equal(t, rebuild(nil), rebuild(append(kept, MovedOut{To: "wallet-7", Cents: 70})), "%v", kept)
 	}
 
 	afterHardDelete := rebuild(earlier[:1])
