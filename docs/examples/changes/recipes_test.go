@@ -246,11 +246,11 @@ func newInvoicing(client *eventstore.Client, checkpoints listener.Store, r relea
 	return invoicing, err
 }
 
-func awaitFirstStart(ctx context.Context, invoicing *listener.Listener, checkpoints listener.Store) error {
-	if _, err := checkpoints.Load(ctx, "invoicing"); err == nil {
+func awaitFirstStart(ctx context.Context, l *listener.Listener, name string, checkpoints listener.Store) error {
+	if _, err := checkpoints.Load(ctx, name); err == nil {
 		return nil
 	}
-	return invoicing.CatchUp(ctx)
+	return l.CatchUp(ctx)
 }
 
 func TestAddAStepToASaga(t *testing.T) {
