@@ -50,6 +50,7 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 			}
 			list = server.streamsAndMetadata
 		}
+
 		for stream, err := range list(ctx, category+"-") {
 			if err == nil {
 				if err = j.checkAndCopy(ctx, stream); err != nil {
@@ -59,9 +60,12 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 			if !yield(stream, err) {
 				return
 			}
+
 			if ctx.Err() != nil {
 				hasEnded := stream == "" || errors.Is(err, ctx.Err())
-				if !hasEnded { // the sequence would look complete, also after an error of one stream
+				// Report the cancellation. Otherwise the sequence would look complete, even if its last item was an
+				// error about a single stream.
+				if !hasEnded {
 					yield("", pause.ContextError(ctx, nil))
 				}
 				return
@@ -81,7 +85,8 @@ func copyBetweenServers(ctx context.Context, to, from clientStorage, category st
 	}
 }
 
-// checkAndCopy is copy with the checks that are too slow for each append. The old storage is given up after them.
+// checkAndCopy compares all events that both storages have of a stream, and then copies the rest. The comparison is too
+// slow to run on each append, but is needed once before the old storage is retired.
 func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	var older eventstore.Page
 	begun := false
@@ -89,6 +94,7 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 		if err != nil {
 			return err
 		}
+
 		to := e.Original()
 		if n := len(older.Events); n == 0 || older.Events[n-1].Original().Number < to.Number {
 			if older, err = j.from.ReadPage(ctx, stream, to.Number, engine.PageSize); err != nil {
@@ -105,10 +111,11 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 			}
 		}
 	}
+
 	if err := j.copy(ctx, stream); err != nil || !begun {
 		return err
 	}
-	return j.copyMetadata(ctx, stream) // copy does not look at it if no event is missing
+	return j.copyMetadata(ctx, stream) // the copy above skips the metadata if no event was missing
 }
 
 // Streams finds the streams by reading $all, which requires permission to do so.
@@ -116,13 +123,15 @@ func (s clientStorage) Streams(ctx context.Context, prefix string) iter.Seq2[str
 	return s.names(ctx, eventstore.StreamPrefix(prefix), "")
 }
 
-// streamsAndMetadata is Streams with the streams that have metadata but no events yet.
+// streamsAndMetadata yields the names of the streams with a prefix, including streams that have metadata but no events
+// yet.
 func (s clientStorage) streamsAndMetadata(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	const metadata = "$$"
 	return s.names(ctx, eventstore.StreamPrefix(prefix, metadata+prefix), metadata)
 }
 
-// names returns the streams of the events that pass a filter, each once and without the prefix trim.
+// names scans the server's log and yields, once each, the names of the streams whose events pass a filter. It removes
+// the prefix trim from each name.
 func (s clientStorage) names(ctx context.Context, filter eventstore.ReadOption, trim string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		found := make(map[string]bool)
@@ -151,6 +160,7 @@ func (m *memory) Streams(ctx context.Context, prefix string) iter.Seq2[string, e
 			}
 		}
 		m.mu.Unlock()
+
 		slices.Sort(names)
 		for _, name := range names {
 			if ctx.Err() != nil {

@@ -12,24 +12,28 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
-// copyMetadata gives the stream in the new storage the metadata of the old one. It leaves out TruncateBefore: whoever deletes
-// an old stream after its move must not delete the new one.
+// copyMetadata copies a stream's metadata from the old storage to the new one. It leaves out TruncateBefore, so that
+// deleting the old stream after the move does not delete the new stream too.
 func (j joined) copyMetadata(ctx context.Context, stream string) error {
 	old, err := metadataOf(ctx, j.from, stream)
 	if err != nil {
 		return fmt.Errorf("read the ACL and retention settings from the old storage: %w", err)
 	}
+
 	hasRules := old.ACL != nil || old.MaxAge > 0 || old.MaxCount > 0
 	if !hasRules && old.CacheControl == 0 && len(old.Custom) == 0 {
 		return nil
 	}
+
 	switch to := j.to.(type) {
 	case clientStorage:
 		if err := to.addMetadata(ctx, stream, old); err != nil {
 			return fmt.Errorf("copy the metadata to the new storage: %w", err)
 		}
 	case joined:
-		if err := to.copy(ctx, stream); err != nil { // its own old storage has the newer metadata
+		// The destination is itself in the middle of a move. Copy from its old storage first, because that has the
+		// newer metadata.
+		if err := to.copy(ctx, stream); err != nil {
 			return err
 		}
 		return joined{to.to, j.from}.copyMetadata(ctx, stream)
@@ -48,7 +52,7 @@ func metadataOf(ctx context.Context, storage Storage, stream string) (eventstore
 	case clientStorage:
 		m, err := s.Client.Metadata(ctx, stream, s.Calls)
 		if errors.Is(err, eventstore.ErrMetadata) {
-			return m, nil // the server ignores it too
+			return m, nil // the server ignores invalid metadata too
 		}
 		return m, err
 	case joined:
@@ -60,19 +64,21 @@ func metadataOf(ctx context.Context, storage Storage, stream string) (eventstore
 	return eventstore.StreamMetadata{Version: eventstore.NoStream}, nil
 }
 
-// addMetadata sets the values of old that a stream lacks. A stream that has both metadata and events stays as it is: it has
-// moved, so a missing value was removed on purpose.
+// addMetadata fills in the metadata settings that a stream lacks, using the values in old.
 func (s clientStorage) addMetadata(ctx context.Context, stream string, old eventstore.StreamMetadata) error {
 	for {
 		own, err := metadataOf(ctx, s, stream)
 		if err != nil {
 			return err
 		}
+
+		// A stream with both metadata and events has already moved, so any missing setting was removed on purpose.
 		if own.Version != eventstore.NoStream {
 			if page, err := s.ReadPage(ctx, stream, 0, 1); err != nil || page.Last >= 0 {
 				return err
 			}
 		}
+
 		m := own
 		m.ACL, m.CacheControl = cmp.Or(own.ACL, old.ACL), cmp.Or(own.CacheControl, old.CacheControl)
 		m.MaxAge, m.MaxCount = cmp.Or(own.MaxAge, old.MaxAge), cmp.Or(own.MaxCount, old.MaxCount)
@@ -83,6 +89,7 @@ func (s clientStorage) addMetadata(ctx context.Context, stream string, old event
 		if reflect.DeepEqual(m, own) {
 			return nil
 		}
+
 		if _, err := s.Client.SetMetadata(ctx, stream, own.Version, m, s.Calls); !engine.IsConflict(err) {
 			return err
 		}

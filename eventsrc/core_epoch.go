@@ -10,9 +10,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// viewOfStream is a viewCore or an otherView.
+// viewOfStream is a view whose needs must be considered before old events are deleted.
 type viewOfStream interface {
-	// epochs returns the epochs of a stream key that the view can use. The newest comes first.
+	// epochs yields the permanent snapshots that the view can use for a stream key, newest first.
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
 }
 
@@ -20,6 +20,7 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 	fail := func(err error) (int64, error) {
 		return 0, fmt.Errorf("store an epoch of view %q for %.200q: %w", v.cfg.Name, v.stream.name(streamKey), err)
 	}
+
 	if err := checkKey(streamKey); err != nil {
 		return fail(err)
 	}
@@ -29,6 +30,7 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 	if v.stream.engine.AllRequests.IsCached(v.stream.name(streamKey)) {
 		return fail(fmt.Errorf("%w: the key gets calls with Once, which needs all its events: do not call Epoch for it", eventstore.ErrArgument))
 	}
+
 	en, err := v.latest(ctx, streamKey)
 	if err != nil {
 		return fail(err)
@@ -36,6 +38,7 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 	if en.Last < 0 {
 		return 0, nil
 	}
+
 	s, err := v.snapshotOf(streamKey, en)
 	if err != nil {
 		return fail(err)
@@ -45,19 +48,21 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 			return fail(err)
 		}
 	}
+
 	oldest, err := v.oldestEpoch(ctx, streamKey)
 	if err != nil || oldest < 1 {
 		return max(oldest, 0), err
 	}
-	// The last event of the oldest epoch is left, so that the views can see that the stream is still the same.
+
+	// Keep the last event that the oldest epoch includes. Views use it to verify that the stream is still the same.
 	if err := v.stream.storage.TruncateBefore(ctx, v.stream.name(streamKey), oldest); err != nil {
 		return fail(err)
 	}
 	return oldest, nil
 }
 
-// oldestEpoch returns the lowest sequence among the newest epochs of all views of the stream. It returns -1 if a view has
-// none.
+// oldestEpoch returns the event number up to which every view of the stream has a permanent snapshot. It returns -1 if
+// some view has no such snapshot.
 func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	var views []viewOfStream
 	for _, view := range v.stream.allViews() {
@@ -66,6 +71,7 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	for _, name := range v.stream.options.otherViews {
 		views = append(views, otherView{v.cfg.Snapshots, v.stream.category, name})
 	}
+
 	oldest := int64(math.MaxInt64)
 	for _, view := range views {
 		last, err := v.stream.lastEpoch(ctx, key, view)
@@ -77,8 +83,8 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	return oldest, nil
 }
 
-// lastEpoch returns the sequence of the newest epoch of a view, or -1. An epoch does not count if its last event is not in
-// the stream, because the events come from a backup.
+// lastEpoch returns the event number of a view's newest permanent snapshot, or -1. It skips a snapshot whose last event
+// is not in the stream, as can happen after the events were restored from a backup.
 func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
 	for epoch, err := range view.epochs(ctx, key) {
 		if err != nil {
@@ -93,7 +99,7 @@ func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStrea
 	return -1, nil
 }
 
-// hasEventOf reports whether the stream of a key has the last event of a snapshot.
+// hasEventOf reports whether the stream still contains the last event that a snapshot includes.
 func (s *streamCore) hasEventOf(ctx context.Context, key string, snapshot Snapshot) (bool, error) {
 	page, err := s.storage.ReadPage(ctx, s.name(key), max(snapshot.Sequence, 0), 1)
 	if errors.Is(err, eventstore.ErrStreamDeleted) {
@@ -107,9 +113,10 @@ func (v *viewCore) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, e
 		if v.cfg.Snapshots == nil {
 			return
 		}
+
 		for s, err := range v.ofKind(ctx, 0, kindEpoch, key) {
 			if err == nil {
-				if _, err := v.restore(key, s); err != nil { // the view was changed
+				if _, err := v.restore(key, s); err != nil { // unusable, as after a change to the view
 					continue
 				}
 			}
@@ -120,7 +127,7 @@ func (v *viewCore) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, e
 	}
 }
 
-// otherView is a view that is known by its name.
+// otherView is a view that was listed in OtherViews, such as a view in another program. Only its name is known.
 type otherView struct {
 	snapshots      SnapshotStorage
 	category, name string

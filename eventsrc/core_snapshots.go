@@ -21,10 +21,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
-// snapshotAge says which events of a stream are not in a snapshot yet.
+// snapshotAge measures the events that were applied since the last snapshot, to decide when the next is due.
 type snapshotAge struct {
 	events, bytes int
-	first         time.Time // of the first event
+	first         time.Time // when the oldest of these events was stored
 }
 
 func (a *snapshotAge) add(e *eventstore.Event) {
@@ -35,7 +35,7 @@ func (a *snapshotAge) add(e *eventstore.Event) {
 	a.bytes += len(e.Data) + len(e.Metadata)
 }
 
-// snapshotName returns the first part of the names of the snapshots, or "" for a view without snapshots.
+// snapshotName returns the prefix of the names under which the view stores snapshots, or "" if it stores none.
 func (v *viewCore) snapshotName() string {
 	if v.cfg.Snapshots == nil {
 		return ""
@@ -50,17 +50,20 @@ func (v *viewCore) due(en *entry) bool {
 		c.SnapshotBytes > 0 && age.bytes >= c.SnapshotBytes || c.SnapshotAfter > 0 && time.Since(age.first) >= c.SnapshotAfter)
 }
 
-// saveSnapshot stores a snapshot of an entry in the cache if it is time. Only one goroutine does it. An error is only
-// logged. The entry must be computed only from events that were read.
+// saveSnapshot stores a snapshot of a cached entry if one is due, and returns the entry to use from now on. A failure
+// is only logged. The entry must be built only from events that were read from the storage.
 func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *entry {
 	if !v.due(en) || v.outage.lasts() {
 		return en
 	}
+
 	saved := en.copy()
-	saved.age = snapshotAge{} // also if it cannot be stored, so that not every call tries it
+	saved.age = snapshotAge{} // reset even if storing fails, so that not every later call tries again
+	// If several goroutines get here, only the one that updates the cache stores the snapshot.
 	if !v.cache.Replace(key, en, saved) {
 		return en
 	}
+
 	limited, cancel := context.WithTimeoutCause(ctx, v.cfg.SnapshotTimeout, errSnapshotTimeout)
 	defer cancel()
 	s, err := v.snapshotOf(key, saved)
@@ -74,12 +77,12 @@ func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *ent
 	return saved
 }
 
-// store stores a snapshot or an epoch. keep is the argument of SnapshotStorage.Store.
+// store writes a snapshot of the given kind, ordinary or permanent. The storage then retains the newest keep snapshots.
 func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep int) error {
 	switch {
 	case kind == kindSnapshot:
 		if keep > 1 && v.removeOld(ctx, key, false) != nil {
-			keep = 1 // the new snapshot must not hide old ones with personal data
+			keep = 1 // drop all older snapshots, or their personal data would stay hidden behind the new one
 		}
 		s.Version = v.snapshotVersion
 	case v.isPersonal:
@@ -88,18 +91,19 @@ func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep
 	return v.writeSnapshot(ctx, v.names(kind, key)[0], s, keep)
 }
 
-// notPersonal ends the version of an epoch that has no personal data, although the events can have some.
+// notPersonal is a suffix for the version of a permanent snapshot. It says that the snapshot contains no personal data,
+// although the stream's events may.
 const notPersonal = ".clear"
 
-// outage notes that the storage for snapshots did not answer. For some seconds, the view then reads and stores no
-// snapshots that it can do without. Otherwise each call would wait for SnapshotTimeout.
+// outage is a circuit breaker for the snapshot storage. For some seconds after a timeout, the view skips all optional
+// reads and writes of snapshots. Otherwise each call would wait for SnapshotTimeout.
 type outage struct{ until atomic.Int64 }
 
 const outageTime = 10 * time.Second
 
 func (o *outage) lasts() bool { return time.Now().UnixNano() < o.until.Load() }
 
-// note gets the context of the caller, and the one with SnapshotTimeout.
+// note starts an outage if a request has timed out: its context, limited, is done, but the caller's ctx is not.
 func (o *outage) note(ctx, limited context.Context) {
 	if limited.Err() != nil && ctx.Err() == nil {
 		o.until.Store(time.Now().Add(outageTime).UnixNano())
@@ -108,7 +112,7 @@ func (o *outage) note(ctx, limited context.Context) {
 
 var errSnapshotTimeout = errors.New("the snapshot storage did not respond within SnapshotTimeout")
 
-// readSnapshots calls SnapshotStorage.Snapshots, and names SnapshotTimeout in its errors.
+// readSnapshots yields the snapshots stored under a name. If SnapshotTimeout expires, the error says so.
 func (v *viewCore) readSnapshots(ctx context.Context, name string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
@@ -119,13 +123,14 @@ func (v *viewCore) readSnapshots(ctx context.Context, name string) iter.Seq2[Sna
 	}
 }
 
-// writeSnapshot calls SnapshotStorage.Store, and names SnapshotTimeout in its error.
+// writeSnapshot stores a snapshot under a name. If SnapshotTimeout expires, the error says so.
 func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, keep int) error {
 	return nameTimeout(ctx, v.cfg.Snapshots.Store(ctx, name, s, keep))
 }
 
-// nameTimeout adds the cause to an error of the snapshot storage if SnapshotTimeout has canceled ctx, because a storage
-// may return only ctx.Err(). It is not for reads of events, which the same timeout can cancel.
+// nameTimeout makes an error of the snapshot storage mention SnapshotTimeout if that timeout has canceled ctx. A
+// storage may return only ctx.Err(), which hides the cause. Do not use it for reads of events, which the same timeout
+// can cancel.
 func nameTimeout(ctx context.Context, err error) error {
 	switch {
 	case err == nil, !errors.Is(context.Cause(ctx), errSnapshotTimeout), errors.Is(err, errSnapshotTimeout):
@@ -139,17 +144,19 @@ func nameTimeout(ctx context.Context, err error) error {
 var errPersonal = fmt.Errorf("%w: the value may contain personal data, which could never be erased from an epoch: keep the events, "+
 	"or move that data to another stream", eventstore.ErrArgument)
 
-// snapshotOf returns the snapshot of an entry. It returns an error if the entry must not be stored.
+// snapshotOf encodes an entry as a snapshot. It fails if the entry contains personal data, or would not survive a JSON
+// round trip.
 func (v *viewCore) snapshotOf(key string, en *entry) (Snapshot, error) {
 	if en.Expiry != nil {
 		return Snapshot{}, errPersonal
 	}
+
 	s := Snapshot{Sequence: en.Last, Event: en.ID, Time: en.time, Version: v.version, Values: make(map[string]SnapshotValue)}
 	var failed error
 	add := func(key string, state State[any]) {
 		value := SnapshotValue{Sequence: state.Sequence, Time: state.Time, Deleted: state.Status == StatusDeleted}
 		if state.Status == StatusValue {
-			pointer := box.Variable(v.valueType, state.Value).Addr() // so that JSON calls all methods
+			pointer := box.Variable(v.valueType, state.Value).Addr() // so that JSON also finds pointer methods
 			data, err := json.Marshal(pointer.Interface())
 			if err != nil {
 				failed = fmt.Errorf("encode the value: %w", err)
@@ -163,6 +170,7 @@ func (v *viewCore) snapshotOf(key string, en *entry) (Snapshot, error) {
 			s.Values[key] = value
 		}
 	}
+
 	if v.cfg.Keys == nil {
 		add("", en.one)
 	} else {
@@ -171,15 +179,17 @@ func (v *viewCore) snapshotOf(key string, en *entry) (Snapshot, error) {
 	if failed != nil {
 		return s, failed
 	}
+
 	return s, v.checkRestored(key, en, s)
 }
 
-// checkRestored returns an error if a snapshot does not give back exactly the values of an entry.
+// checkRestored returns an error unless decoding the snapshot reproduces exactly the values of the entry.
 func (v *viewCore) checkRestored(key string, en *entry, s Snapshot) error {
 	restored, err := v.restore(key, s)
 	if err != nil {
 		return fmt.Errorf("the value cannot be read back: %w", err)
 	}
+
 	err = jsonshape.Exact(v.valueType, en.one.Value, restored.one.Value)
 	en.many.all(func(key string, state State[any]) {
 		if err == nil {
@@ -192,16 +202,19 @@ func (v *viewCore) checkRestored(key string, en *entry, s Snapshot) error {
 	return nil
 }
 
-// The kinds of snapshots have names of their own, so that new snapshots do not replace an epoch.
+// There are two kinds of snapshots: ordinary ones, and permanent ones called epochs. They are stored under different
+// names, so that new snapshots do not push out an epoch.
 const (
 	kindSnapshot = "snapshot"
 	kindEpoch    = "epoch"
 )
 
-// snapshotNames returns the names of the snapshots of a kind. New ones get the first name.
+// snapshotNames returns the names under which a view's snapshots of one kind may be stored. New snapshots use the first
+// name.
 //
-// With "_" in the category or the view, two views can have the same text before the kind. So the length of the category is
-// added. The second name is then that of earlier releases, which can have snapshots of other views too.
+// The parts of a name are joined with "_", so names can collide if the category or the view contains "_". In that case
+// the first name also includes the length of the category. The second name is the ambiguous form that earlier releases
+// used, and may hold snapshots of other views too.
 func snapshotNames(category, view, kind, key string) []string {
 	name := category + "_" + view + "_" + kind
 	if !strings.Contains(category, "_") && !strings.Contains(view, "_") {
@@ -214,34 +227,39 @@ func (v *viewCore) names(kind, key string) []string {
 	return snapshotNames(v.stream.category, v.cfg.Name, kind, key)
 }
 
-// purpose says why snapshots are read.
+// purpose says why snapshots are being read, which determines which of them are acceptable.
 type purpose int
 
 const (
-	toSaveTime      purpose = iota // exact snapshots. The view waits for the storage for SnapshotTimeout at most
-	toShow                         // also epochs
-	toReplaceEvents                // at last also snapshots that may differ from the events, because these are gone
+	toSaveTime      purpose = iota // to speed up a load: exact snapshots only, waiting at most SnapshotTimeout
+	toShow                         // to return a stored state: permanent snapshots too
+	toReplaceEvents                // to replace deleted events: as a last resort, even snapshots that may be inexact
 )
 
-// stored returns the snapshots that end at the event until or before it, the newest of each kind first. The error of one that
-// cannot be used is followed by the next ones.
+// stored yields the decoded snapshots that include no event after number until. Within each kind, the newest comes
+// first. For an unusable snapshot it yields an error and continues.
 func (v *viewCore) stored(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
 	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
 			return
 		}
+
 		limit := time.Duration(0)
 		if why == toSaveTime {
 			limit = v.cfg.SnapshotTimeout
 		}
+
 		var doubtful []Snapshot
-		hasChanged := false // a snapshot shows that the registry was another one, which the older ones cannot
+		// hasChanged is set once a snapshot shows that the event types were different. Older snapshots without a
+		// checksum of those types cannot show that, so they are no longer trusted.
+		hasChanged := false
 		for s, err := range v.ofKind(ctx, limit, kindSnapshot, key) {
 			isOld := s.Version == v.oldVersion && !v.isPersonal
 			isOther := s.Version != v.snapshotVersion && strings.HasPrefix(s.Version, v.oldVersion+".")
 			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
 			isDoubtful := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
+
 			switch {
 			case err != nil:
 				if !yield(nil, err) {
@@ -256,6 +274,7 @@ func (v *viewCore) stored(ctx context.Context, key string, until int64, why purp
 				doubtful = append(doubtful, s)
 			}
 		}
+
 		if why == toSaveTime || !v.yieldEpochs(ctx, key, until, why, yield) {
 			return
 		}
@@ -267,19 +286,22 @@ func (v *viewCore) stored(ctx context.Context, key string, until int64, why purp
 	}
 }
 
-// yieldEpochs is the part of stored for epochs. It returns false if yield does.
+// yieldEpochs passes the view's usable permanent snapshots to yield, skipping any that end after event number until. It
+// returns false if yield does.
 func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry, error) bool) bool {
 	for s, err := range v.ofKind(ctx, 0, kindEpoch, key) {
-		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal) // an earlier release has stored it
+		// An earlier release stored epochs without this suffix, and they may contain personal data.
+		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal)
 		if err == nil && (s.Sequence > until || isPersonal && why != toReplaceEvents) {
 			continue
 		}
+
 		var en *entry
 		if err == nil {
 			en, err = v.restore(key, s)
 		}
 		if err == nil && isPersonal {
-			en.Expiry = new(erasure.Expiry) // the data stay in this epoch, but are not stored again
+			en.Expiry = new(erasure.Expiry) // marks the data as personal, so that it is never stored again
 		}
 		if !yield(en, err) {
 			return false
@@ -288,7 +310,7 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 	return true
 }
 
-// wasExact reports whether a snapshot of an earlier release is sure to have the values from which it was made.
+// wasExact reports whether a snapshot from an earlier release is certain to have lost nothing in its JSON encoding.
 func (v *viewCore) wasExact(s Snapshot) bool {
 	for key, saved := range s.Values {
 		if strings.ContainsRune(key, utf8.RuneError) || !jsonshape.WasExact(v.valueType, saved.Value) {
@@ -298,13 +320,14 @@ func (v *viewCore) wasExact(s Snapshot) bool {
 	return true
 }
 
-// ofKind returns the snapshots of a kind that belong to the view, under all their names. See limited for limit.
+// ofKind yields the view's snapshots of one kind, from all names that they may be stored under. Each wait for the
+// storage times out after limit, unless limit is 0.
 func (v *viewCore) ofKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		for i, name := range v.names(kind, key) {
 			for s, err := range v.limited(ctx, limit, name) {
 				isOwn := s.Event != uuid.Nil
-				if err == nil && isOwn && i > 0 {
+				if err == nil && isOwn && i > 0 { // a legacy name, which other views may have used too
 					isOwn, err = v.stream.hasEventOf(ctx, key, s)
 				}
 				if (isOwn || err != nil) && !yield(s, err) {
@@ -315,16 +338,18 @@ func (v *viewCore) ofKind(ctx context.Context, limit time.Duration, kind, key st
 	}
 }
 
-// limited returns the snapshots of a name. Each time that it waits for the storage, it waits for limit at most. 0: no limit.
+// limited yields the snapshots stored under a name. Each wait for the storage times out after limit, unless limit is 0.
 func (v *viewCore) limited(ctx context.Context, limit time.Duration, name string) iter.Seq2[Snapshot, error] {
 	if _, isMemory := v.cfg.Snapshots.(*memorySnapshots); limit == 0 || isMemory {
 		return v.readSnapshots(ctx, name)
 	}
+
 	return func(yield func(Snapshot, error) bool) {
 		limited, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		timer := time.AfterFunc(limit, func() { cancel(errSnapshotTimeout) })
 		defer timer.Stop()
+
 		for s, err := range v.readSnapshots(limited, name) {
 			timer.Stop()
 			if err != nil {
@@ -338,16 +363,19 @@ func (v *viewCore) limited(ctx context.Context, limit time.Duration, name string
 	}
 }
 
-// restore returns the entry of a snapshot, or of an epoch that may have another version.
+// restore decodes a snapshot into an entry. A permanent snapshot may come from another version of the view, and is then
+// converted.
 func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 	en := v.noEvents(key)
 	en.Last, en.ID, en.time = s.Sequence, s.Event, s.Time
 	if s.Sequence < 0 {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
-	if v.cfg.Keys == nil { // EvolveState gets them also if there is no value
+
+	if v.cfg.Keys == nil { // EvolveState sees the sequence and time even if there is no value
 		en.one.Sequence, en.one.Time = s.Sequence, s.Time
 	}
+
 	for key, saved := range s.Values {
 		state := State[any]{Status: StatusDeleted, Sequence: saved.Sequence, Time: saved.Time}
 		if !saved.Deleted {
@@ -366,12 +394,14 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 	return en, nil
 }
 
+// decodeValue decodes a value from a snapshot. A value from another version of the view goes through ConvertEpoch.
 func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any, err error) {
 	if strings.HasPrefix(version+".", v.version+".") || strings.HasPrefix(version+".", v.formerVersion+".") {
 		pointer := reflect.New(v.valueType)
 		err = v.decode(data, pointer.Interface())
 		return pointer.Elem().Interface(), err
 	}
+
 	number, _, _ := strings.Cut(version, ".")
 	old, err := strconv.Atoi(number)
 	if err != nil {
@@ -383,6 +413,6 @@ func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any,
 	return v.cfg.ConvertEpoch(old, data)
 }
 
-// errEpochVersion says that the view has changed since an epoch was stored. This matters only if events before the epoch
-// were deleted.
+// errEpochVersion means that a permanent snapshot is unusable because the view has changed since it was stored. This
+// matters only if the events that it includes were deleted.
 var errEpochVersion = errors.New("the epoch was stored before the view was changed")

@@ -4,12 +4,12 @@ import (
 	"maps"
 )
 
-// states has the states of a view with ViewConfig.Keys, by key. A copy shares the maps with the original. So set shared
-// before you change the copy.
+// states is a copy-on-write map from view keys to their states. A copy of the struct shares both maps with the
+// original, so set shared to true before you modify the copy.
 type states struct {
-	most   map[string]State[any]
-	recent map[string]State[any] // those that have changed since most was made
-	shared bool                  // another copy may have the same map recent. most is never changed
+	most   map[string]State[any] // the bulk of the states; never modified
+	recent map[string]State[any] // the states that have changed since most was built
+	shared bool                  // another copy may use the same recent map
 }
 
 func (s *states) get(key string) State[any] {
@@ -19,35 +19,36 @@ func (s *states) get(key string) State[any] {
 	return s.most[key]
 }
 
-// set stores the state of a key. It forgets a deleted value, so that the memory depends only on the values that exist.
-//
-// set copies recent once if it is shared. When recent has grown to the square root of all states, set joins both maps. So a
-// change in a large stream does not copy all states.
+// set stores the state of a key. A deleted value is dropped, so that memory use depends only on the values that exist.
 func (s *states) set(key string, state State[any]) {
 	if s.shared || s.recent == nil {
+		// Copy only the recent changes, so that a change does not cost a copy of all states. Once their number reaches
+		// about the square root of the total, merge them into the large map.
 		if n := len(s.recent); n*n > len(s.most)+1000 {
 			joined := make(map[string]State[any], len(s.most)+n)
 			s.all(func(key string, state State[any]) { joined[key] = state })
 			s.most, s.recent = joined, nil
 		}
+
 		s.recent = maps.Clone(s.recent)
 		if s.recent == nil {
 			s.recent = make(map[string]State[any])
 		}
 		s.shared = false
 	}
+
 	if state.Exists() {
 		s.recent[key] = state
 		return
 	}
 	if _, old := s.most[key]; old {
-		s.recent[key] = State[any]{}
+		s.recent[key] = State[any]{} // a tombstone, which hides the old value
 	} else {
 		delete(s.recent, key)
 	}
 }
 
-// all calls f for each value.
+// all calls f for each key that has a value.
 func (s *states) all(f func(key string, state State[any])) {
 	for key, state := range s.most {
 		if _, changed := s.recent[key]; !changed {
@@ -61,5 +62,5 @@ func (s *states) all(f func(key string, state State[any])) {
 	}
 }
 
-// size returns about how many values there are.
+// size returns the approximate number of values.
 func (s *states) size() int { return len(s.most) + len(s.recent) }

@@ -23,11 +23,13 @@ func (v *viewCore) Emit(tx *Tx, key string, events ...any) {
 	}
 }
 
-// join returns the stream of a key in a run, and the state of the key. The stream is nil if the run has failed.
+// join adds the stream of a key to a transaction. It returns the pending append for that stream, and the key's state.
+// If the transaction's current run has failed, the pending append is nil.
 func (v *viewCore) join(tx *Tx, key string) (*attempt, State[any]) {
 	if tx.run == nil {
 		panic("eventsrc: Tx used after the function passed to Transact returned")
 	}
+
 	if tx.run.Err() == nil {
 		var state State[any]
 		a, err := v.attemptIn(tx, v.streamKey(key))
@@ -42,7 +44,7 @@ func (v *viewCore) join(tx *Tx, key string) (*attempt, State[any]) {
 	return nil, State[any]{Sequence: -1}
 }
 
-// attemptIn returns the use of the stream with a key in a run. The first call adds it.
+// attemptIn returns the transaction's pending append for a stream key, and creates it on first use.
 func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 	name := v.stream.name(key)
 	if known, ok := tx.streams[name]; ok {
@@ -52,17 +54,20 @@ func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 		}
 		return a, nil
 	}
+
 	if err := checkKey(key); err != nil {
 		return nil, err
 	}
 	if !isSameStorage(tx.storage, v.stream.storage) {
 		return nil, fmt.Errorf("%w: the view's Stream uses a different storage than Transact, or other credentials: pass the same value to both, as a pointer if the type is your own", eventstore.ErrArgument)
 	}
+
 	a = &attempt{stream: v.stream, key: key, read: tx.read}
 	a.request = engine.Request[round]{Stream: name, Decide: func(ctx context.Context, _ *engine.Turn[round]) ([]eventstore.EventData, error) {
-		// A person may have been erased since Emit.
+		// Check the encryption keys again, because a person's data may have been erased since Emit encoded the events.
 		return a.finish(), engine.AgainIfErased(tx.read, tx.read.CheckEncoded(ctx, a.expiry))
 	}}
+
 	tx.streams[name] = a
 	a.turn, err = engine.Join(tx.run, &v.stream.engine, a.request, func() int64 {
 		if en := v.cache.Get(key); en != nil {
@@ -73,7 +78,7 @@ func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 	return a, err
 }
 
-// isSameStorage reports whether two storages are known to have the same events and the same credentials.
+// isSameStorage reports whether two storages are known to hold the same events and use the same credentials.
 func isSameStorage(a, b Storage) bool {
 	if a, ok := a.(clientStorage); ok {
 		b, ok := b.(clientStorage)

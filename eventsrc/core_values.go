@@ -8,10 +8,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
-// valuesCore does the work of Values.
+// valuesCore is the non-generic implementation of Values.
 type valuesCore struct{ view *viewCore }
 
-// newValues takes over a view whose events each have the whole value.
+// newValues turns a view into a key-value store. Each event must contain the whole value, because the view is changed
+// to read only the last event.
 func newValues(of anyView) anyValues {
 	view := of.(*viewCore)
 	view.tail = 1
@@ -19,7 +20,8 @@ func newValues(of anyView) anyValues {
 	return valuesCore{view}
 }
 
-// Save needs the event that inserts the new value in Decision.Value.
+// Save stores the change that decide returns. Decision.Value must hold the event that inserts the new value, not the
+// bare value.
 func (s valuesCore) Save(ctx context.Context, key string, decide func(State[any]) Decision[any], opts []WriteOption) (Change[any], error) {
 	kind := Unchanged
 	u, err := s.view.update(ctx, key, func(now State[any]) ([]any, error) {
@@ -37,6 +39,8 @@ func (s valuesCore) Save(ctx context.Context, key string, decide func(State[any]
 			return nil, nil
 		}
 	}, opts)
+
+	// For a repeated request, work out the original change from the states before and after its event.
 	if err == nil && u.earlier != nil {
 		u.before, err = s.view.At(ctx, key, u.earlier.First-1)
 		switch {
@@ -44,7 +48,7 @@ func (s valuesCore) Save(ctx context.Context, key string, decide func(State[any]
 			err = engine.NoResult(s.view.stream.name(key), err)
 		case !u.after.Exists():
 			kind = Deleted
-		case u.before.Status != StatusDeleted && u.earlier.First > 0: // the old value may be gone
+		case u.before.Status != StatusDeleted && u.earlier.First > 0: // the old value may have been truncated away
 			kind = Updated
 		default:
 			kind = Inserted
@@ -53,6 +57,7 @@ func (s valuesCore) Save(ctx context.Context, key string, decide func(State[any]
 	if err != nil {
 		return Change[any]{}, err
 	}
+
 	if u.reason != nil {
 		err = &RejectedError{Stream: s.view.stream.name(key), Sequence: u.after.Sequence, Reasons: []error{u.reason}}
 	}

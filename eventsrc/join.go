@@ -32,6 +32,7 @@ func Join(to, from Storage) Storage {
 	return joined{to, from}
 }
 
+// joined is a Storage that reads from an old and a new storage, and moves a stream to the new one before writing.
 type joined struct{ to, from Storage }
 
 func (j joined) Append(
@@ -43,8 +44,8 @@ func (j joined) Append(
 	return j.to.Append(ctx, stream, expected, events)
 }
 
-// copy copies the events that only the old storage has. If several programs do it at the same time, each event is still
-// stored once, because of its id and the expected version.
+// copy appends to the new storage the events of a stream that only the old storage has. Several programs can do this
+// concurrently: the event IDs and the expected version ensure that each event is stored once.
 func (j joined) copy(ctx context.Context, stream string) error {
 	for first := true; ; first = false {
 		older, err := j.from.ReadPage(ctx, stream, 0, 1)
@@ -63,6 +64,7 @@ func (j joined) copy(ctx context.Context, stream string) error {
 		case copied.Last >= older.Last:
 			return nil
 		}
+
 		rest, err := j.from.ReadPage(ctx, stream, copied.Last+1, engine.PageSize)
 		if err != nil {
 			return err
@@ -75,6 +77,7 @@ func (j joined) copy(ctx context.Context, stream string) error {
 				return err
 			}
 		}
+
 		var events []eventstore.EventData
 		for _, e := range rest.Events {
 			o := e.Original()
@@ -86,12 +89,14 @@ func (j joined) copy(ctx context.Context, stream string) error {
 	}
 }
 
-// checkLast compares the last event that both storages have. newer and older are any pages of the stream from them.
+// checkLast verifies that both storages agree on the last event that they have in common. newer and older are any pages
+// of the stream from the new and the old storage.
 func (j joined) checkLast(ctx context.Context, stream string, newer, older eventstore.Page) error {
 	number := min(newer.Last, older.Last)
 	if number < 0 {
 		return nil
 	}
+
 	to, err := readEvent(ctx, j.to, stream, number, newer)
 	if err != nil {
 		return err
@@ -108,7 +113,7 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 	return nil // the stream was moved, and truncated afterwards
 }
 
-// checkSame compares two events with the same number.
+// checkSame returns an error if the two storages have different events at the same number.
 func checkSame(to, from *eventstore.Event) error {
 	if to.ID != from.ID {
 		return fmt.Errorf("event %d of %q differs between the two storages: stop the program that still writes only to the old one", from.Number, from.Stream)
@@ -116,7 +121,8 @@ func checkSame(to, from *eventstore.Event) error {
 	return nil
 }
 
-// readEvent returns the event with a number, or nil if it was deleted. It reads only if the known page does not have it.
+// readEvent returns the event with the given number, or nil if it was deleted. It skips the read if the event is in the
+// known page.
 func readEvent(ctx context.Context, storage Storage, stream string, number int64, known eventstore.Page) (*eventstore.Event, error) {
 	if e := findEvent(known, number); e != nil {
 		return e, nil
@@ -125,7 +131,7 @@ func readEvent(ctx context.Context, storage Storage, stream string, number int64
 	return findEvent(page, number), err
 }
 
-// findEvent returns the event of a page that has a number, or nil.
+// findEvent returns the event with the given number from a page, or nil.
 func findEvent(page eventstore.Page, number int64) *eventstore.Event {
 	for _, e := range page.Events {
 		if e.Original().Number == number {
@@ -140,6 +146,7 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 	if err != nil {
 		return page, err
 	}
+
 	missing := max(from, page.Last+1) // the first event that may be in the old storage only
 	older, err := j.from.ReadPage(ctx, stream, missing, max(count-len(page.Events), 1))
 	if err == nil {
@@ -148,6 +155,7 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 	if err != nil {
 		return eventstore.Page{Last: -1}, err
 	}
+
 	if older.Last <= page.Last {
 		return page, nil
 	}
@@ -170,10 +178,14 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 			}
 			from = e.Original().Number + 1
 		}
+
 		compared := false
-		unloaded := lastLoaded{}.in(ctx) // the new storage may not have the loaded events yet
+		// Hide the caller's last loaded event from the new storage, which may not have a copy of it yet.
+		unloaded := lastLoaded{}.in(ctx)
 		for e, err := range j.to.Follow(unloaded, stream, from) {
-			if err == nil && !compared { // the new storage may have got other events than those that were read from the old one
+			// Compare the storages once more. The new storage may have received events that differ from what was read
+			// from the old storage.
+			if err == nil && !compared {
 				compared = true
 				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil {
 					e = eventstore.ResolvedEvent{}

@@ -26,7 +26,7 @@ type memory struct {
 type memoryStream struct {
 	first   int64 // the number of the first event that was not truncated
 	events  []eventstore.ResolvedEvent
-	changed chan struct{} // closed by Append, for Follow. nil if nobody waits
+	changed chan struct{} // closed by the next append, to wake followers; nil if nobody waits
 }
 
 func (s *memoryStream) last() int64 { return s.first + int64(len(s.events)) - 1 }
@@ -46,8 +46,10 @@ func (m *memory) Append(
 	if err := checkAppend(ctx, events); err != nil {
 		return eventstore.WriteResult{}, err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	s := m.stream(name)
 	last := s.last()
 	if expected != eventstore.Any && int64(expected) != last {
@@ -65,12 +67,14 @@ func (m *memory) AppendStreams(ctx context.Context, appends []eventstore.StreamA
 			return nil, err
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	results, err := engine.CheckVersions(appends, func(name string) int64 { return m.page(name, 0, 0).Last })
 	if err != nil {
 		return nil, err
 	}
+
 	for _, a := range appends {
 		if len(a.Events) > 0 {
 			m.stream(a.Stream).add(a.Stream, a.Events)
@@ -91,12 +95,13 @@ func checkAppend(ctx context.Context, events []eventstore.EventData) error {
 	return nil
 }
 
-// add stores events after the last one.
+// add appends events to the stream, and wakes its followers.
 func (s *memoryStream) add(name string, events []eventstore.EventData) eventstore.WriteResult {
 	first, now := s.last()+1, time.Now().UTC()
 	for i, e := range events {
 		s.events = append(s.events, newEvent(name, first+int64(i), e, now))
 	}
+
 	if s.changed != nil {
 		close(s.changed)
 		s.changed = nil
@@ -104,7 +109,7 @@ func (s *memoryStream) add(name string, events []eventstore.EventData) eventstor
 	return written(first, len(events))
 }
 
-// newEvent returns an event as it is stored.
+// newEvent builds the stored form of an event. It copies the data, and generates an ID if there is none.
 func newEvent(stream string, number int64, e eventstore.EventData, created time.Time) eventstore.ResolvedEvent {
 	if e.ID == uuid.Nil {
 		e.ID = uuid.New()
@@ -115,7 +120,7 @@ func newEvent(stream string, number int64, e eventstore.EventData, created time.
 	}}
 }
 
-// has reports whether the stream has these events, of which the first has the number first.
+// has reports whether these events are already stored, starting at event number first. It compares their IDs.
 func (s *memoryStream) has(first int64, events []eventstore.EventData) bool {
 	i := first - s.first
 	if len(events) == 0 || i < 0 || i+int64(len(events)) > int64(len(s.events)) {
@@ -134,6 +139,7 @@ func (m *memory) ReadPage(ctx context.Context, name string, from int64, count in
 	if ctx.Err() != nil {
 		return eventstore.Page{Last: -1}, pause.ContextError(ctx, nil)
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	page := m.page(name, from, count)
@@ -141,12 +147,13 @@ func (m *memory) ReadPage(ctx context.Context, name string, from int64, count in
 	return page, nil
 }
 
-// page returns a page of a stream. The caller has the lock.
+// page returns up to count events of a stream. The caller must hold m.mu.
 func (m *memory) page(name string, from int64, count int) eventstore.Page {
 	s := m.streams[name]
 	if s == nil {
 		return eventstore.Page{Stream: name, End: true, Last: -1}
 	}
+
 	begin := min(max(from-s.first, 0), int64(len(s.events)))
 	end := begin + min(int64(count), int64(len(s.events))-begin)
 	return eventstore.Page{
@@ -168,6 +175,7 @@ func (m *memory) Follow(ctx context.Context, name string, from int64) iter.Seq2[
 				}
 				from = e.Event.Number + 1
 			}
+
 			if len(events) > 0 && ctx.Err() == nil {
 				continue
 			}
@@ -181,13 +189,15 @@ func (m *memory) Follow(ctx context.Context, name string, from int64) iter.Seq2[
 	}
 }
 
-// next returns some events from a number on. If there are none yet, it returns a channel that the next Append closes.
+// next returns a batch of events, starting at number from. If there are none yet, it returns a channel that the next
+// append closes.
 func (m *memory) next(name string, from int64) ([]eventstore.ResolvedEvent, <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if page := m.page(name, from, eventstore.MaxPageSize); len(page.Events) > 0 {
 		return page.Events, nil
 	}
+
 	s := m.stream(name)
 	if s.changed == nil {
 		s.changed = make(chan struct{})
@@ -199,11 +209,12 @@ func (m *memory) TruncateBefore(ctx context.Context, name string, number int64) 
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s := m.streams[name]; s != nil && number > s.first {
 		n := min(number-s.first, int64(len(s.events)))
-		s.events = slices.Clone(s.events[n:]) // frees the memory of the others
+		s.events = slices.Clone(s.events[n:]) // copy, so that the deleted events can be garbage collected
 		s.first += n
 	}
 	return nil

@@ -111,6 +111,7 @@ func (o ValueOperation[V]) IfEqual(expected V) ValueOperation[V] {
 		if err != nil {
 			return fmt.Errorf("%w: encode the argument of IfEqual: %w", eventstore.ErrArgument, err)
 		}
+
 		if have, err := json.Marshal(&now.Value); err != nil || now.Status != StatusValue || !bytes.Equal(have, want) {
 			return ErrNotEqual
 		}

@@ -21,6 +21,7 @@ func Poll(ctx context.Context, storage Storage, stream string, from int64, inter
 				}
 				from = e.Original().Number + 1
 			}
+
 			if pause.For(ctx, interval) != nil {
 				yield(eventstore.ResolvedEvent{}, pause.ContextError(ctx, nil))
 				return
@@ -29,7 +30,8 @@ func Poll(ctx context.Context, storage Storage, stream string, from int64, inter
 	}
 }
 
-// untilDone yields the error of ctx in place of the events that a read still has in memory when ctx ends.
+// untilDone passes events through until ctx is done, and then yields the context's error. It does so even if more
+// events are already buffered.
 func untilDone(ctx context.Context, events iter.Seq2[eventstore.ResolvedEvent, error]) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for e, err := range events {

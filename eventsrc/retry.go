@@ -40,7 +40,7 @@ func Delays(delays ...time.Duration) func() backoff.BackOff {
 // pauses implements backoff.BackOff with a limited number of pauses.
 type pauses struct {
 	count, used int
-	pause       func(n int) time.Duration // n begins with 1
+	pause       func(n int) time.Duration // returns the delay before retry n, counting from 1
 }
 
 func (p *pauses) NextBackOff() time.Duration {

@@ -32,6 +32,7 @@ func UnsafeRewrite(ctx context.Context, storage Storage, old eventstore.Event, n
 	if !ok {
 		return fmt.Errorf("replace event %d of %q: %w: this storage (%T) cannot replace events", old.Number, old.Stream, errors.ErrUnsupported, storage)
 	}
+
 	err := next.Err()
 	if err == nil {
 		err = r.Rewrite(ctx, old, next)
@@ -52,14 +53,16 @@ func (m *memory) Rewrite(ctx context.Context, old eventstore.Event, next eventst
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.streams[old.Stream]
 	if s == nil || old.Number < s.first || old.Number > s.last() || !IsSameEvent(s.events[old.Number-s.first].Event, &old) {
 		return ErrOtherEvent
 	}
+
 	changed := newEvent(old.Stream, old.Number, next, s.events[old.Number-s.first].Event.Created)
-	s.events = append(s.events[:0:0], s.events...) // readers may have the old ones
+	s.events = append(s.events[:0:0], s.events...) // copy, because readers may still use the old slice
 	s.events[old.Number-s.first] = changed
 	return nil
 }

@@ -41,14 +41,16 @@ func ParseToken(text string) (Token, error) {
 	if unquoted, ok := strings.CutPrefix(s, `"`); ok {
 		s = strings.TrimSuffix(unquoted, `"`)
 	}
+
 	dot := strings.LastIndex(s, ".")
 	number := s[dot+1:]
 	if i := strings.LastIndexAny(number, "-;"); i > 0 {
 		number = strings.TrimRight(number[:i], "-")
 	}
+
 	sequence, err := strconv.ParseInt(number, 10, 64)
 	var stream string
-	if err == nil && dot > 0 && !strings.ContainsAny(s, "\", \t") { // such as in a list of tokens
+	if err == nil && dot > 0 && !strings.ContainsAny(s, "\", \t") { // these characters suggest a list of tokens
 		stream, err = url.PathUnescape(s[:dot])
 	}
 	if err != nil || stream == "" || sequence < -1 {

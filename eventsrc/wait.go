@@ -37,12 +37,14 @@ func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	var followed []Token
 	for _, t := range result.Tokens {
-		// Ask about the stream and not the event, because a model that excludes the last event may receive earlier ones.
+		// Ask whether the model follows the stream at all. A model that filters out the last event may still receive
+		// earlier events.
 		err := model.WaitFor(ctx, t.Stream, -1)
 		if !errors.Is(err, listener.ErrNotFollowed) {
 			followed = append(followed, t)
 		}
 	}
+
 	if len(followed) == 0 {
 		followed = result.Tokens // so that the model reports the mistake
 	}
