@@ -62,10 +62,10 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 			}
 
 			if ctx.Err() != nil {
-				hasEnded := stream == "" || errors.Is(err, ctx.Err())
+				isReported := stream == "" || errors.Is(err, ctx.Err())
 				// Report the cancellation. Otherwise the sequence would look complete, even if its last item was an
 				// error about a single stream.
-				if !hasEnded {
+				if !isReported {
 					yield("", pause.ContextError(ctx, nil))
 				}
 				return
@@ -89,7 +89,7 @@ func copyBetweenServers(ctx context.Context, to, from clientStorage, category st
 // slow to run on each append, but is needed once before the old storage is retired.
 func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	var older eventstore.Page
-	begun := false
+	hasEvents := false
 	for e, err := range engine.Events(ctx, j.to, stream, 0) {
 		if err != nil {
 			return err
@@ -101,7 +101,7 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 				return err
 			}
 		}
-		begun = true
+		hasEvents = true
 		if len(older.Events) == 0 {
 			break
 		}
@@ -112,7 +112,7 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 		}
 	}
 
-	if err := j.copy(ctx, stream); err != nil || !begun {
+	if err := j.copy(ctx, stream); err != nil || !hasEvents {
 		return err
 	}
 	return j.copyMetadata(ctx, stream) // the copy above skips the metadata if no event was missing

@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// limitedStorage refuses large appends, as servers do.
+// limitedStorage rejects large appends, as servers do.
 type limitedStorage struct{ eventsrc.Storage }
 
 func (s limitedStorage) Append(

@@ -231,7 +231,7 @@ func TestARoundThatFails(t *testing.T) {
 	}
 }
 
-// The append goes on for the others. A refusal that is not confirmed is no result.
+// The append goes on for the others. A rejection that is not confirmed is no result.
 func TestCallersLeaveARound(t *testing.T) {
 	withHotKey(t, inMemory, func(t *testing.T, h *hotKey) {
 		ctx, cancel := context.WithTimeout(t.Context(), latency+latency/2)

@@ -21,17 +21,17 @@ type (
 
 // JSON would lose a part of the value, and nobody would notice it before a restart. After an epoch, that is too late.
 func TestTypesThatJSONDoesNotStore(t *testing.T) {
-	t.Run("a text that cannot be read back", refuses[struct{ Level level }])
-	t.Run("two embedded fields with the same name", refuses[struct {
+	t.Run("a text that cannot be read back", rejects[struct{ Level level }])
+	t.Run("two embedded fields with the same name", rejects[struct {
 		created
 		modified
 	}])
-	t.Run("a field that is not exported", refuses[struct{ age int }])
-	t.Run("keys that are no text", refuses[map[float64]int])
-	t.Run("a method that JSON does not call", refuses[map[string]big.Int])
+	t.Run("a field that is not exported", rejects[struct{ age int }])
+	t.Run("keys that are no text", rejects[map[float64]int])
+	t.Run("a method that JSON does not call", rejects[map[string]big.Int])
 }
 
-func refuses[A any](t *testing.T) {
+func rejects[A any](t *testing.T) {
 	require.Panics(t, func() {
 		eventsrc.NewView(eventsrc.NewStream(eventsrc.Memory(), "account", accountEvents), eventsrc.ViewConfig[AccountEvent, A]{
 			Name: "a", Snapshots: eventsrc.MemorySnapshots(), Evolve: func(a A, _ accountEvent) A { return a },

@@ -91,7 +91,7 @@ func checkKey(key string) error {
 func (s *streamCore) Events(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[any], error] {
 	first, err := firstNumber(key, from)
 	if err != nil {
-		return failed[typed.Event[any]](fmt.Errorf("read the events of %.200q: %w", s.name(key), err))
+		return errorSeq[typed.Event[any]](fmt.Errorf("read the events of %.200q: %w", s.name(key), err))
 	}
 	return typed.Events(s.events.WithContext(ctx), engine.Events(ctx, s.storage, s.name(key), first))
 }
@@ -99,7 +99,7 @@ func (s *streamCore) Events(ctx context.Context, key string, from eventstore.Che
 func (s *streamCore) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[any], error] {
 	first, err := firstNumber(key, from)
 	if err != nil {
-		return failed[typed.Event[any]](fmt.Errorf("follow %.200q: %w", s.name(key), err))
+		return errorSeq[typed.Event[any]](fmt.Errorf("follow %.200q: %w", s.name(key), err))
 	}
 	return typed.Events(s.events.WithContext(ctx), s.storage.Follow(ctx, s.name(key), first))
 }
@@ -120,8 +120,8 @@ func firstNumber(key string, from eventstore.Checkpoint) (int64, error) {
 	return n, checkKey(key)
 }
 
-// failed returns a sequence that yields only an error.
-func failed[T any](err error) iter.Seq2[T, error] {
+// errorSeq returns a sequence that yields only an error.
+func errorSeq[T any](err error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var none T
 		yield(none, err)

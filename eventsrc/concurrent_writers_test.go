@@ -81,13 +81,13 @@ func TestTheRequestsOfALoneWriter(t *testing.T) {
 			key := strconv.Itoa(events)
 			require.NoError(t, errorOf(client.Append(t.Context(), "account-"+key, eventstore.Any, accountEvents.Encode(deposits(events)...))))
 			_, accounts := newAccounts(eventsrc.On(client), accountConfig{})
-			begun := time.Now()
+			start := time.Now()
 			for i, want := range []int{2, 1, 1} { // a read and an append, and then only appends
 				requests.Store(0)
 				mustDeposit(t, accounts, key, 1, eventsrc.RequestID(strconv.Itoa(i)))
 				require.EqualValues(t, want, requests.Load(), "command %d after %d events", i, events)
 			}
-			require.Zero(t, time.Since(begun))
+			require.Zero(t, time.Since(start))
 		}
 	})
 }

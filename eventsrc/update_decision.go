@@ -22,15 +22,15 @@ func (v *viewCore) UpdateState(ctx context.Context, key string, decide func(Stat
 	return u.after, u.reason
 }
 
-// updated is the outcome of an Update call.
-type updated struct {
+// updateResult is the outcome of an Update call.
+type updateResult struct {
 	before, after State[any]
 	reason        error // the error that the application's function returned; if set, nothing was stored
 	retries       int
 	earlier       *engine.Earlier // set if the call repeated an earlier request; the before field is then unset
 }
 
-func (v *viewCore) update(ctx context.Context, key string, decide func(State[any]) ([]any, error), opts []WriteOption) (u updated, err error) {
+func (v *viewCore) update(ctx context.Context, key string, decide func(State[any]) ([]any, error), opts []WriteOption) (u updateResult, err error) {
 	a, err := v.stream.save(ctx, v.streamKey(key), []operation{v.decide(key, decide, &u.before).With(opts...)})
 	u.retries, u.earlier = a.result.Retries, a.earlier
 
@@ -72,7 +72,7 @@ func (v *viewCore) repeated(ctx context.Context, key string, sequence int64) (St
 	}
 
 	if err == nil {
-		en, err = v.from(ctx, stream, v.until(sequence))
+		en, err = v.entryAt(ctx, stream, v.spanUntil(sequence))
 	}
 	if err == nil && (en.Last != sequence || en.ID == uuid.Nil) {
 		err = engine.Truncated(en.name, sequence+1)
@@ -120,8 +120,8 @@ func (v *viewCore) indexIn(a *attempt) int {
 	return slices.IndexFunc(a.views, func(u *viewUse) bool { return u.view == v })
 }
 
-// mostUnread is how many events this process can append to a cached state before the view reads them back.
-const mostUnread = engine.PageSize - 1
+// maxUnread is how many events this process can append to a cached state before the view reads them back.
+const maxUnread = engine.PageSize - 1
 
 // use returns the state of a key for a call that is deciding what to append. The state includes the pending events so
 // far.
@@ -135,8 +135,8 @@ func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any
 
 	i := v.indexIn(a)
 	if i < 0 {
-		en := v.known(a)
-		isOld := en == nil || a.turn.IsOld(en.Mark) || en.read != nil && en.Last-en.read.Last >= mostUnread
+		en := v.knownEntry(a)
+		isOld := en == nil || a.turn.IsOld(en.Mark) || en.lastRead != nil && en.Last-en.lastRead.Last >= maxUnread
 		if isOld {
 			en, err = v.latest(ctx, a.key)
 		}
@@ -151,19 +151,19 @@ func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any
 
 	a.views[i] = a.views[i].with(a.numbered(), a.expiry)
 	now := a.views[i].now
-	a.read.AddValue(now.Expiry)
+	a.keysRead.AddValue(now.Expiry)
 	return v.state(now, key), nil
 }
 
-// known returns the state of the call's stream if it is available without a read, and otherwise nil.
-func (v *viewCore) known(a *attempt) *entry {
+// knownEntry returns the state of the call's stream if it is available without a read, and otherwise nil.
+func (v *viewCore) knownEntry(a *attempt) *entry {
 	en := v.cache.Get(a.key)
 	isNewStream := a.request.Once && a.turn.Last() == -1 // the search for the request ID found the stream empty
 	if en != nil || !isNewStream {
 		return en
 	}
 
-	en = v.noEvents(a.key)
+	en = v.emptyEntry(a.key)
 	en.Connection = v.stream.engine.Streams.Connection()
 	return en
 }
@@ -177,8 +177,8 @@ func (u *viewUse) with(events []typed.Event[any], expiry *erasure.Expiry) *viewU
 
 	next := u.now.copy()
 	next.Expiry = next.Expiry.And(expiry)
-	if next.read == nil {
-		next.read = u.stored
+	if next.lastRead == nil {
+		next.lastRead = u.stored
 	}
 	for _, e := range events {
 		next.include(e.Event)
@@ -193,14 +193,14 @@ func (u *viewUse) changesInPlace() bool { return u.view.changesInPlace() }
 // commit caches the new state after its events were stored. It reports whether a snapshot should be saved now.
 func (u *viewUse) commit() bool {
 	u.view.cache.Replace(u.key, u.stored, u.now)
-	return u.view.due(u.now) && !u.view.outage.lasts()
+	return u.view.isSnapshotDue(u.now) && !u.view.outage.isActive()
 }
 
 // saveSnapshot reads the new events back from the storage, which also stores the snapshot that is due.
 func (u *viewUse) saveSnapshot(ctx context.Context) {
 	limited, cancel := context.WithTimeoutCause(ctx, u.view.cfg.SnapshotTimeout, errSnapshotTimeout)
 	defer cancel()
-	defer u.view.outage.note(ctx, limited)
+	defer u.view.outage.recordTimeout(ctx, limited)
 
 	if _, err := u.view.refresh(limited, u.key, u.now); err != nil {
 		u.view.warn(ctx, "store", u.key, err)

@@ -31,20 +31,20 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 	case err == nil, errors.Is(err, ErrTruncated), errors.Is(err, eventstore.ErrStreamDeleted):
 		// A deleted stream always causes an error here. If the cleanup fails too, report that failure instead, so that
 		// the caller does not overlook it.
-		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeOld(ctx, stream, true)); failed != nil {
+		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeLegacy(ctx, stream, true)); failed != nil {
 			err = failed
 		}
 	}
 
 	if err != nil {
-		return State[any]{Sequence: -1}, v.failed("refresh", key, err)
+		return State[any]{Sequence: -1}, v.wrapError("refresh", key, err)
 	}
 	return v.state(en, key), nil
 }
 
 // replay computes an entry from the first event on, ignoring the cache and all snapshots.
 func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
-	en, err := v.advance(ctx, key, v.noEvents(key), v.until(engine.End))
+	en, err := v.advance(ctx, key, v.emptyEntry(key), v.spanUntil(engine.End))
 	if !errors.Is(err, ErrTruncated) || !v.cfg.AllowTruncated {
 		return en, err
 	}
@@ -58,7 +58,7 @@ func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
 		return nil, err
 	}
 
-	en = v.noEvents(key)
+	en = v.emptyEntry(key)
 	en.Last = page.Last
 	return en, nil
 }
@@ -66,13 +66,13 @@ func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
 // replaceSnapshots replaces all snapshots of a stream with a single snapshot of en. If there are epochs, which are
 // permanent snapshots, it replaces them in the same way. If en cannot be stored, it only removes the old ones.
 func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) error {
-	s, refused := v.snapshotOf(key, en)
-	if refused != nil && en.Expiry == nil {
-		v.warn(ctx, "store", key, refused)
+	s, encodeErr := v.snapshotOf(key, en)
+	if encodeErr != nil && en.Expiry == nil {
+		v.warn(ctx, "store", key, encodeErr)
 	}
 
 	hasEpochs := false
-	for _, err := range v.ofKind(ctx, 0, kindEpoch, key) {
+	for _, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 		hasEpochs = true
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 	for _, kind := range []string{kindSnapshot, kindEpoch} {
 		for i, name := range v.names(kind, key) {
 			switch {
-			case i == 0 && refused == nil && (kind == kindSnapshot || hasEpochs):
+			case i == 0 && encodeErr == nil && (kind == kindSnapshot || hasEpochs):
 				errs = append(errs, v.store(ctx, key, kind, s, 1))
 			case i == 0 || kind == kindSnapshot && v.isPersonal:
 				errs = append(errs, v.remove(ctx, name, nil))
@@ -143,23 +143,23 @@ func (v *viewCore) remove(ctx context.Context, name string, isNeeded func(Snapsh
 	return v.writeSnapshot(ctx, name, Snapshot{}, 1)
 }
 
-// tidy tries to delete snapshots from earlier releases that may contain personal data. A failure is only logged.
-func (v *viewCore) tidy(ctx context.Context, key string) {
-	if !v.isPersonal || v.outage.lasts() {
+// tryRemoveLegacy tries to delete snapshots from earlier releases that may contain personal data. A failure is only logged.
+func (v *viewCore) tryRemoveLegacy(ctx context.Context, key string) {
+	if !v.isPersonal || v.outage.isActive() {
 		return
 	}
 
 	limited, cancel := context.WithTimeoutCause(ctx, v.cfg.SnapshotTimeout, errSnapshotTimeout)
 	defer cancel()
-	if err := v.removeOld(limited, key, false); err != nil {
-		v.outage.note(ctx, limited)
+	if err := v.removeLegacy(limited, key, false); err != nil {
+		v.outage.recordTimeout(ctx, limited)
 		v.warn(ctx, "remove", key, err)
 	}
 }
 
-// removeOld deletes snapshots from earlier releases if they may contain personal data. Unless always is set, it keeps a
+// removeLegacy deletes snapshots from earlier releases if they may contain personal data. Unless always is set, it keeps a
 // snapshot that is the only record of deleted events, because only the application can decide to lose that.
-func (v *viewCore) removeOld(ctx context.Context, key string, always bool) error {
+func (v *viewCore) removeLegacy(ctx context.Context, key string, always bool) error {
 	if !v.isPersonal {
 		return nil
 	}

@@ -114,7 +114,7 @@ func (v *viewCore) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, e
 			return
 		}
 
-		for s, err := range v.ofKind(ctx, 0, kindEpoch, key) {
+		for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 			if err == nil {
 				if _, err := v.restore(key, s); err != nil { // unusable, as after a change to the view
 					continue

@@ -37,13 +37,13 @@ func (v *viewCore) Get(ctx context.Context, key string, opts ...GetOption) (Stat
 	}
 
 	if err != nil {
-		err = v.failed("read", key, err)
+		err = v.wrapError("read", key, err)
 	}
 	return s, err
 }
 
-// failed wraps an error with the operation, the view and the stream that it concerns.
-func (v *viewCore) failed(what, key string, err error) error {
+// wrapError wraps an error with the operation, the view and the stream that it concerns.
+func (v *viewCore) wrapError(what, key string, err error) error {
 	return fmt.Errorf("%s view %q for %.200q: %w", what, v.cfg.Name, v.stream.name(v.streamKey(key)), err)
 }
 
@@ -73,10 +73,10 @@ func (v *viewCore) getStored(ctx context.Context, key string, o getOptions) (*en
 		return nil, fmt.Errorf("%w: the view stores no snapshots: set ViewConfig.Snapshots", eventstore.ErrArgument)
 	}
 
-	v.tidy(ctx, key)
-	found := v.noEvents(key)
+	v.tryRemoveLegacy(ctx, key)
+	found := v.emptyEntry(key)
 	var unusable error
-	for en, err := range v.stored(ctx, key, o.before-1, toShow) {
+	for en, err := range v.storedEntries(ctx, key, o.before-1, toShow) {
 		if isStop(ctx, err) { // the requested snapshot may not have been read yet
 			return nil, err
 		}
@@ -110,23 +110,23 @@ func isStop(ctx context.Context, err error) bool {
 func (v *viewCore) At(ctx context.Context, key string, sequence int64) (State[any], error) {
 	stream := v.streamKey(key)
 	err := checkKey(stream)
-	en := v.noEvents(stream)
+	en := v.emptyEntry(stream)
 	if err == nil && sequence >= 0 {
-		en, err = v.from(ctx, stream, v.until(sequence))
+		en, err = v.entryAt(ctx, stream, v.spanUntil(sequence))
 	}
 
 	if err != nil {
-		return State[any]{Sequence: -1}, v.failed("read", key, err)
+		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
 	}
 	return v.state(en, key), nil
 }
 
-// from computes the entry as of the last event in a range. It starts from a cached entry if there is one that is not
+// entryAt computes the entry as of the last event in a range. It starts from a cached entry if there is one that is not
 // past that event.
-func (v *viewCore) from(ctx context.Context, key string, s span) (*entry, error) {
+func (v *viewCore) entryAt(ctx context.Context, key string, s span) (*entry, error) {
 	en := v.cache.Get(key)
 	if en != nil && en.Last > s.Until {
-		en = en.trail.UpTo(s.Until)
+		en = en.earlierStates.UpTo(s.Until)
 	}
 
 	if en != nil {
@@ -146,7 +146,7 @@ func (v *viewCore) AtTime(ctx context.Context, key string, t time.Time) (State[a
 		sequence, err = v.lastAt(ctx, v.streamKey(key), t)
 	}
 	if err != nil {
-		return State[any]{Sequence: -1}, v.failed("read", key, err)
+		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
 	}
 	return v.At(ctx, key, sequence)
 }
@@ -195,12 +195,12 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 	stream := v.streamKey(key)
 	first, err := firstNumber(stream, from)
 	if err != nil {
-		return failed[State[any]](v.failed("read the history of", key, err))
+		return errorSeq[State[any]](v.wrapError("read the history of", key, err))
 	}
 
 	return func(yield func(State[any], error) bool) {
-		ctx, w := v.beginWalk(ctx, stream)
-		en, first, err := v.before(ctx, stream, first)
+		ctx, it := v.startIteration(ctx, stream)
+		en, first, err := v.startEntry(ctx, stream, first)
 		if err == nil && en.Last == first && !yield(v.state(en, key), nil) {
 			return
 		}
@@ -209,10 +209,10 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 			rest := engine.Span{Until: engine.End, Gaps: v.cfg.AllowTruncated}
 			var stopped error
 			_, err = v.advance(ctx, stream, en, span{rest, func(en *entry, e typed.Event[any]) bool {
-				if en.Last < first || !v.concerns(e, key) {
+				if en.Last < first || !v.affectsKey(e, key) {
 					return true
 				}
-				stopped = w.renew(ctx, en)
+				stopped = it.renew(ctx, en)
 				v.share(en)
 				return stopped == nil && yield(v.state(en, key), nil)
 			}})
@@ -220,15 +220,15 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 		}
 
 		if err != nil {
-			yield(State[any]{Sequence: -1}, v.failed("read the history of", key, err))
+			yield(State[any]{Sequence: -1}, v.wrapError("read the history of", key, err))
 		}
 	}
 }
 
-// before returns the entry from which History and Follow start, and the number of the first event to report. Normally
+// startEntry returns the entry from which History and Follow start, and the number of the first event to report. Normally
 // that entry is the state just before event number first. With AllowTruncated, the number moves past deleted events.
-func (v *viewCore) before(ctx context.Context, stream string, first int64) (*entry, int64, error) {
-	isCut := false
+func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (*entry, int64, error) {
+	isTruncated := false
 	if v.cfg.AllowTruncated {
 		page, err := v.stream.storage.ReadPage(ctx, v.stream.name(stream), 0, 1)
 		if err != nil {
@@ -236,22 +236,22 @@ func (v *viewCore) before(ctx context.Context, stream string, first int64) (*ent
 		}
 		if len(page.Events) > 0 {
 			oldest := page.Events[0].Original().Number
-			first, isCut = max(first, oldest), oldest >= first
+			first, isTruncated = max(first, oldest), oldest >= first
 		}
 	}
 
 	if first == 0 {
-		return v.noEvents(stream), first, nil
+		return v.emptyEntry(stream), first, nil
 	}
-	en, err := v.from(ctx, stream, v.until(first-1))
+	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1))
 
 	// The earlier events may be gone. A permanent snapshot that ends exactly at the first event can replace them.
-	if (isCut || errors.Is(err, ErrTruncated)) && v.cfg.Keys == nil {
-		epoch, failed := v.from(ctx, stream, v.until(first))
-		if isStop(ctx, failed) {
-			return nil, first, failed
+	if (isTruncated || errors.Is(err, ErrTruncated)) && v.cfg.Keys == nil {
+		epoch, epochErr := v.entryAt(ctx, stream, v.spanUntil(first))
+		if isStop(ctx, epochErr) {
+			return nil, first, epochErr
 		}
-		if failed == nil && epoch.Last == first {
+		if epochErr == nil && epoch.Last == first {
 			return epoch, first, nil
 		}
 	}
@@ -262,14 +262,14 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 	stream := v.streamKey(key)
 	first, err := firstNumber(stream, from)
 	if err != nil {
-		return failed[State[any]](v.failed("follow", key, err))
+		return errorSeq[State[any]](v.wrapError("follow", key, err))
 	}
 
 	return func(yield func(State[any], error) bool) {
-		ctx, w := v.beginWalk(ctx, stream)
-		en, first, err := v.before(ctx, stream, first)
+		ctx, it := v.startIteration(ctx, stream)
+		en, first, err := v.startEntry(ctx, stream, first)
 		if err != nil {
-			yield(State[any]{Sequence: -1}, v.failed("follow", key, err))
+			yield(State[any]{Sequence: -1}, v.wrapError("follow", key, err))
 			return
 		}
 
@@ -278,7 +278,7 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 		}
 
 		if en.ID == uuid.Nil { // the last event is unknown, so let the subscription find out which events are deleted
-			en = v.noEvents(stream)
+			en = v.emptyEntry(stream)
 		}
 		en = en.copy()
 
@@ -303,18 +303,18 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 
 		for e, err := range typed.Events(v.stream.events.WithContext(ctx), each) {
 			if err != nil {
-				yield(State[any]{Sequence: -1}, v.failed("follow", key, err))
+				yield(State[any]{Sequence: -1}, v.wrapError("follow", key, err))
 				return
 			}
 
 			// Skip the event if applying it could modify a value that another caller holds. The entry is rebuilt before
 			// it is yielded anyway.
-			if !w.isSpoiled() {
+			if !it.mayBeCorrupt() {
 				v.add(en, stream, e)
 			}
-			if en.Last >= first && v.concerns(e, key) {
-				if err := w.renew(ctx, en); err != nil {
-					yield(State[any]{Sequence: -1}, v.failed("follow", key, err))
+			if en.Last >= first && v.affectsKey(e, key) {
+				if err := it.renew(ctx, en); err != nil {
+					yield(State[any]{Sequence: -1}, v.wrapError("follow", key, err))
 					return
 				}
 				v.share(en)
@@ -326,36 +326,36 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 	}
 }
 
-// walk is the state of one History or Follow loop, which applies event after event to a single entry.
-type walk struct {
+// iteration is the state of one History or Follow loop, which applies event after event to a single entry.
+type iteration struct {
 	view     *viewCore
 	key      string         // the stream key
 	trace    *erasure.Trace // the encryption keys that were used to compute the entry
 	isShared bool           // the entry may share its values with the cache
 }
 
-func (v *viewCore) beginWalk(ctx context.Context, key string) (context.Context, *walk) {
+func (v *viewCore) startIteration(ctx context.Context, key string) (context.Context, *iteration) {
 	ctx, trace := erasure.Begin(ctx)
-	return ctx, &walk{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
+	return ctx, &iteration{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
 }
 
-// isSpoiled reports whether the values may be corrupt: they may be shared with other callers, and Evolve is known to
+// mayBeCorrupt reports whether the values may be corrupt: they may be shared with other callers, and Evolve is known to
 // modify its argument.
-func (w *walk) isSpoiled() bool { return w.isShared && w.view.changesInPlace() }
+func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
 // renew rebuilds the entry if its values may be corrupt, or contain personal data whose encryption key has been erased.
 // The entry is overwritten, so no other goroutine may have access to it.
-func (w *walk) renew(ctx context.Context, en *entry) error {
-	isValid, err := w.trace.Renew(ctx)
+func (it *iteration) renew(ctx context.Context, en *entry) error {
+	isValid, err := it.trace.Renew(ctx)
 	if err != nil {
 		return err
 	}
-	if isValid && !w.isSpoiled() {
+	if isValid && !it.mayBeCorrupt() {
 		return nil
 	}
 
-	w.isShared = false
-	again, err := w.view.load(ctx, w.key, w.view.until(en.Last))
+	it.isShared = false
+	again, err := it.view.load(ctx, it.key, it.view.spanUntil(en.Last))
 	if err == nil && again.Last != en.Last {
 		err = engine.ErrOtherEvents
 	}
@@ -365,8 +365,8 @@ func (w *walk) renew(ctx context.Context, en *entry) error {
 	return err
 }
 
-// concerns reports whether an event can change the value of a key.
-func (v *viewCore) concerns(e typed.Event[any], key string) bool {
+// affectsKey reports whether an event can change the value of a key.
+func (v *viewCore) affectsKey(e typed.Event[any], key string) bool {
 	if v.cfg.Keys == nil {
 		return true
 	}

@@ -18,7 +18,7 @@ func (v *viewCore) Read(tx *Tx, key string) (State[any], error) {
 func (v *viewCore) Emit(tx *Tx, key string, events ...any) {
 	if a, _ := v.join(tx, key); a != nil && len(events) > 0 {
 		if err := a.add(tx.ctx, events, tx.options, nil); err != nil {
-			tx.run.Fail(a.request.Stream, fmt.Errorf("emit to %q: %w", a.request.Stream, engine.AgainIfErased(tx.read, err)))
+			tx.run.Fail(a.request.Stream, fmt.Errorf("emit to %q: %w", a.request.Stream, engine.AgainIfErased(tx.keysRead, err)))
 		}
 	}
 }
@@ -39,7 +39,7 @@ func (v *viewCore) join(tx *Tx, key string) (*attempt, State[any]) {
 		if err == nil {
 			return a, state
 		}
-		tx.run.Fail(v.stream.name(v.streamKey(key)), v.failed("read", key, err))
+		tx.run.Fail(v.stream.name(v.streamKey(key)), v.wrapError("read", key, err))
 	}
 	return nil, State[any]{Sequence: -1}
 }
@@ -62,10 +62,10 @@ func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 		return nil, fmt.Errorf("%w: the view's Stream uses a different storage than Transact, or other credentials: pass the same value to both, as a pointer if the type is your own", eventstore.ErrArgument)
 	}
 
-	a = &attempt{stream: v.stream, key: key, read: tx.read}
+	a = &attempt{stream: v.stream, key: key, keysRead: tx.keysRead}
 	a.request = engine.Request[round]{Stream: name, Decide: func(ctx context.Context, _ *engine.Turn[round]) ([]eventstore.EventData, error) {
 		// Check the encryption keys again, because a person's data may have been erased since Emit encoded the events.
-		return a.finish(), engine.AgainIfErased(tx.read, tx.read.CheckEncoded(ctx, a.expiry))
+		return a.finish(), engine.AgainIfErased(tx.keysRead, tx.keysRead.CheckEncoded(ctx, a.expiry))
 	}}
 
 	tx.streams[name] = a

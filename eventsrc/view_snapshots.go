@@ -43,8 +43,8 @@ func (v *viewCore) snapshotName() string {
 	return v.stream.category + "_" + v.cfg.Name
 }
 
-// due reports whether it is time to store a snapshot.
-func (v *viewCore) due(en *entry) bool {
+// isSnapshotDue reports whether it is time to store a snapshot.
+func (v *viewCore) isSnapshotDue(en *entry) bool {
 	c, age := &v.cfg, en.age
 	return c.Snapshots != nil && en.Expiry == nil && age.events > 0 && age.events >= en.many.size() && (age.events >= c.SnapshotEvery ||
 		c.SnapshotBytes > 0 && age.bytes >= c.SnapshotBytes || c.SnapshotAfter > 0 && time.Since(age.first) >= c.SnapshotAfter)
@@ -53,7 +53,7 @@ func (v *viewCore) due(en *entry) bool {
 // saveSnapshot stores a snapshot of a cached entry if one is due, and returns the entry to use from now on. A failure
 // is only logged. The entry must be built only from events that were read from the storage.
 func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *entry {
-	if !v.due(en) || v.outage.lasts() {
+	if !v.isSnapshotDue(en) || v.outage.isActive() {
 		return en
 	}
 
@@ -71,7 +71,7 @@ func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *ent
 		err = v.store(limited, key, kindSnapshot, s, keptSnapshots)
 	}
 	if err != nil {
-		v.outage.note(ctx, limited)
+		v.outage.recordTimeout(ctx, limited)
 		v.warn(ctx, "store", key, err)
 	}
 	return saved
@@ -81,7 +81,7 @@ func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *ent
 func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep int) error {
 	switch {
 	case kind == kindSnapshot:
-		if keep > 1 && v.removeOld(ctx, key, false) != nil {
+		if keep > 1 && v.removeLegacy(ctx, key, false) != nil {
 			keep = 1 // drop all older snapshots, or their personal data would stay hidden behind the new one
 		}
 		s.Version = v.snapshotVersion
@@ -101,10 +101,10 @@ type outage struct{ until atomic.Int64 }
 
 const outageTime = 10 * time.Second
 
-func (o *outage) lasts() bool { return time.Now().UnixNano() < o.until.Load() }
+func (o *outage) isActive() bool { return time.Now().UnixNano() < o.until.Load() }
 
-// note starts an outage if a request has timed out: its context, limited, is done, but the caller's ctx is not.
-func (o *outage) note(ctx, limited context.Context) {
+// recordTimeout starts an outage if a request has timed out: its context, limited, is done, but the caller's ctx is not.
+func (o *outage) recordTimeout(ctx, limited context.Context) {
 	if limited.Err() != nil && ctx.Err() == nil {
 		o.until.Store(time.Now().Add(outageTime).UnixNano())
 	}
@@ -116,7 +116,7 @@ var errSnapshotTimeout = errors.New("the snapshot storage did not respond within
 func (v *viewCore) readSnapshots(ctx context.Context, name string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
-			if !yield(s, nameTimeout(ctx, err)) {
+			if !yield(s, withTimeoutCause(ctx, err)) {
 				return
 			}
 		}
@@ -125,13 +125,13 @@ func (v *viewCore) readSnapshots(ctx context.Context, name string) iter.Seq2[Sna
 
 // writeSnapshot stores a snapshot under a name. If SnapshotTimeout expires, the error says so.
 func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, keep int) error {
-	return nameTimeout(ctx, v.cfg.Snapshots.Store(ctx, name, s, keep))
+	return withTimeoutCause(ctx, v.cfg.Snapshots.Store(ctx, name, s, keep))
 }
 
-// nameTimeout makes an error of the snapshot storage mention SnapshotTimeout if that timeout has canceled ctx. A
+// withTimeoutCause makes an error of the snapshot storage mention SnapshotTimeout if that timeout has canceled ctx. A
 // storage may return only ctx.Err(), which hides the cause. Do not use it for reads of events, which the same timeout
 // can cancel.
-func nameTimeout(ctx context.Context, err error) error {
+func withTimeoutCause(ctx context.Context, err error) error {
 	switch {
 	case err == nil, !errors.Is(context.Cause(ctx), errSnapshotTimeout), errors.Is(err, errSnapshotTimeout):
 		return err
@@ -236,9 +236,9 @@ const (
 	toReplaceEvents                // to replace deleted events: as a last resort, even snapshots that may be inexact
 )
 
-// stored yields the decoded snapshots that include no event after number until. Within each kind, the newest comes
+// storedEntries yields the decoded snapshots that include no event after number until. Within each kind, the newest comes
 // first. For an unusable snapshot it yields an error and continues.
-func (v *viewCore) stored(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
+func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
 	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
 			return
@@ -249,15 +249,15 @@ func (v *viewCore) stored(ctx context.Context, key string, until int64, why purp
 			limit = v.cfg.SnapshotTimeout
 		}
 
-		var doubtful []Snapshot
+		var unverified []Snapshot
 		// hasChanged is set once a snapshot shows that the event types were different. Older snapshots without a
 		// checksum of those types cannot show that, so they are no longer trusted.
 		hasChanged := false
-		for s, err := range v.ofKind(ctx, limit, kindSnapshot, key) {
+		for s, err := range v.snapshotsOfKind(ctx, limit, kindSnapshot, key) {
 			isOld := s.Version == v.oldVersion && !v.isPersonal
 			isOther := s.Version != v.snapshotVersion && strings.HasPrefix(s.Version, v.oldVersion+".")
 			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
-			isDoubtful := isOld || isOther || isFormer
+			isUnverified := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
 
 			switch {
@@ -270,15 +270,15 @@ func (v *viewCore) stored(ctx context.Context, key string, until int64, why purp
 				if !yield(v.restore(key, s)) {
 					return
 				}
-			case why == toReplaceEvents && isDoubtful:
-				doubtful = append(doubtful, s)
+			case why == toReplaceEvents && isUnverified:
+				unverified = append(unverified, s)
 			}
 		}
 
 		if why == toSaveTime || !v.yieldEpochs(ctx, key, until, why, yield) {
 			return
 		}
-		for _, s := range doubtful {
+		for _, s := range unverified {
 			if !yield(v.restore(key, s)) {
 				return
 			}
@@ -289,7 +289,7 @@ func (v *viewCore) stored(ctx context.Context, key string, until int64, why purp
 // yieldEpochs passes the view's usable permanent snapshots to yield, skipping any that end after event number until. It
 // returns false if yield does.
 func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry, error) bool) bool {
-	for s, err := range v.ofKind(ctx, 0, kindEpoch, key) {
+	for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 		// An earlier release stored epochs without this suffix, and they may contain personal data.
 		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal)
 		if err == nil && (s.Sequence > until || isPersonal && why != toReplaceEvents) {
@@ -320,12 +320,12 @@ func (v *viewCore) wasExact(s Snapshot) bool {
 	return true
 }
 
-// ofKind yields the view's snapshots of one kind, from all names that they may be stored under. Each wait for the
+// snapshotsOfKind yields the view's snapshots of one kind, from all names that they may be stored under. Each wait for the
 // storage times out after limit, unless limit is 0.
-func (v *viewCore) ofKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
+func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		for i, name := range v.names(kind, key) {
-			for s, err := range v.limited(ctx, limit, name) {
+			for s, err := range v.readWithTimeout(ctx, limit, name) {
 				isOwn := s.Event != uuid.Nil
 				if err == nil && isOwn && i > 0 { // a legacy name, which other views may have used too
 					isOwn, err = v.stream.hasEventOf(ctx, key, s)
@@ -338,8 +338,8 @@ func (v *viewCore) ofKind(ctx context.Context, limit time.Duration, kind, key st
 	}
 }
 
-// limited yields the snapshots stored under a name. Each wait for the storage times out after limit, unless limit is 0.
-func (v *viewCore) limited(ctx context.Context, limit time.Duration, name string) iter.Seq2[Snapshot, error] {
+// readWithTimeout yields the snapshots stored under a name. Each wait for the storage times out after limit, unless limit is 0.
+func (v *viewCore) readWithTimeout(ctx context.Context, limit time.Duration, name string) iter.Seq2[Snapshot, error] {
 	if _, isMemory := v.cfg.Snapshots.(*memorySnapshots); limit == 0 || isMemory {
 		return v.readSnapshots(ctx, name)
 	}
@@ -353,7 +353,7 @@ func (v *viewCore) limited(ctx context.Context, limit time.Duration, name string
 		for s, err := range v.readSnapshots(limited, name) {
 			timer.Stop()
 			if err != nil {
-				v.outage.note(ctx, limited)
+				v.outage.recordTimeout(ctx, limited)
 			}
 			if !yield(s, err) {
 				return
@@ -366,7 +366,7 @@ func (v *viewCore) limited(ctx context.Context, limit time.Duration, name string
 // restore decodes a snapshot into an entry. A permanent snapshot may come from another version of the view, and is then
 // converted.
 func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
-	en := v.noEvents(key)
+	en := v.emptyEntry(key)
 	en.Last, en.ID, en.time = s.Sequence, s.Event, s.Time
 	if s.Sequence < 0 {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)

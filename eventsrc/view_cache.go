@@ -143,7 +143,7 @@ func (v *viewCore) latest(ctx context.Context, key string) (*entry, error) {
 func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entry, error) {
 	next, err := (*entry)(nil), engine.ErrOtherEvents
 	if known != nil && !v.changesInPlace() {
-		next, err = v.advance(ctx, key, known, v.until(engine.End))
+		next, err = v.advance(ctx, key, known, v.spanUntil(engine.End))
 	}
 	if v.changesInPlace() { // check again, because applying the events may have just revealed it
 		known, err = nil, engine.ErrOtherEvents
@@ -155,7 +155,7 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 			// copy.
 			known = v.cache.Get(key)
 		}
-		next, err = v.load(ctx, key, v.until(engine.End))
+		next, err = v.load(ctx, key, v.spanUntil(engine.End))
 	}
 
 	if err != nil {
@@ -165,7 +165,7 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 		return nil, err
 	}
 
-	if known != nil && known.read == nil && known.Mark == next.Mark {
+	if known != nil && known.lastRead == nil && known.Mark == next.Mark {
 		next = known
 	} else if !v.cache.Replace(key, known, next) {
 		return next, nil
@@ -175,14 +175,14 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 
 // load computes an entry without the cache: from a snapshot and the events after it, or else from all events.
 func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error) {
-	v.tidy(ctx, key)
-	if !v.outage.lasts() {
+	v.tryRemoveLegacy(ctx, key)
+	if !v.outage.isActive() {
 		if next, err := v.loadStored(ctx, key, s, toSaveTime); !errors.Is(err, errNoSnapshot) {
 			return next, err
 		}
 	}
 
-	next, truncated := v.advance(ctx, key, v.noEvents(key), s)
+	next, truncated := v.advance(ctx, key, v.emptyEntry(key), s)
 	if !errors.Is(truncated, ErrTruncated) {
 		return next, truncated
 	}
@@ -200,7 +200,7 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 	switch {
 	case err == errNoSnapshot && v.cfg.AllowTruncated: //nolint:errorlint // wrapped, it means an unreadable snapshot
 		s.Gaps = true
-		return v.advance(ctx, key, v.noEvents(key), s)
+		return v.advance(ctx, key, v.emptyEntry(key), s)
 	case err == errNoSnapshot || errors.Is(err, errEpochVersion): //nolint:errorlint // only the unwrapped error
 		return nil, fmt.Errorf("%w, and %w", truncated, err)
 	default: // the snapshot storage has failed, and may recover
@@ -214,7 +214,7 @@ var errNoSnapshot = errors.New("the view has no snapshot that replaces them")
 // errNoSnapshot. If a snapshot could not be read, the error also wraps the reason.
 func (v *viewCore) loadStored(ctx context.Context, key string, s span, why purpose) (*entry, error) {
 	none := errNoSnapshot
-	for en, err := range v.stored(ctx, key, s.Until, why) {
+	for en, err := range v.storedEntries(ctx, key, s.Until, why) {
 		if err != nil {
 			if !errors.Is(err, errEpochVersion) {
 				v.warn(ctx, "read", key, err)

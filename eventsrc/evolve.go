@@ -49,7 +49,7 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 	}
 	s.generation = noGeneration // hide this bookkeeping, because EvolveState may compare states
 
-	step := engine.Step{Stream: en.name, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: en.read != nil || en.isShared}
+	step := engine.Step{Stream: en.name, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: en.lastRead != nil || en.isShared}
 	v.guard.Apply(step, s.Value, func() any {
 		s = v.callEvolve(key, s, e)
 		return s.Value
@@ -57,7 +57,7 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 
 	// A newly appended event is also given to retries and to other views. If the value may have kept a reference into
 	// the event, it must still count as shared.
-	sharesMemory := en.read != nil && engine.HasReferences(e.Value)
+	sharesMemory := en.lastRead != nil && engine.HasReferences(e.Value)
 	if !sharesMemory {
 		s.generation = en.generation
 	}
@@ -75,14 +75,14 @@ func (v *viewCore) callEvolve(key string, s State[any], e typed.Event[any]) Stat
 	return s
 }
 
-// mostChecked limits how many states from History and Follow are checked for an Evolve that modifies its argument. A
+// maxCheckedStates limits how many states from History and Follow are checked for an Evolve that modifies its argument. A
 // check can take a hundred times as long as Evolve. The checks in Update are not enough, because Update removes the
 // spare capacity of slices, so that slices.Insert makes a copy there.
-const mostChecked = 1000
+const maxCheckedStates = 1000
 
 // share records that the entry's values were handed to a caller, although more events will be applied to them.
 func (v *viewCore) share(en *entry) {
-	en.isShared = v.yielded.Add(1) <= mostChecked
+	en.isShared = v.yielded.Add(1) <= maxCheckedStates
 
 	// Without Clone, this entry may keep appending to its slices. Everyone else removes the spare capacity of a slice
 	// before appending to it.

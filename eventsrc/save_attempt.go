@@ -115,7 +115,7 @@ type attempt struct {
 	result     Result
 
 	turn     *engine.Turn[round]
-	read     *erasure.Trace  // the encryption keys used for the states that were read; nil without Registry.Personal
+	keysRead *erasure.Trace  // the encryption keys used for the states that were read; nil without Registry.Personal
 	round                    // the shared batch, including this call's events so far
 	data     typed.NewEvents // only this call's events, encoded
 	reasons  []error         // the errors of the conditions that were not met
@@ -143,7 +143,7 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 		a.result.Retries = done.Retries
 		if err == nil {
 			a.result.Sequence = done.Last
-			erasure.From(ctx).AddValue(a.read.Expiry())
+			erasure.From(ctx).AddValue(a.keysRead.Expiry())
 		}
 	}
 
@@ -204,7 +204,7 @@ func onlyID(id string, o operation) (string, error) {
 // met.
 func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eventstore.EventData, err error) {
 	ctx, read := engine.Attempt(t.ShareReads(caller), a.stream.events)
-	a.read = read
+	a.keysRead = read
 	a.turn, a.round = t, round{t.State.events, t.State.expiry, slices.Clone(t.State.views)}
 	a.data, a.reasons, a.rejected, a.earlier = nil, nil, 0, nil
 

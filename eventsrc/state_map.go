@@ -7,8 +7,8 @@ import (
 // states is a copy-on-write map from view keys to their states. A copy of the struct shares both maps with the
 // original, so set shared to true before you modify the copy.
 type states struct {
-	most   map[string]State[any] // the bulk of the states; never modified
-	recent map[string]State[any] // the states that have changed since most was built
+	base   map[string]State[any] // the bulk of the states; never modified
+	recent map[string]State[any] // the states that have changed since base was built
 	shared bool                  // another copy may use the same recent map
 }
 
@@ -16,7 +16,7 @@ func (s *states) get(key string) State[any] {
 	if state, ok := s.recent[key]; ok {
 		return state
 	}
-	return s.most[key]
+	return s.base[key]
 }
 
 // set stores the state of a key. A deleted value is dropped, so that memory use depends only on the values that exist.
@@ -24,10 +24,10 @@ func (s *states) set(key string, state State[any]) {
 	if s.shared || s.recent == nil {
 		// Copy only the recent changes, so that a change does not cost a copy of all states. Once their number reaches
 		// about the square root of the total, merge them into the large map.
-		if n := len(s.recent); n*n > len(s.most)+1000 {
-			joined := make(map[string]State[any], len(s.most)+n)
+		if n := len(s.recent); n*n > len(s.base)+1000 {
+			joined := make(map[string]State[any], len(s.base)+n)
 			s.all(func(key string, state State[any]) { joined[key] = state })
-			s.most, s.recent = joined, nil
+			s.base, s.recent = joined, nil
 		}
 
 		s.recent = maps.Clone(s.recent)
@@ -41,7 +41,7 @@ func (s *states) set(key string, state State[any]) {
 		s.recent[key] = state
 		return
 	}
-	if _, old := s.most[key]; old {
+	if _, old := s.base[key]; old {
 		s.recent[key] = State[any]{} // a tombstone, which hides the old value
 	} else {
 		delete(s.recent, key)
@@ -50,7 +50,7 @@ func (s *states) set(key string, state State[any]) {
 
 // all calls f for each key that has a value.
 func (s *states) all(f func(key string, state State[any])) {
-	for key, state := range s.most {
+	for key, state := range s.base {
 		if _, changed := s.recent[key]; !changed {
 			f(key, state)
 		}
@@ -63,4 +63,4 @@ func (s *states) all(f func(key string, state State[any])) {
 }
 
 // size returns the approximate number of values.
-func (s *states) size() int { return len(s.most) + len(s.recent) }
+func (s *states) size() int { return len(s.base) + len(s.recent) }
