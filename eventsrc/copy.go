@@ -75,10 +75,15 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 }
 
 func copyBetweenServers(ctx context.Context, to, from clientStorage, category string, yield func(string, error) bool) {
-	plan := streamcopy.NewPlan(streamcopy.Options{Select: scope.Selection{Category: category}, Unordered: true, InUse: true, AcceptAccess: true})
+	plan := streamcopy.NewPlan(streamcopy.Options{
+		Select:       scope.Selection{Category: category},
+		Unordered:    true,
+		InUse:        true,
+		AcceptAccess: true,
+	})
 	report, err := plan.Run(ctx, streamcopy.FromServer(streamcopy.Server(from.Server)), streamcopy.ToServer(streamcopy.Server(to.Server)))
 	switch {
-	case err == nil, errors.Is(err, streamcopy.ErrIncomplete):
+	case err == nil || errors.Is(err, streamcopy.ErrIncomplete):
 		report.Each()(yield)
 	case !errors.Is(err, streamcopy.ErrNothing):
 		yield("", err)

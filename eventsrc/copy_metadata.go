@@ -80,8 +80,10 @@ func (s clientStorage) addMetadata(ctx context.Context, stream string, old event
 		}
 
 		m := own
-		m.ACL, m.CacheControl = cmp.Or(own.ACL, old.ACL), cmp.Or(own.CacheControl, old.CacheControl)
-		m.MaxAge, m.MaxCount = cmp.Or(own.MaxAge, old.MaxAge), cmp.Or(own.MaxCount, old.MaxCount)
+		m.ACL = cmp.Or(own.ACL, old.ACL)
+		m.CacheControl = cmp.Or(own.CacheControl, old.CacheControl)
+		m.MaxAge = cmp.Or(own.MaxAge, old.MaxAge)
+		m.MaxCount = cmp.Or(own.MaxCount, old.MaxCount)
 		if old.Custom != nil {
 			m.Custom = maps.Clone(old.Custom)
 			maps.Copy(m.Custom, own.Custom)

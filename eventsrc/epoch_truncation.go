@@ -28,7 +28,8 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 		return fail(fmt.Errorf("%w: the view stores no snapshots: set ViewConfig.Snapshots", eventstore.ErrArgument))
 	}
 	if v.stream.engine.AllRequests.IsCached(v.stream.name(streamKey)) {
-		return fail(fmt.Errorf("%w: the key gets calls with Once, which needs all its events: do not call Epoch for it", eventstore.ErrArgument))
+		return fail(fmt.Errorf("%w: the key gets calls with Once, which needs all its events: do not call Epoch for it",
+			eventstore.ErrArgument))
 	}
 
 	en, err := v.latest(ctx, streamKey)
@@ -90,9 +91,11 @@ func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStrea
 		if err != nil {
 			return -1, err
 		}
-		if has, err := s.hasEventOf(ctx, key, epoch); err != nil {
+		has, err := s.hasEventOf(ctx, key, epoch)
+		if err != nil {
 			return -1, err
-		} else if has {
+		}
+		if has {
 			return epoch.Sequence, nil
 		}
 	}

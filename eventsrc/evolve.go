@@ -69,14 +69,16 @@ func (v *viewCore) callEvolve(key string, s State[any], e typed.Event[any]) Stat
 	if v.cfg.EvolveState != nil {
 		s = v.cfg.EvolveState(key, s, e)
 	} else {
-		s.Value, s.Status = v.cfg.Evolve(s.Value, e), StatusValue
+		s.Value = v.cfg.Evolve(s.Value, e)
+		s.Status = StatusValue
 	}
-	s.Sequence, s.Time = e.Original().Number, e.Original().Created
+	s.Sequence = e.Original().Number
+	s.Time = e.Original().Created
 	return s
 }
 
-// maxCheckedStates limits how many states from History and Follow are checked for an Evolve that modifies its argument. A
-// check can take a hundred times as long as Evolve. The checks in Update are not enough, because Update removes the
+// maxCheckedStates limits how many states from History and Follow are checked for an Evolve that modifies its argument.
+// A check can take a hundred times as long as Evolve. The checks in Update are not enough, because Update removes the
 // spare capacity of slices, so that slices.Insert makes a copy there.
 const maxCheckedStates = 1000
 

@@ -22,12 +22,14 @@ func Example() {
 		Withdrawn struct{ Cents int64 }
 		Account   struct{ Cents int64 }
 	)
+
 	ctx := context.Background()
 	srv, err := server.Start(server.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer srv.Close()
+
 	client, err := eventstore.Connect(ctx, srv.URL())
 	if err != nil {
 		log.Fatal(err)
@@ -107,6 +109,7 @@ func ExampleView_Get() {
 	ctx := context.Background()
 	stream := eventsrc.NewStream(eventsrc.Memory(), "account", accountEvents)
 	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve})
+
 	if _, err := stream.Save(ctx, "7", stream.Insert(Opened{Owner: "Ann"}, Deposited{Cents: 500})); err != nil {
 		log.Fatal(err)
 	}
@@ -131,6 +134,7 @@ func ExampleView_History() {
 	ctx := context.Background()
 	stream := eventsrc.NewStream(eventsrc.Memory(), "account", accountEvents)
 	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve})
+
 	if _, err := stream.Save(ctx, "7", stream.Insert(Opened{Owner: "Ann"}, Deposited{Cents: 500}, Withdrawn{Cents: 120})); err != nil {
 		log.Fatal(err)
 	}
@@ -197,6 +201,7 @@ func ExampleTransact() {
 	storage := eventsrc.Memory()
 	stream := eventsrc.NewStream(storage, "account", accountEvents)
 	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve})
+
 	if _, err := stream.Save(ctx, "7", stream.Insert(Deposited{Cents: 500})); err != nil {
 		log.Fatal(err)
 	}
@@ -209,6 +214,7 @@ func ExampleTransact() {
 		if from.Value.Cents < 200 {
 			return errors.New("insufficient funds")
 		}
+
 		accounts.Emit(tx, "7", Withdrawn{Cents: 200})
 		accounts.Emit(tx, "8", Deposited{Cents: 200})
 		return nil
@@ -297,6 +303,7 @@ func ExampleViewConfig_clone() {
 			return c
 		},
 	})
+
 	add := func(item string) Cart {
 		after, err := carts.Update(context.Background(), "7", func(Cart) ([]Added, error) { return []Added{{item}}, nil })
 		if err != nil {

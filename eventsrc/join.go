@@ -53,12 +53,13 @@ func (j joined) copy(ctx context.Context, stream string) error {
 			return err
 		}
 		copied, err := j.to.ReadPage(ctx, stream, max(older.Last, 0), 1)
-		if err == nil {
-			err = j.checkLast(ctx, stream, copied, older)
+		if err != nil {
+			return err
+		}
+		if err := j.checkLast(ctx, stream, copied, older); err != nil {
+			return err
 		}
 		switch {
-		case err != nil:
-			return err
 		case older.Last < 0 && copied.Last < 0:
 			return j.copyMetadata(ctx, stream) // a stream without events can have an access list too
 		case copied.Last >= older.Last:
@@ -83,7 +84,8 @@ func (j joined) copy(ctx context.Context, stream string) error {
 			o := e.Original()
 			events = append(events, eventstore.EventData{ID: o.ID, Type: o.Type, JSON: o.JSON, Data: o.Data, Metadata: o.Metadata})
 		}
-		if _, err := j.to.Append(ctx, stream, eventstore.ExpectedVersion(copied.Last), streamcopy.Batch(events)); err != nil && !engine.IsConflict(err) {
+		_, err = j.to.Append(ctx, stream, eventstore.ExpectedVersion(copied.Last), streamcopy.Batch(events))
+		if err != nil && !engine.IsConflict(err) {
 			return err
 		}
 	}
@@ -108,7 +110,8 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 	case to != nil && from != nil:
 		return checkSame(to, from)
 	case older.Last > newer.Last:
-		return fmt.Errorf("%w: the old storage has more events in %q, but event %d, which precedes them, cannot be compared", ErrTruncated, stream, number)
+		return fmt.Errorf("%w: the old storage has more events in %q, but event %d, which precedes them, cannot be compared",
+			ErrTruncated, stream, number)
 	}
 	return nil // the stream was moved, and truncated afterwards
 }
@@ -116,7 +119,8 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 // checkSame returns an error if the two storages have different events at the same number.
 func checkSame(to, from *eventstore.Event) error {
 	if to.ID != from.ID {
-		return fmt.Errorf("event %d of %q differs between the two storages: stop the program that still writes only to the old one", from.Number, from.Stream)
+		return fmt.Errorf("event %d of %q differs between the two storages: stop the program that still writes only to the old one",
+			from.Number, from.Stream)
 	}
 	return nil
 }
@@ -149,10 +153,10 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 
 	missing := max(from, page.Last+1) // the first event that may be in the old storage only
 	older, err := j.from.ReadPage(ctx, stream, missing, max(count-len(page.Events), 1))
-	if err == nil {
-		err = j.checkLast(ctx, stream, page, older)
-	}
 	if err != nil {
+		return eventstore.Page{Last: -1}, err
+	}
+	if err := j.checkLast(ctx, stream, page, older); err != nil {
 		return eventstore.Page{Last: -1}, err
 	}
 
@@ -164,7 +168,8 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 		return older, nil
 	}
 	if page.End {
-		page.End, page.Next = false, eventstore.At(missing)
+		page.End = false
+		page.Next = eventstore.At(missing)
 	}
 	page.Last = older.Last
 	return page, nil

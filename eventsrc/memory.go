@@ -56,7 +56,11 @@ func (m *memory) Append(
 		if first := int64(expected) + 1; s.has(first, events) {
 			return written(first, len(events)), nil
 		}
-		return eventstore.WriteResult{}, &eventstore.WrongExpectedVersionError{Stream: name, Expected: expected, Actual: eventstore.ExpectedVersion(last)}
+		return eventstore.WriteResult{}, &eventstore.WrongExpectedVersionError{
+			Stream:   name,
+			Expected: expected,
+			Actual:   eventstore.ExpectedVersion(last),
+		}
 	}
 	return s.add(name, events), nil
 }
@@ -115,8 +119,14 @@ func newEvent(stream string, number int64, e eventstore.EventData, created time.
 		e.ID = uuid.New()
 	}
 	return eventstore.ResolvedEvent{Event: &eventstore.Event{
-		Stream: stream, Number: number, ID: e.ID, Type: e.Type, JSON: e.JSON,
-		Data: slices.Clone(e.Data), Metadata: slices.Clone(e.Metadata), Created: created,
+		Stream:   stream,
+		Number:   number,
+		ID:       e.ID,
+		Type:     e.Type,
+		JSON:     e.JSON,
+		Data:     slices.Clone(e.Data),
+		Metadata: slices.Clone(e.Metadata),
+		Created:  created,
 	}}
 }
 
@@ -157,8 +167,11 @@ func (m *memory) page(name string, from int64, count int) eventstore.Page {
 	begin := min(max(from-s.first, 0), int64(len(s.events)))
 	end := begin + min(int64(count), int64(len(s.events))-begin)
 	return eventstore.Page{
-		Stream: name, Events: slices.Clip(s.events[begin:end]), Next: eventstore.At(s.first + end),
-		End: end == int64(len(s.events)), Last: s.last(),
+		Stream: name,
+		Events: slices.Clip(s.events[begin:end]),
+		Next:   eventstore.At(s.first + end),
+		End:    end == int64(len(s.events)),
+		Last:   s.last(),
 	}
 }
 

@@ -12,7 +12,9 @@ import (
 
 // Poll implements the Follow method of a [Storage] that has no change notifications. It yields all events starting at
 // number from, and then checks for new ones at the given interval.
-func Poll(ctx context.Context, storage Storage, stream string, from int64, interval time.Duration) iter.Seq2[eventstore.ResolvedEvent, error] {
+func Poll(
+	ctx context.Context, storage Storage, stream string, from int64, interval time.Duration,
+) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for {
 			for e, err := range untilDone(ctx, engine.Events(ctx, storage, stream, from)) {

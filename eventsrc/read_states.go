@@ -109,12 +109,14 @@ func isStop(ctx context.Context, err error) bool {
 
 func (v *viewCore) At(ctx context.Context, key string, sequence int64) (State[any], error) {
 	stream := v.streamKey(key)
-	err := checkKey(stream)
-	en := v.emptyEntry(stream)
-	if err == nil && sequence >= 0 {
-		en, err = v.entryAt(ctx, stream, v.spanUntil(sequence))
+	if err := checkKey(stream); err != nil {
+		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
+	}
+	if sequence < 0 {
+		return v.state(v.emptyEntry(stream), key), nil
 	}
 
+	en, err := v.entryAt(ctx, stream, v.spanUntil(sequence))
 	if err != nil {
 		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
 	}
@@ -140,11 +142,11 @@ func (v *viewCore) entryAt(ctx context.Context, key string, s span) (*entry, err
 }
 
 func (v *viewCore) AtTime(ctx context.Context, key string, t time.Time) (State[any], error) {
-	sequence := int64(-1)
-	err := checkKey(v.streamKey(key))
-	if err == nil {
-		sequence, err = v.lastAt(ctx, v.streamKey(key), t)
+	if err := checkKey(v.streamKey(key)); err != nil {
+		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
 	}
+
+	sequence, err := v.lastAt(ctx, v.streamKey(key), t)
 	if err != nil {
 		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
 	}
@@ -201,32 +203,33 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 	return func(yield func(State[any], error) bool) {
 		ctx, it := v.startIteration(ctx, stream)
 		en, first, err := v.startEntry(ctx, stream, first)
-		if err == nil && en.Last == first && !yield(v.state(en, key), nil) {
+		if err != nil {
+			yield(State[any]{Sequence: -1}, v.wrapError("read the history of", key, err))
+			return
+		}
+		if en.Last == first && !yield(v.state(en, key), nil) {
 			return
 		}
 
-		if err == nil {
-			rest := engine.Span{Until: engine.End, Gaps: v.cfg.AllowTruncated}
-			var stopped error
-			_, err = v.advance(ctx, stream, en, span{rest, func(en *entry, e typed.Event[any]) bool {
-				if en.Last < first || !v.affectsKey(e, key) {
-					return true
-				}
-				stopped = it.renew(ctx, en)
-				v.share(en)
-				return stopped == nil && yield(v.state(en, key), nil)
-			}})
-			err = cmp.Or(err, stopped)
-		}
-
-		if err != nil {
+		rest := engine.Span{Until: engine.End, Gaps: v.cfg.AllowTruncated}
+		var stopped error
+		_, err = v.advance(ctx, stream, en, span{rest, func(en *entry, e typed.Event[any]) bool {
+			if en.Last < first || !v.affectsKey(e, key) {
+				return true
+			}
+			stopped = it.renew(ctx, en)
+			v.share(en)
+			return stopped == nil && yield(v.state(en, key), nil)
+		}})
+		if err := cmp.Or(err, stopped); err != nil {
 			yield(State[any]{Sequence: -1}, v.wrapError("read the history of", key, err))
 		}
 	}
 }
 
-// startEntry returns the entry from which History and Follow start, and the number of the first event to report. Normally
-// that entry is the state just before event number first. With AllowTruncated, the number moves past deleted events.
+// startEntry returns the entry from which History and Follow start, and the number of the first event to report.
+// Normally that entry is the state just before event number first. With AllowTruncated, the number moves past deleted
+// events.
 func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (*entry, int64, error) {
 	isTruncated := false
 	if v.cfg.AllowTruncated {
@@ -236,7 +239,8 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 		}
 		if len(page.Events) > 0 {
 			oldest := page.Events[0].Original().Number
-			first, isTruncated = max(first, oldest), oldest >= first
+			isTruncated = oldest >= first
+			first = max(first, oldest)
 		}
 	}
 
@@ -246,7 +250,8 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1))
 
 	// The earlier events may be gone. A permanent snapshot that ends exactly at the first event can replace them.
-	if (isTruncated || errors.Is(err, ErrTruncated)) && v.cfg.Keys == nil {
+	mayNeedEpoch := isTruncated || errors.Is(err, ErrTruncated)
+	if mayNeedEpoch && v.cfg.Keys == nil {
 		epoch, epochErr := v.entryAt(ctx, stream, v.spanUntil(first))
 		if isStop(ctx, epochErr) {
 			return nil, first, epochErr
@@ -356,13 +361,14 @@ func (it *iteration) renew(ctx context.Context, en *entry) error {
 
 	it.isShared = false
 	again, err := it.view.load(ctx, it.key, it.view.spanUntil(en.Last))
-	if err == nil && again.Last != en.Last {
-		err = engine.ErrOtherEvents
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		*en = *again.copy()
+	if again.Last != en.Last {
+		return engine.ErrOtherEvents
 	}
-	return err
+	*en = *again.copy()
+	return nil
 }
 
 // affectsKey reports whether an event can change the value of a key.

@@ -15,7 +15,8 @@ import (
 // less than 1.
 func FullJitter(limit int, base time.Duration, factor float64) func() backoff.BackOff {
 	if limit <= 0 || base <= 0 || !(factor >= 1) {
-		panic(fmt.Sprintf("eventsrc: FullJitter needs a positive limit, a positive base and a factor of at least 1, got %d, %v, %v", limit, base, factor))
+		panic(fmt.Sprintf("eventsrc: FullJitter needs a positive limit, a positive base and a factor of at least 1, got %d, %v, %v",
+			limit, base, factor))
 	}
 	return func() backoff.BackOff {
 		return &pauses{count: limit, pause: func(n int) time.Duration {

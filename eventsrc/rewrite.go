@@ -30,14 +30,14 @@ var ErrOtherEvent = errors.New("the stored event differs from the expected one")
 func UnsafeRewrite(ctx context.Context, storage Storage, old eventstore.Event, next eventstore.EventData) error {
 	r, ok := storage.(Rewriter)
 	if !ok {
-		return fmt.Errorf("replace event %d of %q: %w: this storage (%T) cannot replace events", old.Number, old.Stream, errors.ErrUnsupported, storage)
+		return fmt.Errorf("replace event %d of %q: %w: this storage (%T) cannot replace events",
+			old.Number, old.Stream, errors.ErrUnsupported, storage)
 	}
 
-	err := next.Err()
-	if err == nil {
-		err = r.Rewrite(ctx, old, next)
+	if err := next.Err(); err != nil {
+		return fmt.Errorf("replace event %d of %q: %w", old.Number, old.Stream, err)
 	}
-	if err != nil {
+	if err := r.Rewrite(ctx, old, next); err != nil {
 		return fmt.Errorf("replace event %d of %q: %w", old.Number, old.Stream, err)
 	}
 	return nil

@@ -149,11 +149,13 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 
 	switch {
 	case err != nil && len(a.reasons) > 0:
-		return a, fmt.Errorf("store in %q: the condition was not met (%s), but the stream may have newer events: %w", a.request.Stream, a.reasons[0].Error(), err)
+		return a, fmt.Errorf("store in %q: the condition was not met (%s), but the stream may have newer events: %w",
+			a.request.Stream, a.reasons[0].Error(), err)
 	case err != nil:
 		return a, fmt.Errorf("store in %.200q: %w", a.request.Stream, err)
 	case a.earlier != nil:
-		a.result.Sequence, a.result.Repeated = a.earlier.Last, true
+		a.result.Sequence = a.earlier.Last
+		a.result.Repeated = true
 	}
 	return a, nil
 }
@@ -205,15 +207,20 @@ func onlyID(id string, o operation) (string, error) {
 func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eventstore.EventData, err error) {
 	ctx, read := engine.Attempt(t.ShareReads(caller), a.stream.events)
 	a.keysRead = read
-	a.turn, a.round = t, round{t.State.events, t.State.expiry, slices.Clone(t.State.views)}
-	a.data, a.reasons, a.rejected, a.earlier = nil, nil, 0, nil
+	a.turn = t
+	a.round = round{events: t.State.events, expiry: t.State.expiry, views: slices.Clone(t.State.views)}
+	a.data = nil
+	a.reasons = nil
+	a.rejected = 0
+	a.earlier = nil
 
 	defer func() {
 		if err == nil && slices.ContainsFunc(a.views, (*viewUse).changesInPlace) {
 			err = t.KeepState()
 		}
 		if err != nil {
-			a.reasons, err = nil, engine.AgainIfErased(read, err)
+			a.reasons = nil
+			err = engine.AgainIfErased(read, err)
 		}
 	}()
 
@@ -276,7 +283,8 @@ func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, 
 	}
 
 	a.events = engine.Add(a.turn, a.events, &encoded, a.turn.Last()+int64(len(a.data)))
-	a.data, a.expiry = append(a.data, encoded.Data...), a.expiry.And(encoded.Expiry)
+	a.data = append(a.data, encoded.Data...)
+	a.expiry = a.expiry.And(encoded.Expiry)
 	return nil
 }
 

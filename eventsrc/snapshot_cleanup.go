@@ -14,11 +14,11 @@ import (
 
 func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) {
 	stream := v.streamKey(key)
-	err := checkKey(stream)
-	var en *entry
-	if err == nil {
-		en, err = v.replay(ctx, stream)
+	if err := checkKey(stream); err != nil {
+		return State[any]{Sequence: -1}, v.wrapError("refresh", key, err)
 	}
+
+	en, err := v.replay(ctx, stream)
 	if err == nil {
 		en.age = snapshotAge{}
 		v.cache.Replace(stream, v.cache.Get(stream), en)
@@ -28,7 +28,7 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 	case v.cfg.Snapshots == nil:
 	case err == nil && en.ID != uuid.Nil:
 		err = v.replaceSnapshots(ctx, stream, en)
-	case err == nil, errors.Is(err, ErrTruncated), errors.Is(err, eventstore.ErrStreamDeleted):
+	case err == nil || errors.Is(err, ErrTruncated) || errors.Is(err, eventstore.ErrStreamDeleted):
 		// A deleted stream always causes an error here. If the cleanup fails too, report that failure instead, so that
 		// the caller does not overlook it.
 		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeLegacy(ctx, stream, true)); failed != nil {
@@ -83,10 +83,12 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 	var errs []error
 	for _, kind := range []string{kindSnapshot, kindEpoch} {
 		for i, name := range v.names(kind, key) {
+			isWanted := kind == kindSnapshot || hasEpochs
+			mayBePersonal := kind == kindSnapshot && v.isPersonal
 			switch {
-			case i == 0 && encodeErr == nil && (kind == kindSnapshot || hasEpochs):
+			case i == 0 && encodeErr == nil && isWanted:
 				errs = append(errs, v.store(ctx, key, kind, s, 1))
-			case i == 0 || kind == kindSnapshot && v.isPersonal:
+			case i == 0 || mayBePersonal:
 				errs = append(errs, v.remove(ctx, name, nil))
 			default:
 				errs = append(errs, v.remove(ctx, name, func(s Snapshot) (bool, error) {
@@ -105,7 +107,9 @@ func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
 	// If a stream still has events but was truncated too far, its snapshots can be the only record of the deleted
 	// events. Keep them, unless they may contain personal data.
-	if !errors.Is(err, eventstore.ErrStreamDeleted) && (err != nil || len(page.Events) > 0 && !v.isPersonal) {
+	mayBeOnlyRecord := len(page.Events) > 0 && !v.isPersonal
+	mustKeep := err != nil || mayBeOnlyRecord
+	if mustKeep && !errors.Is(err, eventstore.ErrStreamDeleted) {
 		return err
 	}
 
@@ -143,7 +147,8 @@ func (v *viewCore) remove(ctx context.Context, name string, isNeeded func(Snapsh
 	return v.writeSnapshot(ctx, name, Snapshot{}, 1)
 }
 
-// tryRemoveLegacy tries to delete snapshots from earlier releases that may contain personal data. A failure is only logged.
+// tryRemoveLegacy tries to delete snapshots from earlier releases that may contain personal data. A failure is only
+// logged.
 func (v *viewCore) tryRemoveLegacy(ctx context.Context, key string) {
 	if !v.isPersonal || v.outage.isActive() {
 		return
@@ -157,8 +162,8 @@ func (v *viewCore) tryRemoveLegacy(ctx context.Context, key string) {
 	}
 }
 
-// removeLegacy deletes snapshots from earlier releases if they may contain personal data. Unless always is set, it keeps a
-// snapshot that is the only record of deleted events, because only the application can decide to lose that.
+// removeLegacy deletes snapshots from earlier releases if they may contain personal data. Unless always is set, it
+// keeps a snapshot that is the only record of deleted events, because only the application can decide to lose that.
 func (v *viewCore) removeLegacy(ctx context.Context, key string, always bool) error {
 	if !v.isPersonal {
 		return nil

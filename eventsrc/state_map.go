@@ -27,7 +27,8 @@ func (s *states) set(key string, state State[any]) {
 		if n := len(s.recent); n*n > len(s.base)+1000 {
 			joined := make(map[string]State[any], len(s.base)+n)
 			s.all(func(key string, state State[any]) { joined[key] = state })
-			s.base, s.recent = joined, nil
+			s.base = joined
+			s.recent = nil
 		}
 
 		s.recent = maps.Clone(s.recent)

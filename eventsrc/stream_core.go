@@ -49,7 +49,9 @@ func newStream(storage Storage, category string, events *typed.Registry[any], op
 	}
 
 	s.engine = engine.Engine[round]{
-		Streams: engine.NewStreams(storage), Backoff: s.options.backoff, Commit: commit,
+		Streams:     engine.NewStreams(storage),
+		Backoff:     s.options.backoff,
+		Commit:      commit,
 		Requests:    engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
 		AllRequests: engine.NewAllRequests(requestKey, engine.DefaultCacheBytes),
 		Patience:    time.Second, // otherwise an Update nested in another Update would wait forever

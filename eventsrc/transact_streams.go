@@ -16,10 +16,13 @@ func (v *viewCore) Read(tx *Tx, key string) (State[any], error) {
 }
 
 func (v *viewCore) Emit(tx *Tx, key string, events ...any) {
-	if a, _ := v.join(tx, key); a != nil && len(events) > 0 {
-		if err := a.add(tx.ctx, events, tx.options, nil); err != nil {
-			tx.run.Fail(a.request.Stream, fmt.Errorf("emit to %q: %w", a.request.Stream, engine.AgainIfErased(tx.keysRead, err)))
-		}
+	a, _ := v.join(tx, key)
+	if a == nil || len(events) == 0 {
+		return
+	}
+
+	if err := a.add(tx.ctx, events, tx.options, nil); err != nil {
+		tx.run.Fail(a.request.Stream, fmt.Errorf("emit to %q: %w", a.request.Stream, engine.AgainIfErased(tx.keysRead, err)))
 	}
 }
 
@@ -30,18 +33,20 @@ func (v *viewCore) join(tx *Tx, key string) (*attempt, State[any]) {
 		panic("eventsrc: Tx used after the function passed to Transact returned")
 	}
 
-	if tx.run.Err() == nil {
-		var state State[any]
-		a, err := v.attemptIn(tx, v.streamKey(key))
-		if err == nil {
-			tx.run.Read(func() { state, err = v.use(tx.ctx, a, key) })
-		}
-		if err == nil {
-			return a, state
-		}
-		tx.run.Fail(v.stream.name(v.streamKey(key)), v.wrapError("read", key, err))
+	if tx.run.Err() != nil {
+		return nil, State[any]{Sequence: -1}
 	}
-	return nil, State[any]{Sequence: -1}
+
+	var state State[any]
+	a, err := v.attemptIn(tx, v.streamKey(key))
+	if err == nil {
+		tx.run.Read(func() { state, err = v.use(tx.ctx, a, key) })
+	}
+	if err != nil {
+		tx.run.Fail(v.stream.name(v.streamKey(key)), v.wrapError("read", key, err))
+		return nil, State[any]{Sequence: -1}
+	}
+	return a, state
 }
 
 // attemptIn returns the transaction's pending append for a stream key, and creates it on first use.
@@ -50,7 +55,8 @@ func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 	if known, ok := tx.streams[name]; ok {
 		a = known.(*attempt)
 		if a.stream != v.stream {
-			return nil, fmt.Errorf("%w: the transaction already uses this stream through another Stream value: call NewStream only once per category", eventstore.ErrArgument)
+			return nil, fmt.Errorf("%w: the transaction already uses this stream through another Stream value: "+
+				"call NewStream only once per category", eventstore.ErrArgument)
 		}
 		return a, nil
 	}
@@ -59,14 +65,16 @@ func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 		return nil, err
 	}
 	if !isSameStorage(tx.storage, v.stream.storage) {
-		return nil, fmt.Errorf("%w: the view's Stream uses a different storage than Transact, or other credentials: pass the same value to both, as a pointer if the type is your own", eventstore.ErrArgument)
+		return nil, fmt.Errorf("%w: the view's Stream uses a different storage than Transact, or other credentials: "+
+			"pass the same value to both, as a pointer if the type is your own", eventstore.ErrArgument)
 	}
 
 	a = &attempt{stream: v.stream, key: key, keysRead: tx.keysRead}
-	a.request = engine.Request[round]{Stream: name, Decide: func(ctx context.Context, _ *engine.Turn[round]) ([]eventstore.EventData, error) {
+	decide := func(ctx context.Context, _ *engine.Turn[round]) ([]eventstore.EventData, error) {
 		// Check the encryption keys again, because a person's data may have been erased since Emit encoded the events.
 		return a.finish(), engine.AgainIfErased(tx.keysRead, tx.keysRead.CheckEncoded(ctx, a.expiry))
-	}}
+	}
+	a.request = engine.Request[round]{Stream: name, Decide: decide}
 
 	tx.streams[name] = a
 	a.turn, err = engine.Join(tx.run, &v.stream.engine, a.request, func() int64 {

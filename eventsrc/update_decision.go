@@ -13,7 +13,9 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-func (v *viewCore) UpdateState(ctx context.Context, key string, decide func(State[any]) ([]any, error), opts ...WriteOption) (State[any], error) {
+func (v *viewCore) UpdateState(
+	ctx context.Context, key string, decide func(State[any]) ([]any, error), opts ...WriteOption,
+) (State[any], error) {
 	u, err := v.update(ctx, key, decide, opts)
 	if err != nil {
 		return u.after, err
@@ -30,9 +32,12 @@ type updateResult struct {
 	earlier       *engine.Earlier // set if the call repeated an earlier request; the before field is then unset
 }
 
-func (v *viewCore) update(ctx context.Context, key string, decide func(State[any]) ([]any, error), opts []WriteOption) (u updateResult, err error) {
+func (v *viewCore) update(
+	ctx context.Context, key string, decide func(State[any]) ([]any, error), opts []WriteOption,
+) (u updateResult, err error) {
 	a, err := v.stream.save(ctx, v.streamKey(key), []operation{v.decide(key, decide, &u.before).With(opts...)})
-	u.retries, u.earlier = a.result.Retries, a.earlier
+	u.retries = a.result.Retries
+	u.earlier = a.earlier
 
 	switch {
 	case err != nil:
@@ -47,7 +52,8 @@ func (v *viewCore) update(ctx context.Context, key string, decide func(State[any
 	case a.earlier != nil:
 		u.after, err = v.repeated(ctx, key, a.earlier.Last)
 	case len(a.reasons) > 0:
-		u.after, u.reason = u.before, a.reasons[0]
+		u.after = u.before
+		u.reason = a.reasons[0]
 	default:
 		used := a.views[v.indexIn(a)]
 		now := used.now
@@ -127,26 +133,29 @@ const maxUnread = engine.PageSize - 1
 // far.
 func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any], err error) {
 	if v.stream != a.stream {
-		return s, fmt.Errorf("%w: view %q was created from another Stream value: use the one that you passed to NewView", eventstore.ErrArgument, v.cfg.Name)
+		return s, fmt.Errorf("%w: view %q was created from another Stream value: use the one that you passed to NewView",
+			eventstore.ErrArgument, v.cfg.Name)
 	}
 	if own := v.streamKey(key); own != a.key {
-		return s, fmt.Errorf("%w: the events for key %q of view %q are in %q: call Save with key %q", eventstore.ErrArgument, key, v.cfg.Name, v.stream.name(own), own)
+		return s, fmt.Errorf("%w: the events for key %q of view %q are in %q: call Save with key %q",
+			eventstore.ErrArgument, key, v.cfg.Name, v.stream.name(own), own)
 	}
 
 	i := v.indexIn(a)
 	if i < 0 {
 		en := v.knownEntry(a)
-		isOld := en == nil || a.turn.IsOld(en.Mark) || en.lastRead != nil && en.Last-en.lastRead.Last >= maxUnread
+		hasManyUnread := en != nil && en.lastRead != nil && en.Last-en.lastRead.Last >= maxUnread
+		isOld := en == nil || a.turn.IsOld(en.Mark) || hasManyUnread
 		if isOld {
-			en, err = v.latest(ctx, a.key)
+			if en, err = v.latest(ctx, a.key); err != nil {
+				return s, err
+			}
 		}
-		if err == nil {
-			err = a.turn.Use(en.Mark, isOld)
-		}
-		if err != nil {
+		if err := a.turn.Use(en.Mark, isOld); err != nil {
 			return s, err
 		}
-		i, a.views = len(a.views), append(a.views, &viewUse{v, a.key, en, en})
+		i = len(a.views)
+		a.views = append(a.views, &viewUse{view: v, key: a.key, stored: en, now: en})
 	}
 
 	a.views[i] = a.views[i].with(a.numbered(), a.expiry)

@@ -22,7 +22,9 @@ func newValues(of anyView) anyValues {
 
 // Save stores the change that decide returns. Decision.Value must hold the event that inserts the new value, not the
 // bare value.
-func (s valuesCore) Save(ctx context.Context, key string, decide func(State[any]) Decision[any], opts []WriteOption) (Change[any], error) {
+func (s valuesCore) Save(
+	ctx context.Context, key string, decide func(State[any]) Decision[any], opts []WriteOption,
+) (Change[any], error) {
 	kind := Unchanged
 	u, err := s.view.update(ctx, key, func(now State[any]) ([]any, error) {
 		d := decide(now)

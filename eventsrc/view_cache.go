@@ -55,8 +55,10 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 	if cfg.Logger == nil {
 		cfg.Logger = defaultLogger(stream.storage, cfg.Snapshots)
 	}
-	cfg.SnapshotEvery, cfg.SnapshotTimeout = cmp.Or(cfg.SnapshotEvery, 100), cmp.Or(cfg.SnapshotTimeout, 2*time.Second)
-	cfg.CacheSize, cfg.CacheBytes = cmp.Or(cfg.CacheSize, 10_000), cmp.Or(cfg.CacheBytes, engine.DefaultCacheBytes)
+	cfg.SnapshotEvery = cmp.Or(cfg.SnapshotEvery, 100)
+	cfg.SnapshotTimeout = cmp.Or(cfg.SnapshotTimeout, 2*time.Second)
+	cfg.CacheSize = cmp.Or(cfg.CacheSize, 10_000)
+	cfg.CacheBytes = cmp.Or(cfg.CacheBytes, engine.DefaultCacheBytes)
 
 	switch {
 	case cfg.Evolve == nil && cfg.EvolveState == nil:
@@ -69,8 +71,12 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 		invalid("StreamKey is set, but Keys is not: set both")
 	}
 	for name, value := range map[string]int64{
-		"SnapshotEvery": int64(cfg.SnapshotEvery), "SnapshotBytes": int64(cfg.SnapshotBytes), "CacheSize": int64(cfg.CacheSize),
-		"SnapshotAfter": int64(cfg.SnapshotAfter), "SnapshotTimeout": int64(cfg.SnapshotTimeout), "CacheBytes": int64(cfg.CacheBytes),
+		"SnapshotEvery":   int64(cfg.SnapshotEvery),
+		"SnapshotBytes":   int64(cfg.SnapshotBytes),
+		"CacheSize":       int64(cfg.CacheSize),
+		"SnapshotAfter":   int64(cfg.SnapshotAfter),
+		"SnapshotTimeout": int64(cfg.SnapshotTimeout),
+		"CacheBytes":      int64(cfg.CacheBytes),
 	} {
 		if value < 0 {
 			invalid("%s must not be negative, got %d", name, value)
@@ -94,7 +100,8 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 		v.formerVersion = fmt.Sprintf("%d.%s", cfg.Version, formerShape)
 		types := append(stream.events.Names(), typePath)
 		v.oldVersion = fmt.Sprintf("%s.%08x", v.version, crc32.ChecksumIEEE([]byte(strings.Join(types, "\n"))))
-		v.snapshotVersion, v.isPersonal = v.oldVersion+"."+stream.events.Checksum(), stream.events.IsPersonal()
+		v.snapshotVersion = v.oldVersion + "." + stream.events.Checksum()
+		v.isPersonal = stream.events.IsPersonal()
 	}
 
 	stream.mu.Lock()
@@ -159,7 +166,8 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 	}
 
 	if err != nil {
-		if next != nil && (known == nil || next.Last > known.Last) {
+		hasProgress := next != nil && (known == nil || next.Last > known.Last)
+		if hasProgress {
 			v.cache.Replace(key, known, next) // keep the progress, so that the next call resumes there
 		}
 		return nil, err

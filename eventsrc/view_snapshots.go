@@ -46,8 +46,17 @@ func (v *viewCore) snapshotName() string {
 // isSnapshotDue reports whether it is time to store a snapshot.
 func (v *viewCore) isSnapshotDue(en *entry) bool {
 	c, age := &v.cfg, en.age
-	return c.Snapshots != nil && en.Expiry == nil && age.events > 0 && age.events >= en.many.size() && (age.events >= c.SnapshotEvery ||
-		c.SnapshotBytes > 0 && age.bytes >= c.SnapshotBytes || c.SnapshotAfter > 0 && time.Since(age.first) >= c.SnapshotAfter)
+	canStore := c.Snapshots != nil && en.Expiry == nil
+	isWorthStoring := age.events > 0 && age.events >= en.many.size()
+	if !canStore || !isWorthStoring {
+		return false
+	}
+
+	isLarge := c.SnapshotBytes > 0 && age.bytes >= c.SnapshotBytes
+	if age.events >= c.SnapshotEvery || isLarge {
+		return true
+	}
+	return c.SnapshotAfter > 0 && time.Since(age.first) >= c.SnapshotAfter
 }
 
 // saveSnapshot stores a snapshot of a cached entry if one is due, and returns the entry to use from now on. A failure
@@ -103,7 +112,8 @@ const outageTime = 10 * time.Second
 
 func (o *outage) isActive() bool { return time.Now().UnixNano() < o.until.Load() }
 
-// recordTimeout starts an outage if a request has timed out: its context, limited, is done, but the caller's ctx is not.
+// recordTimeout starts an outage if a request has timed out: its context, limited, is done, but the caller's ctx is
+// not.
 func (o *outage) recordTimeout(ctx, limited context.Context) {
 	if limited.Err() != nil && ctx.Err() == nil {
 		o.until.Store(time.Now().Add(outageTime).UnixNano())
@@ -133,7 +143,7 @@ func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, k
 // can cancel.
 func withTimeoutCause(ctx context.Context, err error) error {
 	switch {
-	case err == nil, !errors.Is(context.Cause(ctx), errSnapshotTimeout), errors.Is(err, errSnapshotTimeout):
+	case err == nil || !errors.Is(context.Cause(ctx), errSnapshotTimeout) || errors.Is(err, errSnapshotTimeout):
 		return err
 	case err == ctx.Err(): //nolint:errorlint // a wrapped error has details that are worth keeping
 		return errSnapshotTimeout
@@ -236,8 +246,8 @@ const (
 	toReplaceEvents                // to replace deleted events: as a last resort, even snapshots that may be inexact
 )
 
-// storedEntries yields the decoded snapshots that include no event after number until. Within each kind, the newest comes
-// first. For an unusable snapshot it yields an error and continues.
+// storedEntries yields the decoded snapshots that include no event after number until. Within each kind, the newest
+// comes first. For an unusable snapshot it yields an error and continues.
 func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
 	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
@@ -259,6 +269,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
 			isUnverified := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
+			isTrustedOld := isOld && !hasChanged
 
 			switch {
 			case err != nil:
@@ -266,7 +277,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 					return
 				}
 			case s.Sequence > until:
-			case s.Version == v.snapshotVersion, isOld && !hasChanged && v.wasExact(s):
+			case s.Version == v.snapshotVersion || isTrustedOld && v.wasExact(s):
 				if !yield(v.restore(key, s)) {
 					return
 				}
@@ -292,7 +303,9 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 	for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 		// An earlier release stored epochs without this suffix, and they may contain personal data.
 		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal)
-		if err == nil && (s.Sequence > until || isPersonal && why != toReplaceEvents) {
+		isForbidden := isPersonal && why != toReplaceEvents
+		isSkipped := s.Sequence > until || isForbidden
+		if err == nil && isSkipped {
 			continue
 		}
 
@@ -320,8 +333,8 @@ func (v *viewCore) wasExact(s Snapshot) bool {
 	return true
 }
 
-// snapshotsOfKind yields the view's snapshots of one kind, from all names that they may be stored under. Each wait for the
-// storage times out after limit, unless limit is 0.
+// snapshotsOfKind yields the view's snapshots of one kind, from all names that they may be stored under. Each wait for
+// the storage times out after limit, unless limit is 0.
 func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		for i, name := range v.names(kind, key) {
@@ -330,7 +343,8 @@ func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kin
 				if err == nil && isOwn && i > 0 { // a legacy name, which other views may have used too
 					isOwn, err = v.stream.hasEventOf(ctx, key, s)
 				}
-				if (isOwn || err != nil) && !yield(s, err) {
+				isWanted := isOwn || err != nil
+				if isWanted && !yield(s, err) {
 					return
 				}
 			}
@@ -338,7 +352,8 @@ func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kin
 	}
 }
 
-// readWithTimeout yields the snapshots stored under a name. Each wait for the storage times out after limit, unless limit is 0.
+// readWithTimeout yields the snapshots stored under a name. Each wait for the storage times out after limit, unless
+// limit is 0.
 func (v *viewCore) readWithTimeout(ctx context.Context, limit time.Duration, name string) iter.Seq2[Snapshot, error] {
 	if _, isMemory := v.cfg.Snapshots.(*memorySnapshots); limit == 0 || isMemory {
 		return v.readSnapshots(ctx, name)
@@ -367,13 +382,16 @@ func (v *viewCore) readWithTimeout(ctx context.Context, limit time.Duration, nam
 // converted.
 func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 	en := v.emptyEntry(key)
-	en.Last, en.ID, en.time = s.Sequence, s.Event, s.Time
+	en.Last = s.Sequence
+	en.ID = s.Event
+	en.time = s.Time
 	if s.Sequence < 0 {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 
 	if v.cfg.Keys == nil { // EvolveState sees the sequence and time even if there is no value
-		en.one.Sequence, en.one.Time = s.Sequence, s.Time
+		en.one.Sequence = s.Sequence
+		en.one.Time = s.Time
 	}
 
 	for key, saved := range s.Values {
