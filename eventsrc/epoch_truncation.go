@@ -62,8 +62,8 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 	return oldest, nil
 }
 
-// oldestEpoch returns the event number up to which every view of the stream has a permanent snapshot. It returns -1 if
-// some view has no such snapshot.
+// oldestEpoch finds the newest permanent snapshot of each view of the stream, and returns the lowest of their event
+// numbers. It returns -1 if some view has no such snapshot.
 func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	var views []viewOfStream
 	for _, view := range v.stream.allViews() {

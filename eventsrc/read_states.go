@@ -187,7 +187,8 @@ func (v *viewCore) lastAt(ctx context.Context, key string, t time.Time) (int64, 
 		if err != nil {
 			return -1, err
 		}
-		if len(page.Events) == 0 || page.Events[0].Original().Number >= after { // deleted from middle on
+		// If all candidates from the middle on were deleted, continue in the lower half.
+		if len(page.Events) == 0 || page.Events[0].Original().Number >= after {
 			after = middle
 		}
 	}
@@ -348,8 +349,8 @@ func (v *viewCore) startIteration(ctx context.Context, key string) (context.Cont
 // modify its argument.
 func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
-// renew rebuilds the entry if its values may be corrupt, or contain personal data whose encryption key has been erased.
-// The entry is overwritten, so no other goroutine may have access to it.
+// renew rebuilds the entry if its values may be corrupt, or were computed from personal data whose encryption key has
+// been erased. The entry is overwritten, so no other goroutine may have access to it.
 func (it *iteration) renew(ctx context.Context, en *entry) error {
 	isValid, err := it.trace.Renew(ctx)
 	if err != nil {

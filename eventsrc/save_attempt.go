@@ -123,8 +123,8 @@ type attempt struct {
 	earlier  *engine.Earlier // set if an earlier call with the same request ID has stored the events
 }
 
-// save runs the operations and appends their events, retrying after conflicts. A condition that is not met is not an
-// error: it is reported in the reasons field of the result.
+// save runs the operations and appends their events, retrying after conflicts. If it returns no error, either the
+// events are stored, or it is certain that a condition is not met. The attempt's reasons field then says why.
 func (s *streamCore) save(ctx context.Context, key string, operations []operation) (*attempt, error) {
 	a := &attempt{stream: s, key: key, operations: operations, result: Result{Sequence: -1}}
 	a.request = engine.Request[round]{Stream: s.name(key), Blind: true, Decide: a.decide}
@@ -171,7 +171,7 @@ func (a *attempt) check() (err error) {
 		if err != nil {
 			return err
 		}
-		if len(o.ids) > 0 && !o.isOnce { // a repeat with Once returns the current state, so no older states are kept
+		if len(o.ids) > 0 && !o.isOnce { // a repeat with Once does not need the cache to keep earlier states
 			a.stream.usesIDs.Store(true)
 		}
 

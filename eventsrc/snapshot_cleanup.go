@@ -49,7 +49,7 @@ func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
 		return en, err
 	}
 
-	// Events were deleted. The view accepts that only if none are left.
+	// Events were deleted. Even with AllowTruncated, a replay accepts that only if no events are left.
 	page, failed := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
 	if failed != nil {
 		return nil, failed
@@ -170,7 +170,8 @@ func (v *viewCore) removeLegacy(ctx context.Context, key string, always bool) er
 	}
 
 	for _, name := range v.names(kindSnapshot, key) {
-		// Checking the newest is enough, because old snapshots are removed before a new one is stored.
+		// Checking the newest is enough, because snapshots from earlier releases are removed before a new snapshot is
+		// stored.
 		s, err := v.newest(ctx, name)
 		isOld := s.Event != uuid.Nil && strings.Count(s.Version, ".") < strings.Count(v.snapshotVersion, ".")
 		isNeeded := false

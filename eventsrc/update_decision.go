@@ -42,8 +42,8 @@ func (v *viewCore) update(
 	switch {
 	case err != nil:
 		u.after = State[any]{Sequence: -1}
-	// A repeat with Once returns the current state. Rebuilding the original state would mean reading the stream from
-	// its start, unless the view needs only the last event.
+	// A repeat with Once returns a state that includes the original events, and possibly later ones. Rebuilding the
+	// original state would mean reading the stream from its start, unless the view needs only the last event.
 	case a.earlier != nil && a.request.Once && v.tail == 0:
 		u.after, err = v.Get(ctx, key, AtLeast(a.earlier.Last))
 		if err != nil {
@@ -58,6 +58,7 @@ func (v *viewCore) update(
 		used := a.views[v.indexIn(a)]
 		now := used.now
 		if len(a.data) > 0 {
+			// If the events got higher numbers than expected, apply them again, because Evolve may use the numbers.
 			if events := engine.Renumbered(a.events, a.result.Sequence); events != nil {
 				now = (&viewUse{v, used.key, used.stored, used.stored}).with(events, a.expiry).now
 			}

@@ -206,7 +206,7 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 	}
 
 	switch {
-	case err == errNoSnapshot && v.cfg.AllowTruncated: //nolint:errorlint // wrapped, it means an unreadable snapshot
+	case err == errNoSnapshot && v.cfg.AllowTruncated: //nolint:errorlint // wrapped, it means an unusable snapshot
 		s.Gaps = true
 		return v.advance(ctx, key, v.emptyEntry(key), s)
 	case err == errNoSnapshot || errors.Is(err, errEpochVersion): //nolint:errorlint // only the unwrapped error
@@ -219,7 +219,7 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 var errNoSnapshot = errors.New("the view has no snapshot that replaces them")
 
 // loadStored computes an entry from a snapshot and the events after it. If no snapshot fits, the error matches
-// errNoSnapshot. If a snapshot could not be read, the error also wraps the reason.
+// errNoSnapshot. If a snapshot could not be used, the error also wraps the reason.
 func (v *viewCore) loadStored(ctx context.Context, key string, s span, why purpose) (*entry, error) {
 	none := errNoSnapshot
 	for en, err := range v.storedEntries(ctx, key, s.Until, why) {

@@ -86,7 +86,8 @@ func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *ent
 	return saved
 }
 
-// store writes a snapshot of the given kind, ordinary or permanent. The storage then retains the newest keep snapshots.
+// store writes a snapshot of the given kind, ordinary or permanent. keep is how many of the newest snapshots the
+// storage must retain. It may retain more, unless keep is 1.
 func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep int) error {
 	switch {
 	case kind == kindSnapshot:
@@ -154,8 +155,8 @@ func withTimeoutCause(ctx context.Context, err error) error {
 var errPersonal = fmt.Errorf("%w: the value may contain personal data, which could never be erased from an epoch: keep the events, "+
 	"or move that data to another stream", eventstore.ErrArgument)
 
-// snapshotOf encodes an entry as a snapshot. It fails if the entry contains personal data, or would not survive a JSON
-// round trip.
+// snapshotOf encodes an entry as a snapshot. It fails if the entry may contain personal data, or would not survive a
+// JSON round trip.
 func (v *viewCore) snapshotOf(key string, en *entry) (Snapshot, error) {
 	if en.Expiry != nil {
 		return Snapshot{}, errPersonal
@@ -247,7 +248,7 @@ const (
 )
 
 // storedEntries yields the decoded snapshots that include no event after number until. Within each kind, the newest
-// comes first. For an unusable snapshot it yields an error and continues.
+// comes first. If a snapshot cannot be read or decoded, it yields the error and continues.
 func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
 	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
@@ -260,8 +261,8 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 		}
 
 		var unverified []Snapshot
-		// hasChanged is set once a snapshot shows that the event types were different. Older snapshots without a
-		// checksum of those types cannot show that, so they are no longer trusted.
+		// hasChanged is set once a snapshot turns out to have the checksum of a different event registry. Snapshots
+		// from earlier releases lack that checksum and cannot show such a change, so they are then no longer trusted.
 		hasChanged := false
 		for s, err := range v.snapshotsOfKind(ctx, limit, kindSnapshot, key) {
 			isOld := s.Version == v.oldVersion && !v.isPersonal
@@ -301,7 +302,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 // returns false if yield does.
 func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry, error) bool) bool {
 	for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
-		// An earlier release stored epochs without this suffix, and they may contain personal data.
+		// An epoch whose version lacks this suffix comes from an earlier release, and may contain personal data.
 		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal)
 		isForbidden := isPersonal && why != toReplaceEvents
 		isSkipped := s.Sequence > until || isForbidden
