@@ -39,10 +39,12 @@ func Example() {
 		if err != nil {
 			log.Fatal(err)
 		}
+
 		stream := eventsrc.NewStream(storage, "account", typed.NewRegistry[Moved](typed.JSON[Moved]("money-moved")))
 		accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[Moved, Account]{
 			Evolve: func(a Account, e typed.Event[Moved]) Account { return Account{a.Cents + e.Value.Cents} },
 		})
+
 		account, err := accounts.Update(ctx, "7", func(a Account) ([]Moved, error) {
 			if a.Cents+cents < 0 {
 				return nil, errors.New("not enough money")
@@ -50,6 +52,7 @@ func Example() {
 			return []Moved{{cents}}, nil
 		})
 		fmt.Println(account.Value.Cents, err)
+
 		if err := db.Close(); err != nil {
 			log.Fatal(err)
 		}

@@ -31,6 +31,7 @@ func encode(e eventstore.EventData, created time.Time) []byte {
 	}
 	record = binary.BigEndian.AppendUint64(record, uint64(created.UnixNano()))
 	record = append(record, e.ID[:]...)
+
 	for _, part := range [][]byte{[]byte(e.Type), e.Data, e.Metadata} {
 		record = binary.AppendUvarint(record, uint64(len(part)))
 		record = append(record, part...)
@@ -43,6 +44,7 @@ func decode(stream string, number int64, record []byte) (*eventstore.Event, erro
 	if len(record) < recordStart || record[0] != recordVersion {
 		return nil, fmt.Errorf("decode event %d of %q: the record was written by a later release or is corrupt", number, stream)
 	}
+
 	rest := slices.Clone(record[recordStart:])
 	var parts [3][]byte
 	for i := range parts {
@@ -53,6 +55,7 @@ func decode(stream string, number int64, record []byte) (*eventstore.Event, erro
 		end := size + int(length)
 		parts[i], rest = rest[size:end:end], rest[end:]
 	}
+
 	return &eventstore.Event{
 		Stream: stream, Number: number, ID: uuid.UUID(record[10:recordStart]), Type: string(parts[0]), JSON: record[1] == 1,
 		Data: parts[1], Metadata: parts[2], Created: time.Unix(0, int64(binary.BigEndian.Uint64(record[2:]))).UTC(),

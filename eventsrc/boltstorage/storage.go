@@ -43,11 +43,12 @@ import (
 type Storage struct {
 	db     *bbolt.DB
 	bucket []byte
-	// beginning has a value while a goroutine of begin runs. So there is one at most, however many calls give up.
+	// beginning is a semaphore of size one for the goroutine that waits for bbolt's write lock. It keeps such
+	// goroutines from piling up when calls are canceled.
 	beginning chan struct{}
 
 	mu      sync.Mutex
-	changed map[string]chan struct{} // by stream; Follow waits for it, and Append closes and removes it
+	changed map[string]chan struct{} // wakes a stream's followers: an append closes and removes the channel
 }
 
 var (
@@ -64,6 +65,7 @@ func New(db *bbolt.DB, bucket string) (*Storage, error) {
 	if db == nil {
 		return nil, fmt.Errorf("boltstorage: %w: the database is nil", eventstore.ErrArgument)
 	}
+
 	s := &Storage{db: db, bucket: []byte(bucket), beginning: make(chan struct{}, 1), changed: make(map[string]chan struct{})}
 	var err error
 	if db.IsReadOnly() {
@@ -93,6 +95,7 @@ func (s *Storage) Append(
 	if err != nil {
 		return written, err
 	}
+
 	err = s.update(ctx, stream, func(streams, b *bbolt.Bucket) error {
 		first := nextNumber(b)
 		if after := int64(expected) + 1; expected != eventstore.Any && after != first {
@@ -102,12 +105,14 @@ func (s *Storage) Append(
 			}
 			return &eventstore.WrongExpectedVersionError{Stream: stream, Expected: expected, Actual: eventstore.ExpectedVersion(first - 1)}
 		}
+
 		written = dbstorage.Written(first, events)
 		return put(streams, stream, events)
 	})
 	if err != nil {
 		return eventstore.WriteResult{}, err
 	}
+
 	s.notify(stream)
 	return written, nil
 }
@@ -117,8 +122,10 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 	if appends, err = dbstorage.PrepareStreams(appends, dbstorage.Prepare); err != nil || len(appends) == 0 {
 		return nil, err
 	}
+
 	err = s.update(ctx, appends[0].Stream, func(streams, _ *bbolt.Bucket) (err error) {
 		results, err = engine.CheckVersions(appends, func(stream string) int64 { return nextNumber(streams.Bucket([]byte(stream))) - 1 })
+
 		for _, a := range appends {
 			if err == nil && len(a.Events) > 0 {
 				err = put(streams, a.Stream, a.Events)
@@ -135,13 +142,14 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 	return results, nil
 }
 
-// put stores events after the last one of a stream.
+// put appends events to the end of a stream, and creates the stream's bucket if necessary.
 func put(streams *bbolt.Bucket, stream string, events []eventstore.EventData) error {
 	b, err := streams.CreateBucketIfNotExists([]byte(stream))
 	if err != nil {
 		return err
 	}
 	b.FillPercent = 0.9 // the keys only grow, so pages need no free space
+
 	first, now := nextNumber(b), time.Now()
 	for i, e := range events {
 		if err := b.Put(key(first+int64(i)), encode(e, now)); err != nil {
@@ -161,7 +169,7 @@ func (s *Storage) notify(stream string) {
 	}
 }
 
-// has reports whether a stream has these events, of which the first has the number first.
+// has reports whether events with the same IDs are already stored in b, starting at event number first.
 func has(b *bbolt.Bucket, first int64, events []eventstore.EventData) bool {
 	if b == nil || first < 0 || len(events) == 0 {
 		return false
@@ -181,11 +189,13 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 	if ctx.Err() != nil {
 		return page, pause.ContextError(ctx, nil)
 	}
+
 	err := s.db.View(func(tx *bbolt.Tx) error {
 		_, b, err := s.buckets(tx, stream)
 		if err != nil || b == nil {
 			return err
 		}
+
 		var events []eventstore.ResolvedEvent
 		bytes, c := 0, b.Cursor()
 		for k, record := c.Seek(key(max(from, 0))); k != nil && len(events) < count && bytes < dbstorage.PageBytes; k, record = c.Next() {
@@ -196,14 +206,15 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 			events = append(events, eventstore.ResolvedEvent{Event: e})
 			bytes += len(record)
 		}
+
 		page = dbstorage.Page(stream, from, nextNumber(b)-1, events)
 		return nil
 	})
 	return page, err
 }
 
-// recheck is how long Follow waits at most before it reads again. It is for events that another Storage with the same
-// bucket has appended.
+// recheck is how often Follow polls for new events. Polling is needed because another Storage on the same bucket does
+// not notify us of its appends.
 const recheck = time.Second
 
 // Follow implements [eventsrc.Storage]. It delivers events appended through s immediately, and events appended through
@@ -217,6 +228,7 @@ func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Se
 				yield(eventstore.ResolvedEvent{}, err)
 				return
 			}
+
 			for _, e := range page.Events {
 				if ctx.Err() != nil {
 					break // the next ReadPage returns the error
@@ -229,6 +241,7 @@ func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Se
 			if !page.End {
 				continue
 			}
+
 			timer := time.NewTimer(recheck)
 			select {
 			case <-ctx.Done(): // ReadPage returns the error
@@ -260,6 +273,7 @@ func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int6
 		if first == nil {
 			return nil
 		}
+
 		for n := int64(binary.BigEndian.Uint64(first)); n < min(number, nextNumber(b)); n++ {
 			if err := b.Delete(key(n)); err != nil {
 				return err
@@ -275,6 +289,7 @@ func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next events
 	if err != nil {
 		return err
 	}
+
 	return s.update(ctx, old.Stream, func(_, b *bbolt.Bucket) error {
 		if b == nil || old.Number < 0 {
 			return eventsrc.ErrOtherEvent
@@ -283,6 +298,7 @@ func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next events
 		if record == nil {
 			return eventsrc.ErrOtherEvent
 		}
+
 		stored, err := decode(old.Stream, old.Number, record)
 		if err != nil {
 			return err
@@ -304,19 +320,22 @@ func (s *Storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc
 	return dbstorage.Snapshots(ctx, s, name)
 }
 
-// update calls f in a writing transaction with the results of buckets.
+// update calls f in a write transaction, and commits if f succeeds. f receives the bucket of all streams and the given
+// stream's bucket, which is nil if the stream does not exist.
 func (s *Storage) update(ctx context.Context, stream string, f func(streams, b *bbolt.Bucket) error) error {
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
+
 	tx, err := s.begin(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
-	if ctx.Err() != nil { // it has ended while the transaction waited
+	if ctx.Err() != nil { // ctx may have been canceled during the wait for the write lock
 		return pause.ContextError(ctx, nil)
 	}
+
 	streams, b, err := s.buckets(tx, stream)
 	if err == nil {
 		err = f(streams, b)
@@ -324,25 +343,29 @@ func (s *Storage) update(ctx context.Context, stream string, f func(streams, b *
 	if err != nil {
 		return err
 	}
-	if err := tx.Commit(); err != nil { // such as an error of the disk; bbolt does not say whether the file has the changes
+
+	// If the commit fails, for example with a disk error, bbolt does not say whether the changes reached the file.
+	if err := tx.Commit(); err != nil {
 		return &eventstore.OpError{Op: "commit", Stream: stream, Unknown: true, Err: err}
 	}
 	return nil
 }
 
-// begin begins a writing transaction. The wait of bbolt for the other writer cannot be interrupted, so a goroutine does it. If
-// ctx ends first, that goroutine stays until the other writer is done, and changes nothing.
+// begin starts a write transaction, or gives up when ctx is done.
 func (s *Storage) begin(ctx context.Context) (*bbolt.Tx, error) {
 	select {
 	case s.beginning <- struct{}{}:
 	case <-ctx.Done():
 		return nil, pause.ContextError(ctx, nil)
 	}
+
+	// bbolt's wait for the write lock cannot be interrupted, so a goroutine does the waiting. If ctx is done first, the
+	// goroutine stays until it gets the lock, and then rolls back.
 	type result struct {
 		tx  *bbolt.Tx
 		err error
 	}
-	begun := make(chan result) // without a buffer, so that only one side has the transaction
+	begun := make(chan result) // unbuffered, so that exactly one side owns the transaction
 	go func() {
 		defer func() { <-s.beginning }()
 		tx, err := s.db.Begin(true)
@@ -362,7 +385,8 @@ func (s *Storage) begin(ctx context.Context) (*bbolt.Tx, error) {
 	}
 }
 
-// buckets returns the bucket of all streams and that of one stream, or nil if the stream has never had events.
+// buckets returns the parent bucket of all streams, and the given stream's bucket. b is nil if the stream does not
+// exist.
 func (s *Storage) buckets(tx *bbolt.Tx, stream string) (streams, b *bbolt.Bucket, err error) {
 	if streams = tx.Bucket(s.bucket); streams == nil {
 		return nil, nil, fmt.Errorf("bucket %q does not exist", s.bucket)

@@ -20,6 +20,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 			if streams == nil {
 				return fmt.Errorf("bucket %q does not exist", s.bucket)
 			}
+
 			c := streams.Cursor()
 			for name, _ := c.Seek([]byte(prefix)); bytes.HasPrefix(name, []byte(prefix)) && name != nil; name, _ = c.Next() {
 				names = append(names, string(name))
@@ -33,6 +34,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 			yield("", err)
 			return
 		}
+
 		for _, name := range names {
 			if !yield(name, nil) {
 				return

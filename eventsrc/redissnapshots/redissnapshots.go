@@ -10,7 +10,8 @@
 // [eventsrc.ViewConfig.SnapshotTimeout] has expired, but not if the Redis client gives up earlier. So set a short
 // SnapshotTimeout, such as 250 ms, and keep the client's defaults.
 //
-// Snapshots never expire, and each stream has up to ten. Under a volatile maxmemory-policy, they push out all keys that do expire.
+// Snapshots never expire, and each stream has up to ten. Under a volatile maxmemory-policy, they push out all keys that
+// do expire.
 //
 // # Epochs
 //
@@ -52,6 +53,7 @@ func (s storage) Store(ctx context.Context, name string, snapshot eventsrc.Snaps
 	if err != nil {
 		return fmt.Errorf("encode the snapshot of %q: %w", name, err)
 	}
+
 	key := s.prefix + name
 	_, err = await(ctx, func() ([]redis.Cmder, error) {
 		return s.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
@@ -69,8 +71,8 @@ func (s storage) Store(ctx context.Context, name string, snapshot eventsrc.Snaps
 func (s storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc.Snapshot, error] {
 	return func(yield func(eventsrc.Snapshot, error) bool) {
 		key := s.prefix + name
-		// Nearly always, only the first one is needed. If another program stores a snapshot meanwhile, the next index has the
-		// same snapshot again, which does not matter.
+		// Fetch the snapshots one by one, because the newest is nearly always enough. If another program stores a
+		// snapshot meanwhile, the list shifts and we yield a snapshot twice, which is harmless.
 		for i := int64(0); ; i++ {
 			data, err := await(ctx, func() ([]byte, error) { return s.client.LIndex(ctx, key, i).Bytes() })
 			if errors.Is(err, redis.Nil) {
@@ -80,6 +82,7 @@ func (s storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc.
 				yield(eventsrc.Snapshot{}, fmt.Errorf("read the snapshots %q from Redis: %w", key, err))
 				return
 			}
+
 			var snapshot eventsrc.Snapshot
 			if err = json.Unmarshal(data, &snapshot); err != nil {
 				err = fmt.Errorf("decode snapshot %d of %q in Redis: %w", i, key, err)
@@ -91,8 +94,8 @@ func (s storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc.
 	}
 }
 
-// await returns the result of a call of the client, or returns when ctx ends. The client itself waits for a reply until its
-// ReadTimeout or its Close, and so long the goroutine stays. If a hook of the client panics, await does too.
+// await runs a Redis call in a goroutine, so that it can return as soon as ctx is done. The goroutine stays until the
+// client gets a reply, reaches its ReadTimeout or is closed. If a client hook panics, await panics too.
 func await[T any](ctx context.Context, call func() (T, error)) (T, error) {
 	var (
 		value, none T
@@ -107,11 +110,13 @@ func await[T any](ctx context.Context, call func() (T, error)) (T, error) {
 		value, err = call()
 		returned = true
 	}()
+
 	select {
 	case <-done:
 	case <-ctx.Done():
 		return none, ctx.Err()
 	}
+
 	if panicked != nil {
 		panic(panicked)
 	}

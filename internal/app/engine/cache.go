@@ -21,7 +21,7 @@ const DefaultCacheBytes = 64 << 20
 type Entry struct {
 	Mark
 	Expiry *erasure.Expiry // nil if the state has no personal data
-	bytes  int             // of all events that were included
+	bytes  int             // the total size of the events that were applied to the state
 }
 
 // Include makes an event the last one of the entry.
@@ -51,11 +51,11 @@ type Cache[S State] struct {
 
 	mu       sync.Mutex // guards the fields below
 	items    map[string]*list.Element
-	used     list.List // of *item[S], the last used first
+	used     list.List // holds *item[S], the most recently used first
 	bytes    int
 	weight   int
-	oversize *list.Element       // does not count in bytes and weight
-	loading  map[string]*loading // the keys that are being read; nil while nobody waits for the read
+	oversize *list.Element       // the one item that may exceed the limits; not in the totals above
+	loading  map[string]*loading // the reads in progress, by key; a value is nil until someone waits
 }
 
 type item[S State] struct {
@@ -66,19 +66,20 @@ type item[S State] struct {
 	timer *time.Timer // removes the item at the expiry of its state; may be nil
 }
 
-// loading is a read for which other callers wait.
+// loading lets callers wait for another goroutine's read of the same key.
 type loading struct {
-	done       chan struct{} // the reader closes it after it has set hasExpired. Nothing is sent
-	hasExpired bool          // the result is of no use to the others
+	done       chan struct{} // closed by the reader after it has set hasExpired; nothing is sent
+	hasExpired bool          // the state that was read has already expired, so each waiter must read
 }
 
-// size is the memory that a state needed when Entry.bytes was at.
+// size records a state's memory use at its latest measurement, and the total size of its events at that time.
 type size struct{ measured, at int }
 
 // Get returns the state of a key, or nil.
 func (c *Cache[S]) Get(key string) (state S) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if place := c.find(key); place != nil {
 		c.used.MoveToFront(place)
 		state = place.Value.(*item[S]).state
@@ -86,7 +87,7 @@ func (c *Cache[S]) Get(key string) (state S) {
 	return state
 }
 
-// find returns the place of a key, or nil. It removes a state that has expired.
+// find returns the list element for a key, or nil. It evicts the state if it has expired.
 func (c *Cache[S]) find(key string) *list.Element {
 	c.clearIfBroken()
 	place := c.items[key]
@@ -97,13 +98,14 @@ func (c *Cache[S]) find(key string) *list.Element {
 	return place
 }
 
+// clearIfBroken empties the cache once the application is known to modify shared states, which may now be corrupt.
 func (c *Cache[S]) clearIfBroken() {
 	for c.Purity.IsBroken() && c.used.Len() > 0 {
 		c.remove(c.used.Back())
 	}
 }
 
-// watch removes an item at its expiry, also if nobody asks for it.
+// watch sets a timer that evicts an item when it expires, even if nobody looks it up again.
 func (c *Cache[S]) watch(it *item[S]) {
 	expiry, key := it.state.entry().Expiry, it.key
 	switch {
@@ -129,6 +131,7 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 			c.mu.Unlock()
 			return read(c.Get(key))
 		}
+
 		other, isLoading := c.loading[key]
 		if !isLoading {
 			break
@@ -138,6 +141,7 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 			c.loading[key] = other
 		}
 		c.mu.Unlock()
+
 		select {
 		case <-other.done:
 			if other.hasExpired {
@@ -147,11 +151,13 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 			return none, fmt.Errorf("wait for other callers: %w", pause.ContextError(ctx, nil))
 		}
 	}
+
 	if c.loading == nil {
 		c.loading = make(map[string]*loading)
 	}
 	c.loading[key] = nil
 	c.mu.Unlock()
+
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -161,6 +167,7 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 		}
 		delete(c.loading, key)
 	}()
+
 	return read(none)
 }
 
@@ -181,19 +188,22 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	}
 	if c.Purity.IsBroken() {
 		c.mu.Unlock()
-		return true // as if it had been evicted at once, so that the caller goes on to store a snapshot
+		return true // report success, so that the caller still stores a snapshot
 	}
+
 	if place != nil {
 		now = place.Value.(*item[S]).size
 	}
-	// Between two measurements, a state is taken to grow by the size of its events. So the work of measuring grows no faster
-	// than the events.
+	// Measuring a state is expensive, so do it only after enough new events. In between, assume that the state grows by
+	// the size of its events. This keeps the total cost proportional to the events.
 	if c.Size != nil {
 		now = size{c.Size(next), en.bytes}
 	} else if added := en.bytes - now.at; place == nil || added < 0 || added > min(now.at, now.measured/4) {
 		c.mu.Unlock()
 		bytes, isWhole := sizeOf(next)
-		if !isWhole { // a long stream need not have a large state, so its events count only up to a limit
+		// If part of the state could not be measured, estimate it from the events. Cap the estimate, because a long
+		// stream can have a small state.
+		if !isWhole {
 			bytes += min(en.bytes, c.MaxBytes/4)
 		}
 		now = size{bytes, en.bytes}
@@ -201,12 +211,14 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		place = c.find(key)
 	}
 	defer c.mu.Unlock()
+
 	if place == nil {
 		if place = c.used.PushFront(&item[S]{key: key, state: old}); c.items == nil {
 			c.items = make(map[string]*list.Element)
 		}
 		c.items[key] = place
 	}
+
 	it := place.Value.(*item[S])
 	if it.state != old {
 		m := it.state.entry()
@@ -215,9 +227,11 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 			return false
 		}
 	}
+
 	it.state, it.size = next, now
 	c.watch(it)
 	c.used.MoveToFront(place)
+
 	bytes, weight := len(key)+now.measured+en.bytes-now.at, c.Weight(next)
 	if c.count(place, 0, 0); bytes <= c.MaxBytes && weight <= c.MaxWeight {
 		c.count(place, bytes, weight)
@@ -227,13 +241,14 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		}
 		c.oversize = place
 	}
+
 	for c.bytes > c.MaxBytes || c.weight > c.MaxWeight {
 		c.remove(c.used.Back())
 	}
 	return true
 }
 
-// noConnection is Mark.Connection of an invalidated state. Streams.Connection never returns it.
+// noConnection is a connection number that never occurs. A state that has it is checked against the stream before use.
 const noConnection = -1
 
 // Invalidate makes callers read the stream before they use the state of a key, as after a reconnect. The state stays
@@ -242,10 +257,12 @@ const noConnection = -1
 func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	place := c.find(key)
 	if place == nil {
 		return
 	}
+
 	it := place.Value.(*item[S])
 	if it.state.entry().Connection != noConnection {
 		it.state = clone(it.state)
@@ -253,7 +270,7 @@ func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 	}
 }
 
-// count sets how much an item counts for the limits.
+// count sets an item's share of the cache's total bytes and weight.
 func (c *Cache[S]) count(place *list.Element, bytes, weight int) {
 	it := place.Value.(*item[S])
 	c.bytes, c.weight = c.bytes+bytes-it.bytes, c.weight+weight-it.weight

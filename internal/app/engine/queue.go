@@ -12,48 +12,50 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// The limits of a round. No further caller gets the turn when it has reached one of the first three.
+// These limit a round, which is a batch of callers that share one append. A round accepts no more callers once it has
+// reached the limit on callers, bytes or time.
 const (
 	mostCallers = 256
 	mostBytes   = 256 << 10
 	mostTime    = 10 * time.Millisecond
-	// After cutTime the round is sent without the caller that still decides. Its answer counts if that round is stored.
+	// cutTime is how long a batch waits for a slow caller before it is sent without that caller's events. The late
+	// decision stays valid if the batch is stored.
 	cutTime = 100 * time.Millisecond
 )
 
-// queue has the callers of one stream. It exists while it has a round or waits for a straggler.
+// queue holds the callers that want to write to one stream. It exists only while a round or a late decision is running.
 type queue[S any] struct {
 	stream  string
 	round   *round[S]
-	waiting list.List   // of *caller[S], the next one first
-	fresh   bool        // see progress
-	watch   *time.Timer // looks for slow callers; nil until a caller has been in waiting
-	// straggler still decides for a round that has gone on without it. No round begins until it has finished. It is nil if
-	// Engine.Patience lets callers decide at the same time.
+	waiting list.List   // holds *caller[S], in the order of service
+	fresh   bool        // the previous round failed, so cached states must be refreshed
+	watch   *time.Timer // checks for slow callers; nil until a caller has had to wait
+	// straggler is a slow caller that is still deciding although its batch was sent without it. The next batch waits
+	// for it. It stays nil if the engine is configured to allow concurrent decisions.
 	straggler *caller[S]
 }
 
-// round has the callers that share an append.
+// round is a batch of callers that decide one after another, and whose events are stored by a single append.
 type round[S any] struct {
 	progress[S]
 	stream   string
-	queue    *queue[S]  // nil after the queue has lost its patience
-	admits   uint64     // the last arrival before the round began
-	deciding *caller[S] // nil when the round is sent
+	queue    *queue[S]  // nil once the queue has stopped waiting for this round
+	admits   uint64     // only callers with an arrival number up to this may join
+	deciding *caller[S] // the caller whose turn it is; nil once the round is being sent
 	members  []member[S]
-	present  int // members that have not left
+	present  int // how many members are still waiting for the result
 	events   []eventstore.EventData
 	bytes    int
-	isSeen   bool               // a further caller has had the turn
-	cancel   context.CancelFunc // ends a shared append
-	end      *Mark              // its last event; nil unless the round is confirmed
+	isSeen   bool               // a second caller was given the round's state
+	cancel   context.CancelFunc // cancels the append if it runs in its own goroutine
+	end      *Mark              // the last event after the round; nil unless the round is confirmed
 }
 
 // member is a caller that has decided. Its events are round.events[from:to].
 type member[S any] struct {
 	*caller[S]
 	from, to int
-	took     time.Duration // its turn
+	took     time.Duration // how long its decision took
 }
 
 // phase says where a caller is:
@@ -74,21 +76,22 @@ const (
 	done
 )
 
-// place is the part of a caller that Engine.mu guards.
+// place is the part of a caller's state that Engine.mu guards.
 type place[S any] struct {
 	setbacks
 	phase     phase
 	arrival   uint64
-	element   *list.Element // in the queue, while waiting
+	element   *list.Element // its entry in the queue, while it is waiting
 	round     *round[S]     // while deciding, decided or tidying
-	hasEvents bool          // in that round
-	conflict  *conflict     // for its next turn, like the next two
+	hasEvents bool          // it has added events to that round
+	conflict  *conflict     // this field and the next two are handed to its next turn
 	late      *late[S]
 	wasUnseen bool
-	isUnused  bool          // no other caller uses its own queue
+	isUnused  bool          // no other caller refers to its embedded queue, so it can be recycled
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
 }
 
+// set changes a caller's phase, and wakes the caller if it is blocked.
 func (p *place[S]) set(to phase) {
 	p.phase = to
 	select {
@@ -97,16 +100,18 @@ func (p *place[S]) set(to phase) {
 	}
 }
 
-// enter puts a new caller into its queue.
+// enter adds a new caller to its stream's queue. If the stream is idle, the caller may decide immediately.
 func (e *Engine[S]) enter(c *caller[S]) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	e.arrivals++
 	q := e.queues[c.Stream]
 	if c.arrival = e.arrivals; q == nil {
 		e.begin(e.addQueue(&c.own.queue, c.Stream), &c.own.round, c)
 		return nil
 	}
+
 	if n := q.waiting.Len(); e.MaxWaiting > 0 && n >= e.MaxWaiting {
 		return e.Full(n)
 	}
@@ -123,12 +128,14 @@ func (e *Engine[S]) addQueue(q *queue[S], stream string) *queue[S] {
 	return q
 }
 
-// putBack makes a caller the next one of its queue, or the last one if it has held up the others for long enough.
+// putBack returns a caller to the front of its queue for another attempt. A caller that has delayed the others too
+// often goes to the back.
 func (e *Engine[S]) putBack(c *caller[S]) {
 	q := e.queues[c.Stream]
 	if q == nil {
 		q = e.addQueue(new(queue[S]), c.Stream)
 	}
+
 	c.phase, c.element = waiting, q.waiting.PushFront(c)
 	if c.letsOthersPass() {
 		q.waiting.MoveToBack(c.element)
@@ -136,19 +143,20 @@ func (e *Engine[S]) putBack(c *caller[S]) {
 	e.beginWatch(q)
 }
 
-// begin begins a round with its first caller.
+// begin makes r the current round of a queue, and lets its first caller decide.
 func (e *Engine[S]) begin(q *queue[S], r *round[S], first *caller[S]) {
 	q.round, r.stream, r.queue, r.admits = r, q.stream, q, e.arrivals
 	r.base.Last, r.fresh = Unknown, q.fresh
 	r.give(first)
 }
 
+// give makes c the caller that may decide now.
 func (r *round[S]) give(c *caller[S]) {
 	r.deciding, c.round = c, r
 	c.set(deciding)
 }
 
-// release lets the queue of a round go on.
+// release detaches a round from its queue, so that the next waiting callers can be served.
 func (e *Engine[S]) release(r *round[S]) {
 	if q := r.queue; q != nil {
 		r.queue = nil
@@ -156,23 +164,25 @@ func (e *Engine[S]) release(r *round[S]) {
 	}
 }
 
-// serve begins the next round of a queue, or removes the queue.
+// serve starts a round for the next waiting caller, or removes the queue if nobody is waiting.
 func (e *Engine[S]) serve(q *queue[S]) {
 	if q.straggler != nil {
 		q.round = nil
 		return
 	}
+
 	if first := q.waiting.Front(); first != nil {
 		e.begin(q, new(round[S]), q.waiting.Remove(first).(*caller[S]))
 		return
 	}
+
 	if q.round = nil; q.watch != nil {
 		q.watch.Stop()
 	}
 	delete(e.queues, q.stream)
 }
 
-// resume lets a queue go on if it has waited for this caller.
+// resume unblocks a queue that was waiting for the slow caller c to finish its decision.
 func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	if q != nil && q.straggler == c {
 		if q.straggler = nil; q.round == nil {
@@ -181,10 +191,11 @@ func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	}
 }
 
-// await waits until the caller has the turn. It returns nil when the caller has its result.
+// await blocks until the caller may decide, and returns its turn. It returns nil once the caller's result is ready.
 func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	for c.phase == waiting || c.phase == decided {
 		if ctx.Err() != nil {
 			err := fmt.Errorf("wait for other callers: %w", pause.ContextError(ctx, nil))
@@ -194,6 +205,7 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 			e.remove(c) //nolint:contextcheck // the round goes on without this caller
 			return nil, err
 		}
+
 		if c.wake == nil {
 			c.wake = make(chan struct{}, 1)
 		}
@@ -204,13 +216,17 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 		}
 		e.mu.Lock()
 	}
+
 	if c.phase != deciding {
 		return nil, nil //nolint:nilnil // see above
 	}
+
 	r := c.round
+	// A decision that missed its batch can be reused only if that batch was stored and nobody decides before it here.
 	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
 		c.late = nil
 	}
+
 	c.turn = Turn[S]{
 		progress: r.progress, engine: e, caller: c, round: r, isFirst: len(r.members) == 0,
 		conflict: c.conflict, late: c.late, WasUnseen: c.wasUnseen, spared: c.spared,
@@ -220,14 +236,17 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	return &c.turn, nil
 }
 
-// accept adds the result of Decide to the round. It returns true if the caller is alone, and must send the round.
+// accept adds a caller's decision to the current batch. It returns true if nobody else joins the batch, in which case
+// the caller must send the append itself.
 func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventData, outdated error) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	r := t.round
 	if c.alone = c.alone || t.isAlone; r.deciding == c && c.alone && !t.isFirst {
 		e.cut(r)
 	}
+	// If the round has moved on without this caller, keep the decision for the caller's next turn.
 	if r.deciding != c {
 		if c.spared++; outdated == nil {
 			c.late = &late[S]{r, t.State, events}
@@ -235,9 +254,11 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 		e.resume(e.queues[c.Stream], c)
 		return false
 	}
+
 	elapsed := time.Since(t.began)
 	r.progress, r.deciding = t.progress, nil
 	r.elapsed = elapsed
+
 	if c.ID != "" && len(events) > 0 {
 		r.requests = append(r.requests, request{c.ID, Earlier{t.Last() + 1, t.Last() + int64(len(events))}})
 	}
@@ -250,8 +271,10 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	for i := range events {
 		r.bytes += len(events[i].Data) + len(events[i].Metadata)
 	}
+
 	r.count, r.present = len(r.events), r.present+1
 	c.phase, c.hasEvents = decided, len(events) > 0
+
 	switch {
 	case outdated != nil:
 		e.settle(r, outcome{err: outdated})
@@ -263,14 +286,18 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	return false
 }
 
-// next returns the caller that gets the turn next in a round, or nil.
+// next returns the waiting caller that may join a round next, or nil if the round should be sent as it is.
 func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	if r.queue == nil || r.queue.waiting.Len() == 0 || e.Alone || r.members[0].alone {
 		return nil
 	}
-	if r.base.Last == -1 && r.count > 0 { // see Renumbered
+
+	// A stream that looks new may have been deleted, and then the server continues its old numbering. So nobody may
+	// build on a stream's first events until they are stored.
+	if r.base.Last == -1 && r.count > 0 {
 		return nil
 	}
+
 	c := r.queue.waiting.Front().Value.(*caller[S])
 	if c.alone || c.arrival > r.admits || r.base.Last == Unknown && !c.Blind || !e.Streams.batches() ||
 		len(r.members) >= mostCallers || r.bytes >= mostBytes || r.elapsed >= mostTime {
@@ -279,18 +306,21 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	return c
 }
 
-// proceed gives the turn to the next caller, or sends the round in a goroutine that ends when all its callers have left.
+// proceed lets the next caller decide, or sends the round's append if no more callers can join.
 func (e *Engine[S]) proceed(r *round[S]) {
 	if r.deciding = nil; r.present == 0 {
 		e.release(r)
 		return
 	}
+
 	if c := e.next(r); c != nil {
 		r.queue.waiting.Remove(c.element)
 		r.isSeen = true
 		r.give(c)
 		return
 	}
+
+	// The append serves several callers, so it is canceled only when all of them have left.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.members[0].ctx))
 	r.cancel = cancel
 	go func() {
@@ -299,7 +329,7 @@ func (e *Engine[S]) proceed(r *round[S]) {
 	}()
 }
 
-// cut ends a round without the caller that has the turn, which stays the next one.
+// cut sends a round without waiting for the caller that is deciding. That caller goes back into the queue.
 func (e *Engine[S]) cut(r *round[S]) {
 	e.putBack(r.deciding)
 	r.admits = 0
@@ -312,15 +342,17 @@ func (e *Engine[S]) beginWatch(q *queue[S]) {
 	}
 }
 
-// watch keeps a slow caller from holding up the others.
+// watch runs on a timer, and keeps a slow decision from blocking the other callers of a stream.
 func (e *Engine[S]) watch(q *queue[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	r := q.round
 	if r == nil && q.straggler == nil {
 		return
 	}
 	q.watch.Reset(cutTime / 2)
+
 	switch {
 	case r == nil || r.deciding == nil:
 	case len(r.members) > 0:
@@ -337,10 +369,11 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	}
 }
 
-// settle gives the callers of a round their results, or puts them back into the queue.
+// settle handles the outcome of a batched append. Each caller gets its result, or is queued for another attempt.
 func (e *Engine[S]) settle(r *round[S], o outcome) {
 	isConflict := errors.Is(o.err, errOutdated) || IsConflict(o.err)
 	r.end = o.end
+
 	for i, m := range slices.Backward(r.members) {
 		isUnknown := m.from < m.to && (m.from < o.stored || o.stored == 0 && eventstore.MaybeApplied(o.err))
 		switch {
@@ -358,7 +391,7 @@ func (e *Engine[S]) settle(r *round[S], o outcome) {
 		default:
 			if isConflict {
 				r.noteConflict(i, o.err)
-			} else { // another caller can be the cause of a refusal, such as of an append that is too large
+			} else { // the error may be another caller's fault, such as an append that is too large
 				m.alone = m.alone || !eventstore.MaybeApplied(o.err) || errors.Is(o.err, errStopped)
 				m.spared++
 			}
@@ -366,6 +399,7 @@ func (e *Engine[S]) settle(r *round[S], o outcome) {
 			e.putBack(m.caller)
 		}
 	}
+
 	q := e.queues[r.stream]
 	if q != nil {
 		q.fresh = o.err != nil
@@ -378,14 +412,16 @@ func (e *Engine[S]) settle(r *round[S], o outcome) {
 	}
 }
 
-// leave removes a caller from wherever it is.
+// leave removes a caller from its queue or round, so that the others can continue without it.
 func (e *Engine[S]) leave(c *caller[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	e.remove(c)
 	c.isUnused = c.own.queue.watch == nil
 }
 
+// remove marks a caller as done, and unblocks whatever was waiting for it. e.mu must be held.
 func (e *Engine[S]) remove(c *caller[S]) {
 	was := c.phase
 	switch c.phase = done; was {

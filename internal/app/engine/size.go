@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/runtime/protoimpl"
 )
 
-// sizeOf returns about how many bytes a value needs, with all that it points to. It does not look into structs with a lock,
-// because others can change them. isWhole is false if there was one.
+// sizeOf estimates the memory of a value, including everything that it points to. It skips structs with a lock, because
+// other goroutines can change them. isWhole is false if it skipped any.
 func sizeOf(value any) (bytes int, isWhole bool) {
 	var m measurement
 	for m.add(reflect.ValueOf(value), 0); len(m.later) > 0; {
@@ -24,7 +24,7 @@ type measurement struct {
 	bytes   int
 	hasLock bool
 	seen    map[uintptr]bool // so that shared memory counts once, and a cycle ends
-	later   []reflect.Value  // so that a long linked list needs no deep stack
+	later   []reflect.Value  // values that are nested too deeply for recursion, to be visited later
 }
 
 // add adds the memory that a value points to.
@@ -33,6 +33,7 @@ func (m *measurement) add(v reflect.Value, depth int) {
 		m.later = append(m.later, v)
 		return
 	}
+
 	switch v.Kind() { //nolint:exhaustive // the others point to nothing that can be measured
 	case reflect.String:
 		m.bytes += v.Len()
@@ -70,12 +71,13 @@ func (m *measurement) add(v reflect.Value, depth int) {
 	}
 }
 
+// addWhole adds the size of a value itself, and the memory that it points to.
 func (m *measurement) addWhole(v reflect.Value, depth int) {
 	m.bytes += int(v.Type().Size())
 	m.add(v, depth)
 }
 
-// addBoxed adds the content of an interface. As in a field, a flat value is whole even if it has a lock.
+// addBoxed adds the value inside an interface. A value without pointers counts as fully measured even if it has a lock.
 func (m *measurement) addBoxed(v reflect.Value, depth int) {
 	switch {
 	case !v.IsValid():
@@ -86,10 +88,13 @@ func (m *measurement) addBoxed(v reflect.Value, depth int) {
 	}
 }
 
+// isNew reports whether the memory behind a reference still has to be counted, and marks it as seen.
 func (m *measurement) isNew(v reflect.Value) bool {
-	if m.bytes < 4096 { // a small value needs no map, and a cycle soon makes it larger
+	// Skip the map while the total is small. A cycle soon pushes the total past this threshold.
+	if m.bytes < 4096 {
 		return true
 	}
+
 	if m.seen == nil {
 		m.seen = make(map[uintptr]bool)
 	}
@@ -98,20 +103,21 @@ func (m *measurement) isNew(v reflect.Value) bool {
 	return isNew
 }
 
-// shape is what a measurement needs to know of a type.
+// shape holds the facts about a type that are needed to traverse its values.
 type shape struct {
 	isFlat  bool  // its values point to nothing
-	fields  []int // of a struct: those that are not flat; none if it has a lock
-	hasLock bool  // it has a field of package sync
+	fields  []int // the indexes of the struct fields to traverse; none if the struct has a lock
+	hasLock bool  // the struct has a field whose type is from package sync
 }
 
-var shapes sync.Map // of *shape, by reflect.Type
+var shapes sync.Map // caches a *shape for each reflect.Type
 
 func shapeOf(t reflect.Type) *shape {
 	if known, ok := shapes.Load(t); ok {
 		return known.(*shape)
 	}
-	// The pointers in these are shared by the whole program, and some change while they are in use.
+
+	// Do not follow the pointers in these types. The whole program shares their targets, and some change while in use.
 	isShared := t == reflect.TypeFor[time.Time]() || t == reflect.TypeFor[protoimpl.MessageState]() || t.PkgPath() == "sync/atomic"
 	s := &shape{isFlat: t.Kind() <= reflect.Complex128 || isShared}
 	switch {
@@ -132,6 +138,7 @@ func shapeOf(t reflect.Type) *shape {
 			s.fields = nil
 		}
 	}
+
 	shapes.Store(t, s)
 	return s
 }

@@ -12,12 +12,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/panics"
 )
 
-// check makes sure that the streams end with the events that the run has seen. All of them were read before any is checked, so
-// there was a moment at which they all did. With isChecked, only a new connection makes a check necessary.
+// check verifies that no stream has changed since the transaction read it. All reads came before any check, so success
+// proves that the states were all current at one moment. If isChecked is true, it checks only the streams whose client
+// has reconnected.
 func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
 	errs := inParallel(tx.parts, func(p *part) bool {
-		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown: it could not be read
+		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown means that the read failed
 	}, func(p *part) error { return p.streams.confirm(ctx, p.stream, p.base, isChecked, nil).err })
+
 	for i, err := range errs {
 		if errors.Is(err, errOutdated) {
 			tx.blame(tx.parts[i].stream, byAnother)
@@ -34,16 +36,17 @@ func (p *part) hasReconnected() bool { return p.base.Connection != p.streams.Con
 // isUnchecked reports whether the state comes from memory, and no conflict has named the stream.
 func (p *part) isUnchecked() bool { return !*p.wasRead && p.changed == unchanged }
 
-// conflictsBeforeCheck is the conflict after which a transaction checks all its streams. Some storages name only one
-// stream in a conflict, so each state that is out of date would cost a run, and many would use up the attempts.
+// conflictsBeforeCheck is after how many conflicts a transaction checks all its streams. Some storages report only one
+// stream per conflict. Without the check, each outdated state would cost an attempt, and the attempts could run out.
 const conflictsBeforeCheck = 3
 
 // store sends the append, and updates the states in memory.
 func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 	all := tx.parts
-	if tx.id != "" { // first, for a storage that names only the first conflict
+	if tx.id != "" { // the receipt goes first, because some storages report only the first conflict
 		all = append([]*part{tx.receiptPart()}, all...)
 	}
+
 	results, err := tx.send(ctx, all)
 	if err == nil {
 		err = cmp.Or(inParallel(tx.parts, (*part).hasReconnected, func(p *part) error { return p.streams.checkPast(ctx, p.stream, *p.base) })...)
@@ -51,6 +54,7 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	results = results[len(all)-len(tx.parts):]
 	var tidy []func(context.Context)
 	for i, p := range tx.parts {
@@ -58,15 +62,17 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 		if n == 0 {
 			continue
 		}
+
 		end := Mark{int64(results[i].Last), p.events[n-1].ID, p.base.Connection}
 		stored = append(stored, Stored{p.stream, end.Last})
-		if end.Last != p.base.Last+int64(n) { // see Renumbered
+		if end.Last != p.base.Last+int64(n) { // a deleted stream has continued its old numbering, so our state has wrong numbers
 			continue
 		}
 		if f := p.commit(end); f != nil {
 			tidy = append(tidy, f)
 		}
 	}
+
 	for _, f := range tidy {
 		f(ctx)
 	}
@@ -79,6 +85,7 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	for i, p := range parts {
 		appends[i] = eventstore.StreamAppend{Stream: p.stream, Expected: eventstore.ExpectedVersion(p.base.Last), Events: p.events}
 	}
+
 	results, err := tx.storage.AppendStreams(ctx, appends)
 	switch {
 	case eventstore.MaybeApplied(err) && ctx.Err() == nil:
@@ -86,7 +93,7 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	case IsConflict(err):
 		tx.blameConflict(err)
 		if tx.conflicts++; tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
-			_ = tx.check(ctx, false) // it blames the streams; after another error, the next runs find them
+			_ = tx.check(ctx, false) // marks the outdated streams; if it fails, later attempts find them
 		}
 	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):
 		// With the newest states, the run may emit events that the storage can store.
@@ -99,7 +106,7 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	return results, err
 }
 
-// blameConflict blames the streams that an error names, or all streams if it names none of them.
+// blameConflict marks the streams that a conflict error names as outdated. If it names none of ours, all are marked.
 func (tx *Transaction) blameConflict(err error) {
 	eachConflict(err, func(stream string) { tx.blame(stream, byAnother) })
 	if !slices.ContainsFunc(tx.parts, func(p *part) bool { return p.changed != unchanged }) {
@@ -109,14 +116,15 @@ func (tx *Transaction) blameConflict(err error) {
 	}
 }
 
-// find looks for the events of an append whose outcome is unknown. If a stream has another event in their place, they can never
-// be stored.
+// find resolves an append with an unknown outcome by looking for its events in the streams. If a stream has a different
+// event at their position, the append can never succeed.
 func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]eventstore.WriteResult, error) {
 	results := make([]eventstore.WriteResult, len(parts))
 	for i, p := range parts {
 		if len(p.events) == 0 {
 			continue
 		}
+
 		o := p.streams.find(ctx, p.stream, p.base.Last, p.events, cause)
 		if errors.Is(o.err, errOutdated) {
 			tx.blame(p.stream, byAnother)
@@ -132,12 +140,13 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 // mostReads is how many streams a transaction checks at the same time.
 const mostReads = 128
 
-// inParallel calls read for the parts that need it, and returns an error or nil for each part. A panic of the storage reaches
-// the caller.
+// inParallel calls read concurrently for each part that needs selects. It returns each part's error, or nil if no part
+// was selected. If a call panics, the panic is raised again in the calling goroutine.
 func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) []error {
 	if !slices.ContainsFunc(parts, needs) {
 		return nil
 	}
+
 	errs, ends := make([]error, len(parts)), make([]panics.Relay, len(parts))
 	slots := make(chan struct{}, mostReads)
 	var reads sync.WaitGroup
@@ -152,6 +161,7 @@ func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) [
 		})
 	}
 	reads.Wait()
+
 	for _, end := range ends {
 		end.Raise()
 	}

@@ -8,18 +8,20 @@ import (
 	"time"
 )
 
-// turns are the turns that a transaction has in the queues of its streams, ordered by name. All transactions take them in
-// this order, so they cannot deadlock.
+// turns holds a transaction's locks on its streams, sorted by stream name. All transactions lock in this order, so they
+// cannot deadlock.
 type turns []heldTurn
 
-// heldTurn is a round of its own that stores nothing. The other callers of its stream wait until it ends.
+// heldTurn is a transaction's lock on one stream. This process's other callers for the stream wait until it is
+// released.
 type heldTurn struct {
 	stream  string
-	calling *atomic.Int64 // see caller
-	isLost  func() bool   // the queue has lost its patience
+	calling *atomic.Int64 // when the running application callback started, in Unix nanoseconds, or 0
+	isLost  func() bool   // reports whether the other callers have timed out and stopped waiting
 	end     func()
 }
 
+// takeTurn locks a stream by waiting in its queue like any other caller, and then keeping the turn.
 func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, error) {
 	c := &caller[S]{Request: Request[S]{Stream: stream}, ctx: ctx}
 	c.alone = true
@@ -29,6 +31,7 @@ func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, erro
 	if _, err := e.await(ctx, c); err != nil {
 		return heldTurn{}, err
 	}
+
 	isLost := func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
@@ -37,7 +40,7 @@ func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, erro
 	return heldTurn{stream, &c.calling, isLost, func() { e.leave(c) }}, nil //nolint:contextcheck // the queue goes on without this caller
 }
 
-// take waits until it has the turns of these parts.
+// take makes sure that the streams of all parts are locked.
 func (t *turns) take(ctx context.Context, parts []*part) error {
 	isMissing := func(p *part) bool {
 		i, found := slices.BinarySearchFunc(*t, p.stream, func(h heldTurn, stream string) int { return strings.Compare(h.stream, stream) })
@@ -46,6 +49,8 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 	if !slices.ContainsFunc(parts, isMissing) {
 		return nil
 	}
+
+	// Release everything first, so that the locks are always taken in order.
 	slices.SortFunc(parts, func(a, b *part) int { return strings.Compare(a.stream, b.stream) })
 	t.release()
 	for _, p := range parts {
@@ -58,7 +63,7 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 	return nil
 }
 
-// setCalling says whether a function of the program runs from now on, as in Turn.Call.
+// setCalling records whether application code is running. Only that time counts toward the timeout of waiting callers.
 func (t *turns) setCalling(isCalling bool) {
 	var since int64
 	if isCalling && len(*t) > 0 {

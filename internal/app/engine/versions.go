@@ -19,6 +19,7 @@ func CheckVersions(appends []eventstore.StreamAppend, last func(stream string) i
 		end := a.Expected + eventstore.ExpectedVersion(len(a.Events))
 		results[i] = eventstore.WriteResult{First: min(a.Expected+1, end), Last: end}
 	}
+
 	if len(conflicts) > 0 {
 		return nil, errors.Join(conflicts...)
 	}
