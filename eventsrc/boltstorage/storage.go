@@ -43,9 +43,9 @@ import (
 type Storage struct {
 	db     *bbolt.DB
 	bucket []byte
-	// beginning is a semaphore of size one for the goroutine that waits for bbolt's write lock. It keeps such
+	// beginSlot is a semaphore of size one for the goroutine that waits for bbolt's write lock. It keeps such
 	// goroutines from piling up when calls are canceled.
-	beginning chan struct{}
+	beginSlot chan struct{}
 
 	mu      sync.Mutex
 	changed map[string]chan struct{} // wakes a stream's followers: an append closes and removes the channel
@@ -66,7 +66,7 @@ func New(db *bbolt.DB, bucket string) (*Storage, error) {
 		return nil, fmt.Errorf("boltstorage: %w: the database is nil", eventstore.ErrArgument)
 	}
 
-	s := &Storage{db: db, bucket: []byte(bucket), beginning: make(chan struct{}, 1), changed: make(map[string]chan struct{})}
+	s := &Storage{db: db, bucket: []byte(bucket), beginSlot: make(chan struct{}, 1), changed: make(map[string]chan struct{})}
 	var err error
 	if db.IsReadOnly() {
 		err = db.View(func(tx *bbolt.Tx) error {
@@ -213,9 +213,9 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 	return page, err
 }
 
-// recheck is how often Follow polls for new events. Polling is needed because another Storage on the same bucket does
-// not notify us of its appends.
-const recheck = time.Second
+// pollInterval is how often Follow polls for new events. Polling is needed because another Storage on the same bucket
+// does not notify us of its appends.
+const pollInterval = time.Second
 
 // Follow implements [eventsrc.Storage]. It delivers events appended through s immediately, and events appended through
 // another Storage for the same bucket within a second.
@@ -242,7 +242,7 @@ func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Se
 				continue
 			}
 
-			timer := time.NewTimer(recheck)
+			timer := time.NewTimer(pollInterval)
 			select {
 			case <-ctx.Done(): // ReadPage returns the error
 			case <-changed:
@@ -354,7 +354,7 @@ func (s *Storage) update(ctx context.Context, stream string, f func(streams, b *
 // begin starts a write transaction, or gives up when ctx is done.
 func (s *Storage) begin(ctx context.Context) (*bbolt.Tx, error) {
 	select {
-	case s.beginning <- struct{}{}:
+	case s.beginSlot <- struct{}{}:
 	case <-ctx.Done():
 		return nil, pause.ContextError(ctx, nil)
 	}
@@ -365,12 +365,12 @@ func (s *Storage) begin(ctx context.Context) (*bbolt.Tx, error) {
 		tx  *bbolt.Tx
 		err error
 	}
-	begun := make(chan result) // unbuffered, so that exactly one side owns the transaction
+	started := make(chan result) // unbuffered, so that exactly one side owns the transaction
 	go func() {
-		defer func() { <-s.beginning }()
+		defer func() { <-s.beginSlot }()
 		tx, err := s.db.Begin(true)
 		select {
-		case begun <- result{tx, err}:
+		case started <- result{tx, err}:
 		case <-ctx.Done():
 			if err == nil {
 				_ = tx.Rollback()
@@ -378,7 +378,7 @@ func (s *Storage) begin(ctx context.Context) (*bbolt.Tx, error) {
 		}
 	}()
 	select {
-	case r := <-begun:
+	case r := <-started:
 		return r.tx, r.err
 	case <-ctx.Done():
 		return nil, pause.ContextError(ctx, nil)

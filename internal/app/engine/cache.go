@@ -80,9 +80,9 @@ func (c *Cache[S]) Get(key string) (state S) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if place := c.find(key); place != nil {
-		c.used.MoveToFront(place)
-		state = place.Value.(*item[S]).state
+	if element := c.find(key); element != nil {
+		c.used.MoveToFront(element)
+		state = element.Value.(*item[S]).state
 	}
 	return state
 }
@@ -90,12 +90,12 @@ func (c *Cache[S]) Get(key string) (state S) {
 // find returns the list element for a key, or nil. It evicts the state if it has expired.
 func (c *Cache[S]) find(key string) *list.Element {
 	c.clearIfBroken()
-	place := c.items[key]
-	if place != nil && place.Value.(*item[S]).state.entry().Expiry.IsOver() {
-		c.remove(place)
+	element := c.items[key]
+	if element != nil && element.Value.(*item[S]).state.entry().Expiry.IsOver() {
+		c.remove(element)
 		return nil
 	}
-	return place
+	return element
 }
 
 // clearIfBroken empties the cache once the application is known to modify shared states, which may now be corrupt.
@@ -178,10 +178,10 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	var now size
 	en := next.entry()
 	c.mu.Lock()
-	place := c.find(key)
+	element := c.find(key)
 	if en.Expiry.IsOver() {
-		if place != nil {
-			c.remove(place)
+		if element != nil {
+			c.remove(element)
 		}
 		c.mu.Unlock()
 		return false
@@ -191,14 +191,14 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		return true // report success, so that the caller still stores a snapshot
 	}
 
-	if place != nil {
-		now = place.Value.(*item[S]).size
+	if element != nil {
+		now = element.Value.(*item[S]).size
 	}
 	// Measuring a state is expensive, so do it only after enough new events. In between, assume that the state grows by
 	// the size of its events. This keeps the total cost proportional to the events.
 	if c.Size != nil {
 		now = size{c.Size(next), en.bytes}
-	} else if added := en.bytes - now.at; place == nil || added < 0 || added > min(now.at, now.measured/4) {
+	} else if added := en.bytes - now.at; element == nil || added < 0 || added > min(now.at, now.measured/4) {
 		c.mu.Unlock()
 		bytes, isWhole := sizeOf(next)
 		// If part of the state could not be measured, estimate it from the events. Cap the estimate, because a long
@@ -208,18 +208,18 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		}
 		now = size{bytes, en.bytes}
 		c.mu.Lock()
-		place = c.find(key)
+		element = c.find(key)
 	}
 	defer c.mu.Unlock()
 
-	if place == nil {
-		if place = c.used.PushFront(&item[S]{key: key, state: old}); c.items == nil {
+	if element == nil {
+		if element = c.used.PushFront(&item[S]{key: key, state: old}); c.items == nil {
 			c.items = make(map[string]*list.Element)
 		}
-		c.items[key] = place
+		c.items[key] = element
 	}
 
-	it := place.Value.(*item[S])
+	it := element.Value.(*item[S])
 	if it.state != old {
 		m := it.state.entry()
 		isNewer := m.Connection > en.Connection || m.Connection == en.Connection && m.Last >= en.Last
@@ -230,16 +230,16 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 
 	it.state, it.size = next, now
 	c.watch(it)
-	c.used.MoveToFront(place)
+	c.used.MoveToFront(element)
 
 	bytes, weight := len(key)+now.measured+en.bytes-now.at, c.Weight(next)
-	if c.count(place, 0, 0); bytes <= c.MaxBytes && weight <= c.MaxWeight {
-		c.count(place, bytes, weight)
+	if c.count(element, 0, 0); bytes <= c.MaxBytes && weight <= c.MaxWeight {
+		c.count(element, bytes, weight)
 	} else {
 		if c.oversize != nil {
 			c.remove(c.oversize)
 		}
-		c.oversize = place
+		c.oversize = element
 	}
 
 	for c.bytes > c.MaxBytes || c.weight > c.MaxWeight {
@@ -258,12 +258,12 @@ func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	place := c.find(key)
-	if place == nil {
+	element := c.find(key)
+	if element == nil {
 		return
 	}
 
-	it := place.Value.(*item[S])
+	it := element.Value.(*item[S])
 	if it.state.entry().Connection != noConnection {
 		it.state = clone(it.state)
 		it.state.entry().Connection = noConnection
@@ -271,17 +271,17 @@ func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 }
 
 // count sets an item's share of the cache's total bytes and weight.
-func (c *Cache[S]) count(place *list.Element, bytes, weight int) {
-	it := place.Value.(*item[S])
+func (c *Cache[S]) count(element *list.Element, bytes, weight int) {
+	it := element.Value.(*item[S])
 	c.bytes, c.weight = c.bytes+bytes-it.bytes, c.weight+weight-it.weight
-	if it.bytes, it.weight = bytes, weight; place == c.oversize {
+	if it.bytes, it.weight = bytes, weight; element == c.oversize {
 		c.oversize = nil
 	}
 }
 
-func (c *Cache[S]) remove(place *list.Element) {
-	c.count(place, 0, 0)
-	it := c.used.Remove(place).(*item[S])
+func (c *Cache[S]) remove(element *list.Element) {
+	c.count(element, 0, 0)
+	it := c.used.Remove(element).(*item[S])
 	if delete(c.items, it.key); it.timer != nil {
 		it.timer.Stop()
 	}

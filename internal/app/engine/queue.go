@@ -15,12 +15,12 @@ import (
 // These limit a round, which is a batch of callers that share one append. A round accepts no more callers once it has
 // reached the limit on callers, bytes or time.
 const (
-	mostCallers = 256
-	mostBytes   = 256 << 10
-	mostTime    = 10 * time.Millisecond
-	// cutTime is how long a batch waits for a slow caller before it is sent without that caller's events. The late
+	maxCallers    = 256
+	maxRoundBytes = 256 << 10
+	maxRoundTime  = 10 * time.Millisecond
+	// roundTimeout is how long a batch waits for a slow caller before it is sent without that caller's events. The late
 	// decision stays valid if the batch is stored.
-	cutTime = 100 * time.Millisecond
+	roundTimeout = 100 * time.Millisecond
 )
 
 // queue holds the callers that want to write to one stream. It exists only while a round or a late decision is running.
@@ -64,7 +64,7 @@ type member[S any] struct {
 //	deciding  -> decided   the round has accepted its events
 //	deciding  -> waiting   it is too slow for the earlier callers
 //	decided   -> waiting   the events are not stored, and a further attempt can store them
-//	decided   -> tidying   the events are stored, and the caller runs the function of Engine.Commit
+//	decided   -> cleanup   the events are stored, and the caller runs the function of Engine.Commit
 //	any       -> done      it has its result, or leaves
 type phase int
 
@@ -72,17 +72,17 @@ const (
 	waiting phase = iota
 	deciding
 	decided
-	tidying
+	cleanup
 	done
 )
 
-// place is the part of a caller's state that Engine.mu guards.
-type place[S any] struct {
-	setbacks
+// callerState is the part of a caller's state that Engine.mu guards.
+type callerState[S any] struct {
+	retryState
 	phase     phase
 	arrival   uint64
 	element   *list.Element // its entry in the queue, while it is waiting
-	round     *round[S]     // while deciding, decided or tidying
+	round     *round[S]     // in the phases deciding, decided and cleanup
 	hasEvents bool          // it has added events to that round
 	conflict  *conflict     // this field and the next two are handed to its next turn
 	late      *late[S]
@@ -92,7 +92,7 @@ type place[S any] struct {
 }
 
 // set changes a caller's phase, and wakes the caller if it is blocked.
-func (p *place[S]) set(to phase) {
+func (p *callerState[S]) set(to phase) {
 	p.phase = to
 	select {
 	case p.wake <- struct{}{}:
@@ -108,7 +108,7 @@ func (e *Engine[S]) enter(c *caller[S]) error {
 	e.arrivals++
 	q := e.queues[c.Stream]
 	if c.arrival = e.arrivals; q == nil {
-		e.begin(e.addQueue(&c.own.queue, c.Stream), &c.own.round, c)
+		e.startRound(e.addQueue(&c.own.queue, c.Stream), &c.own.round, c)
 		return nil
 	}
 
@@ -116,7 +116,7 @@ func (e *Engine[S]) enter(c *caller[S]) error {
 		return e.Full(n)
 	}
 	c.element = q.waiting.PushBack(c)
-	e.beginWatch(q)
+	e.startWatch(q)
 	return nil
 }
 
@@ -140,11 +140,11 @@ func (e *Engine[S]) putBack(c *caller[S]) {
 	if c.letsOthersPass() {
 		q.waiting.MoveToBack(c.element)
 	}
-	e.beginWatch(q)
+	e.startWatch(q)
 }
 
-// begin makes r the current round of a queue, and lets its first caller decide.
-func (e *Engine[S]) begin(q *queue[S], r *round[S], first *caller[S]) {
+// startRound makes r the current round of a queue, and lets its first caller decide.
+func (e *Engine[S]) startRound(q *queue[S], r *round[S], first *caller[S]) {
 	q.round, r.stream, r.queue, r.admits = r, q.stream, q, e.arrivals
 	r.base.Last, r.fresh = Unknown, q.fresh
 	r.give(first)
@@ -172,7 +172,7 @@ func (e *Engine[S]) serve(q *queue[S]) {
 	}
 
 	if first := q.waiting.Front(); first != nil {
-		e.begin(q, new(round[S]), q.waiting.Remove(first).(*caller[S]))
+		e.startRound(q, new(round[S]), q.waiting.Remove(first).(*caller[S]))
 		return
 	}
 
@@ -229,7 +229,7 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 
 	c.turn = Turn[S]{
 		progress: r.progress, engine: e, caller: c, round: r, isFirst: len(r.members) == 0,
-		conflict: c.conflict, late: c.late, WasUnseen: c.wasUnseen, spared: c.spared,
+		conflict: c.conflict, late: c.late, WasUnseen: c.wasUnseen, uncounted: c.uncounted,
 	}
 	c.turn.fresh = r.fresh || c.mustRead
 	c.conflict, c.late, c.wasUnseen = nil, nil, false
@@ -244,18 +244,18 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 
 	r := t.round
 	if c.alone = c.alone || t.isAlone; r.deciding == c && c.alone && !t.isFirst {
-		e.cut(r)
+		e.sendEarly(r)
 	}
 	// If the round has moved on without this caller, keep the decision for the caller's next turn.
 	if r.deciding != c {
-		if c.spared++; outdated == nil {
+		if c.uncounted++; outdated == nil {
 			c.late = &late[S]{r, t.State, events}
 		}
 		e.resume(e.queues[c.Stream], c)
 		return false
 	}
 
-	elapsed := time.Since(t.began)
+	elapsed := time.Since(t.startedAt)
 	r.progress, r.deciding = t.progress, nil
 	r.elapsed = elapsed
 
@@ -277,7 +277,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 
 	switch {
 	case outdated != nil:
-		e.settle(r, outcome{err: outdated})
+		e.complete(r, outcome{err: outdated})
 	case t.isFirst && e.next(r) == nil:
 		return true
 	default:
@@ -300,7 +300,7 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 
 	c := r.queue.waiting.Front().Value.(*caller[S])
 	if c.alone || c.arrival > r.admits || r.base.Last == Unknown && !c.Blind || !e.Streams.batches() ||
-		len(r.members) >= mostCallers || r.bytes >= mostBytes || r.elapsed >= mostTime {
+		len(r.members) >= maxCallers || r.bytes >= maxRoundBytes || r.elapsed >= maxRoundTime {
 		return nil
 	}
 	return c
@@ -329,16 +329,16 @@ func (e *Engine[S]) proceed(r *round[S]) {
 	}()
 }
 
-// cut sends a round without waiting for the caller that is deciding. That caller goes back into the queue.
-func (e *Engine[S]) cut(r *round[S]) {
+// sendEarly sends a round without waiting for the caller that is deciding. That caller goes back into the queue.
+func (e *Engine[S]) sendEarly(r *round[S]) {
 	e.putBack(r.deciding)
 	r.admits = 0
 	e.proceed(r)
 }
 
-func (e *Engine[S]) beginWatch(q *queue[S]) {
+func (e *Engine[S]) startWatch(q *queue[S]) {
 	if q.watch == nil {
-		q.watch = time.AfterFunc(cutTime/2, func() { e.watch(q) })
+		q.watch = time.AfterFunc(roundTimeout/2, func() { e.watch(q) })
 	}
 }
 
@@ -351,16 +351,16 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	if r == nil && q.straggler == nil {
 		return
 	}
-	q.watch.Reset(cutTime / 2)
+	q.watch.Reset(roundTimeout / 2)
 
 	switch {
 	case r == nil || r.deciding == nil:
 	case len(r.members) > 0:
-		if time.Since(r.began) >= cutTime {
+		if time.Since(r.startedAt) >= roundTimeout {
 			if r.deciding.alone = true; e.Patience == 0 {
 				q.straggler = r.deciding
 			}
-			e.cut(r)
+			e.sendEarly(r)
 		}
 	case e.Patience > 0 && q.waiting.Len() > 0:
 		if since := r.deciding.calling.Load(); since != 0 && time.Now().UnixNano()-since >= int64(e.Patience) {
@@ -369,8 +369,8 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	}
 }
 
-// settle handles the outcome of a batched append. Each caller gets its result, or is queued for another attempt.
-func (e *Engine[S]) settle(r *round[S], o outcome) {
+// complete handles the outcome of a batched append. Each caller gets its result, or is queued for another attempt.
+func (e *Engine[S]) complete(r *round[S], o outcome) {
 	isConflict := errors.Is(o.err, errOutdated) || IsConflict(o.err)
 	r.end = o.end
 
@@ -379,21 +379,21 @@ func (e *Engine[S]) settle(r *round[S], o outcome) {
 		switch {
 		case m.phase == done:
 		case o.err == nil || o.stored > 0 && m.to <= o.stored:
-			if m.last = o.first + int64(m.to) - 1; o.tidy == nil {
+			if m.last = o.first + int64(m.to) - 1; o.cleanUp == nil {
 				m.set(done)
 				continue
 			}
-			m.tidy, o.tidy = o.tidy, nil
-			m.set(tidying)
+			m.cleanUp, o.cleanUp = o.cleanUp, nil
+			m.set(cleanup)
 		case isUnknown || !isConflict && len(r.members) == 1:
 			m.err, m.panicked = o.err, o.panicked
 			m.set(done)
 		default:
 			if isConflict {
-				r.noteConflict(i, o.err)
+				r.recordConflict(i, o.err)
 			} else { // the error may be another caller's fault, such as an append that is too large
 				m.alone = m.alone || !eventstore.MaybeApplied(o.err) || errors.Is(o.err, errStopped)
-				m.spared++
+				m.uncounted++
 			}
 			m.wasUnseen = !r.isSeen
 			e.putBack(m.caller)
@@ -407,7 +407,7 @@ func (e *Engine[S]) settle(r *round[S], o outcome) {
 	switch {
 	case q != nil && q.round == nil:
 		e.serve(q)
-	case !slices.ContainsFunc(r.members, func(m member[S]) bool { return m.phase == tidying }):
+	case !slices.ContainsFunc(r.members, func(m member[S]) bool { return m.phase == cleanup }):
 		e.release(r)
 	}
 }
@@ -430,13 +430,13 @@ func (e *Engine[S]) remove(c *caller[S]) {
 		q.waiting.Remove(c.element)
 		e.resume(q, c)
 	case deciding:
-		c.round.elapsed = time.Since(c.round.began)
+		c.round.elapsed = time.Since(c.round.startedAt)
 		e.proceed(c.round)
 	case decided:
 		if c.round.present--; c.round.present == 0 && c.round.cancel != nil {
 			c.round.cancel()
 		}
-	case tidying:
+	case cleanup:
 		e.release(c.round)
 	case done:
 	}

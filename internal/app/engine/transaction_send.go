@@ -22,7 +22,7 @@ func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated erro
 
 	for i, err := range errs {
 		if errors.Is(err, errOutdated) {
-			tx.blame(tx.parts[i].stream, byAnother)
+			tx.markChanged(tx.parts[i].stream, byAnother)
 			outdated = err
 		} else if err != nil {
 			return err
@@ -49,14 +49,14 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 
 	results, err := tx.send(ctx, all)
 	if err == nil {
-		err = cmp.Or(inParallel(tx.parts, (*part).hasReconnected, func(p *part) error { return p.streams.checkPast(ctx, p.stream, *p.base) })...)
+		err = cmp.Or(inParallel(tx.parts, (*part).hasReconnected, func(p *part) error { return p.streams.checkHistory(ctx, p.stream, *p.base) })...)
 	}
 	if err != nil {
 		return nil, err
 	}
 
 	results = results[len(all)-len(tx.parts):]
-	var tidy []func(context.Context)
+	var cleanUp []func(context.Context)
 	for i, p := range tx.parts {
 		n := len(p.events)
 		if n == 0 {
@@ -69,11 +69,11 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 			continue
 		}
 		if f := p.commit(end); f != nil {
-			tidy = append(tidy, f)
+			cleanUp = append(cleanUp, f)
 		}
 	}
 
-	for _, f := range tidy {
+	for _, f := range cleanUp {
 		f(ctx)
 	}
 	return stored, nil
@@ -91,7 +91,7 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	case eventstore.MaybeApplied(err) && ctx.Err() == nil:
 		return tx.find(ctx, parts, err)
 	case IsConflict(err):
-		tx.blameConflict(err)
+		tx.markConflicts(err)
 		if tx.conflicts++; tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
 			_ = tx.check(ctx, false) // marks the outdated streams; if it fails, later attempts find them
 		}
@@ -106,12 +106,12 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	return results, err
 }
 
-// blameConflict marks the streams that a conflict error names as outdated. If it names none of ours, all are marked.
-func (tx *Transaction) blameConflict(err error) {
-	eachConflict(err, func(stream string) { tx.blame(stream, byAnother) })
+// markConflicts marks the streams that a conflict error names as outdated. If it names none of ours, all are marked.
+func (tx *Transaction) markConflicts(err error) {
+	eachConflict(err, func(stream string) { tx.markChanged(stream, byAnother) })
 	if !slices.ContainsFunc(tx.parts, func(p *part) bool { return p.changed != unchanged }) {
 		for _, p := range tx.parts {
-			tx.blame(p.stream, byAnother)
+			tx.markChanged(p.stream, byAnother)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 
 		o := p.streams.find(ctx, p.stream, p.base.Last, p.events, cause)
 		if errors.Is(o.err, errOutdated) {
-			tx.blame(p.stream, byAnother)
+			tx.markChanged(p.stream, byAnother)
 		}
 		if o.err != nil {
 			return nil, o.err
@@ -137,8 +137,8 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 	return results, nil
 }
 
-// mostReads is how many streams a transaction checks at the same time.
-const mostReads = 128
+// maxParallelReads is how many streams a transaction checks at the same time.
+const maxParallelReads = 128
 
 // inParallel calls read concurrently for each part that needs selects. It returns each part's error, or nil if no part
 // was selected. If a call panics, the panic is raised again in the calling goroutine.
@@ -147,8 +147,8 @@ func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) [
 		return nil
 	}
 
-	errs, ends := make([]error, len(parts)), make([]panics.Relay, len(parts))
-	slots := make(chan struct{}, mostReads)
+	errs, relays := make([]error, len(parts)), make([]panics.Relay, len(parts))
+	slots := make(chan struct{}, maxParallelReads)
 	var reads sync.WaitGroup
 	for i, p := range parts {
 		if !needs(p) {
@@ -157,13 +157,13 @@ func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) [
 		slots <- struct{}{}
 		reads.Go(func() {
 			defer func() { <-slots }()
-			ends[i].Run(func() { errs[i] = read(p) })
+			relays[i].Run(func() { errs[i] = read(p) })
 		})
 	}
 	reads.Wait()
 
-	for _, end := range ends {
-		end.Raise()
+	for _, relay := range relays {
+		relay.Raise()
 	}
 	return errs
 }

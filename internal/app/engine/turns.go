@@ -21,7 +21,7 @@ type heldTurn struct {
 	end     func()
 }
 
-// takeTurn locks a stream by waiting in its queue like any other caller, and then keeping the turn.
+// lockStream locks a stream by waiting in its queue like any other caller, and then keeping the turn.
 func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, error) {
 	c := &caller[S]{Request: Request[S]{Stream: stream}, ctx: ctx}
 	c.alone = true
