@@ -57,7 +57,13 @@ func decode(stream string, number int64, record []byte) (*eventstore.Event, erro
 	}
 
 	return &eventstore.Event{
-		Stream: stream, Number: number, ID: uuid.UUID(record[10:recordStart]), Type: string(parts[0]), JSON: record[1] == 1,
-		Data: parts[1], Metadata: parts[2], Created: time.Unix(0, int64(binary.BigEndian.Uint64(record[2:]))).UTC(),
+		Stream:   stream,
+		Number:   number,
+		ID:       uuid.UUID(record[10:recordStart]),
+		Type:     string(parts[0]),
+		JSON:     record[1] == 1,
+		Data:     parts[1],
+		Metadata: parts[2],
+		Created:  time.Unix(0, int64(binary.BigEndian.Uint64(record[2:]))).UTC(),
 	}, nil
 }

@@ -103,7 +103,8 @@ func (s *Storage) Append(
 				written = dbstorage.Written(after, events)
 				return nil
 			}
-			return &eventstore.WrongExpectedVersionError{Stream: stream, Expected: expected, Actual: eventstore.ExpectedVersion(first - 1)}
+			actual := eventstore.ExpectedVersion(first - 1)
+			return &eventstore.WrongExpectedVersionError{Stream: stream, Expected: expected, Actual: actual}
 		}
 
 		written = dbstorage.Written(first, events)
@@ -118,13 +119,17 @@ func (s *Storage) Append(
 }
 
 // AppendStreams implements eventsrc.MultiAppender.
-func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) (results []eventstore.WriteResult, err error) {
-	if appends, err = dbstorage.PrepareStreams(appends, dbstorage.Prepare); err != nil || len(appends) == 0 {
+func (s *Storage) AppendStreams(
+	ctx context.Context, appends []eventstore.StreamAppend,
+) (results []eventstore.WriteResult, err error) {
+	appends, err = dbstorage.PrepareStreams(appends, dbstorage.Prepare)
+	if err != nil || len(appends) == 0 {
 		return nil, err
 	}
 
 	err = s.update(ctx, appends[0].Stream, func(streams, _ *bbolt.Bucket) (err error) {
-		results, err = engine.CheckVersions(appends, func(stream string) int64 { return nextNumber(streams.Bucket([]byte(stream))) - 1 })
+		last := func(stream string) int64 { return nextNumber(streams.Bucket([]byte(stream))) - 1 }
+		results, err = engine.CheckVersions(appends, last)
 
 		for _, a := range appends {
 			if err == nil && len(a.Events) > 0 {
@@ -337,10 +342,10 @@ func (s *Storage) update(ctx context.Context, stream string, f func(streams, b *
 	}
 
 	streams, b, err := s.buckets(tx, stream)
-	if err == nil {
-		err = f(streams, b)
-	}
 	if err != nil {
+		return err
+	}
+	if err := f(streams, b); err != nil {
 		return err
 	}
 

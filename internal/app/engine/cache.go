@@ -27,7 +27,8 @@ type Entry struct {
 // Include makes an event the last one of the entry.
 func (en *Entry) Include(e *eventstore.Event) {
 	const overhead = 100 // so that empty events count too
-	en.Last, en.ID = e.Number, e.ID
+	en.Last = e.Number
+	en.ID = e.ID
 	en.bytes += len(e.Data) + len(e.Metadata) + overhead
 }
 
@@ -213,7 +214,8 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	defer c.mu.Unlock()
 
 	if element == nil {
-		if element = c.used.PushFront(&item[S]{key: key, state: old}); c.items == nil {
+		element = c.used.PushFront(&item[S]{key: key, state: old})
+		if c.items == nil {
 			c.items = make(map[string]*list.Element)
 		}
 		c.items[key] = element
@@ -228,12 +230,14 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		}
 	}
 
-	it.state, it.size = next, now
+	it.state = next
+	it.size = now
 	c.watch(it)
 	c.used.MoveToFront(element)
 
 	bytes, weight := len(key)+now.measured+en.bytes-now.at, c.Weight(next)
-	if c.count(element, 0, 0); bytes <= c.MaxBytes && weight <= c.MaxWeight {
+	c.count(element, 0, 0)
+	if bytes <= c.MaxBytes && weight <= c.MaxWeight {
 		c.count(element, bytes, weight)
 	} else {
 		if c.oversize != nil {
@@ -273,8 +277,11 @@ func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 // count sets an item's share of the cache's total bytes and weight.
 func (c *Cache[S]) count(element *list.Element, bytes, weight int) {
 	it := element.Value.(*item[S])
-	c.bytes, c.weight = c.bytes+bytes-it.bytes, c.weight+weight-it.weight
-	if it.bytes, it.weight = bytes, weight; element == c.oversize {
+	c.bytes += bytes - it.bytes
+	c.weight += weight - it.weight
+	it.bytes = bytes
+	it.weight = weight
+	if element == c.oversize {
 		c.oversize = nil
 	}
 }
@@ -282,7 +289,8 @@ func (c *Cache[S]) count(element *list.Element, bytes, weight int) {
 func (c *Cache[S]) remove(element *list.Element) {
 	c.count(element, 0, 0)
 	it := c.used.Remove(element).(*item[S])
-	if delete(c.items, it.key); it.timer != nil {
+	delete(c.items, it.key)
+	if it.timer != nil {
 		it.timer.Stop()
 	}
 }

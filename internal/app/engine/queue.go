@@ -107,7 +107,8 @@ func (e *Engine[S]) enter(c *caller[S]) error {
 
 	e.arrivals++
 	q := e.queues[c.Stream]
-	if c.arrival = e.arrivals; q == nil {
+	c.arrival = e.arrivals
+	if q == nil {
 		e.startRound(e.addQueue(&c.own.queue, c.Stream), &c.own.round, c)
 		return nil
 	}
@@ -124,7 +125,8 @@ func (e *Engine[S]) addQueue(q *queue[S], stream string) *queue[S] {
 	if e.queues == nil {
 		e.queues = make(map[string]*queue[S])
 	}
-	q.stream, e.queues[stream] = stream, q
+	q.stream = stream
+	e.queues[stream] = q
 	return q
 }
 
@@ -136,7 +138,8 @@ func (e *Engine[S]) putBack(c *caller[S]) {
 		q = e.addQueue(new(queue[S]), c.Stream)
 	}
 
-	c.phase, c.element = waiting, q.waiting.PushFront(c)
+	c.phase = waiting
+	c.element = q.waiting.PushFront(c)
 	if c.letsOthersPass() {
 		q.waiting.MoveToBack(c.element)
 	}
@@ -145,14 +148,19 @@ func (e *Engine[S]) putBack(c *caller[S]) {
 
 // startRound makes r the current round of a queue, and lets its first caller decide.
 func (e *Engine[S]) startRound(q *queue[S], r *round[S], first *caller[S]) {
-	q.round, r.stream, r.queue, r.admits = r, q.stream, q, e.arrivals
-	r.base.Last, r.fresh = Unknown, q.fresh
+	q.round = r
+	r.stream = q.stream
+	r.queue = q
+	r.admits = e.arrivals
+	r.base.Last = Unknown
+	r.fresh = q.fresh
 	r.give(first)
 }
 
 // give makes c the caller that may decide now.
 func (r *round[S]) give(c *caller[S]) {
-	r.deciding, c.round = c, r
+	r.deciding = c
+	c.round = r
 	c.set(deciding)
 }
 
@@ -176,7 +184,8 @@ func (e *Engine[S]) serve(q *queue[S]) {
 		return
 	}
 
-	if q.round = nil; q.watch != nil {
+	q.round = nil
+	if q.watch != nil {
 		q.watch.Stop()
 	}
 	delete(e.queues, q.stream)
@@ -185,7 +194,8 @@ func (e *Engine[S]) serve(q *queue[S]) {
 // resume unblocks a queue that was waiting for the slow caller c to finish its decision.
 func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	if q != nil && q.straggler == c {
-		if q.straggler = nil; q.round == nil {
+		q.straggler = nil
+		if q.round == nil {
 			e.serve(q)
 		}
 	}
@@ -228,11 +238,20 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 
 	c.turn = Turn[S]{
-		progress: r.progress, engine: e, caller: c, round: r, isFirst: len(r.members) == 0,
-		conflict: c.conflict, late: c.late, WasUnseen: c.wasUnseen, uncounted: c.uncounted,
+		progress:  r.progress,
+		engine:    e,
+		caller:    c,
+		round:     r,
+		isFirst:   len(r.members) == 0,
+		conflict:  c.conflict,
+		late:      c.late,
+		WasUnseen: c.wasUnseen,
+		uncounted: c.uncounted,
 	}
 	c.turn.fresh = r.fresh || c.mustRead
-	c.conflict, c.late, c.wasUnseen = nil, nil, false
+	c.conflict = nil
+	c.late = nil
+	c.wasUnseen = false
 	return &c.turn, nil
 }
 
@@ -243,12 +262,14 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	defer e.mu.Unlock()
 
 	r := t.round
-	if c.alone = c.alone || t.isAlone; r.deciding == c && c.alone && !t.isFirst {
+	c.alone = c.alone || t.isAlone
+	if r.deciding == c && c.alone && !t.isFirst {
 		e.sendEarly(r)
 	}
 	// If the round has moved on without this caller, keep the decision for the caller's next turn.
 	if r.deciding != c {
-		if c.uncounted++; outdated == nil {
+		c.uncounted++
+		if outdated == nil {
 			c.late = &late[S]{r, t.State, events}
 		}
 		e.resume(e.queues[c.Stream], c)
@@ -256,7 +277,8 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	}
 
 	elapsed := time.Since(t.startedAt)
-	r.progress, r.deciding = t.progress, nil
+	r.progress = t.progress
+	r.deciding = nil
 	r.elapsed = elapsed
 
 	if c.ID != "" && len(events) > 0 {
@@ -272,8 +294,10 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 		r.bytes += len(events[i].Data) + len(events[i].Metadata)
 	}
 
-	r.count, r.present = len(r.events), r.present+1
-	c.phase, c.hasEvents = decided, len(events) > 0
+	r.count = len(r.events)
+	r.present++
+	c.phase = decided
+	c.hasEvents = len(events) > 0
 
 	switch {
 	case outdated != nil:
@@ -299,8 +323,9 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	}
 
 	c := r.queue.waiting.Front().Value.(*caller[S])
-	if c.alone || c.arrival > r.admits || r.base.Last == Unknown && !c.Blind || !e.Streams.batches() ||
-		len(r.members) >= maxCallers || r.bytes >= maxRoundBytes || r.elapsed >= maxRoundTime {
+	lacksState := r.base.Last == Unknown && !c.Blind
+	isFull := len(r.members) >= maxCallers || r.bytes >= maxRoundBytes || r.elapsed >= maxRoundTime
+	if c.alone || c.arrival > r.admits || lacksState || !e.Streams.batches() || isFull {
 		return nil
 	}
 	return c
@@ -308,7 +333,8 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 
 // proceed lets the next caller decide, or sends the round's append if no more callers can join.
 func (e *Engine[S]) proceed(r *round[S]) {
-	if r.deciding = nil; r.present == 0 {
+	r.deciding = nil
+	if r.present == 0 {
 		e.release(r)
 		return
 	}
@@ -357,7 +383,8 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	case r == nil || r.deciding == nil:
 	case len(r.members) > 0:
 		if time.Since(r.startedAt) >= roundTimeout {
-			if r.deciding.alone = true; e.Patience == 0 {
+			r.deciding.alone = true
+			if e.Patience == 0 {
 				q.straggler = r.deciding
 			}
 			e.sendEarly(r)
@@ -376,17 +403,22 @@ func (e *Engine[S]) complete(r *round[S], o outcome) {
 
 	for i, m := range slices.Backward(r.members) {
 		isUnknown := m.from < m.to && (m.from < o.stored || o.stored == 0 && eventstore.MaybeApplied(o.err))
+		isConfirmed := o.err == nil || o.stored > 0 && m.to <= o.stored
+		failedAlone := !isConflict && len(r.members) == 1
 		switch {
 		case m.phase == done:
-		case o.err == nil || o.stored > 0 && m.to <= o.stored:
-			if m.last = o.first + int64(m.to) - 1; o.cleanUp == nil {
+		case isConfirmed:
+			m.last = o.first + int64(m.to) - 1
+			if o.cleanUp == nil {
 				m.set(done)
 				continue
 			}
-			m.cleanUp, o.cleanUp = o.cleanUp, nil
+			m.cleanUp = o.cleanUp
+			o.cleanUp = nil
 			m.set(cleanup)
-		case isUnknown || !isConflict && len(r.members) == 1:
-			m.err, m.panicked = o.err, o.panicked
+		case isUnknown || failedAlone:
+			m.err = o.err
+			m.panicked = o.panicked
 			m.set(done)
 		default:
 			if isConflict {
@@ -424,7 +456,8 @@ func (e *Engine[S]) leave(c *caller[S]) {
 // remove marks a caller as done, and unblocks whatever was waiting for it. e.mu must be held.
 func (e *Engine[S]) remove(c *caller[S]) {
 	was := c.phase
-	switch c.phase = done; was {
+	c.phase = done
+	switch was {
 	case waiting:
 		q := e.queues[c.Stream]
 		q.waiting.Remove(c.element)
@@ -433,7 +466,8 @@ func (e *Engine[S]) remove(c *caller[S]) {
 		c.round.elapsed = time.Since(c.round.startedAt)
 		e.proceed(c.round)
 	case decided:
-		if c.round.present--; c.round.present == 0 && c.round.cancel != nil {
+		c.round.present--
+		if c.round.present == 0 && c.round.cancel != nil {
 			c.round.cancel()
 		}
 	case cleanup:

@@ -42,8 +42,10 @@ func (tx *Transaction) receiptPart() *part {
 	}
 
 	return &part{
-		stream: receiptPrefix + tx.id, streams: NewStreams(tx.storage), base: &Mark{Last: -1},
-		events: []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
+		stream:  receiptPrefix + tx.id,
+		streams: NewStreams(tx.storage),
+		base:    &Mark{Last: -1},
+		events:  []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
 	}
 }
 
@@ -89,7 +91,8 @@ func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	}
 
 	wasUsed := func(p *part) bool {
-		return slices.Contains(r.Checked, p.stream) || slices.ContainsFunc(r.Stored, func(s Stored) bool { return s.Stream == p.stream })
+		return slices.Contains(r.Checked, p.stream) ||
+			slices.ContainsFunc(r.Stored, func(s Stored) bool { return s.Stream == p.stream })
 	}
 	if len(tx.parts) > 0 && !slices.ContainsFunc(tx.parts, wasUsed) && !tx.createsLike(&r) {
 		return nil, fmt.Errorf("%w: a transaction on other streams, such as %q, already used RequestID %q: give each transaction its own ID",

@@ -12,7 +12,8 @@ import (
 // other goroutines can change them. isWhole is false if it skipped any.
 func sizeOf(value any) (bytes int, isWhole bool) {
 	var m measurement
-	for m.add(reflect.ValueOf(value), 0); len(m.later) > 0; {
+	m.add(reflect.ValueOf(value), 0)
+	for len(m.later) > 0 {
 		next := m.later[len(m.later)-1]
 		m.later = m.later[:len(m.later)-1]
 		m.add(next, 0)
@@ -29,7 +30,8 @@ type measurement struct {
 
 // add adds the memory that a value points to.
 func (m *measurement) add(v reflect.Value, depth int) {
-	if depth++; depth > 100 {
+	depth++
+	if depth > 100 {
 		m.later = append(m.later, v)
 		return
 	}
@@ -134,7 +136,8 @@ func shapeOf(t reflect.Type) *shape {
 			}
 			s.hasLock = s.hasLock || field.PkgPath() == "sync"
 		}
-		if s.isFlat = len(s.fields) == 0; s.hasLock {
+		s.isFlat = len(s.fields) == 0
+		if s.hasLock {
 			s.fields = nil
 		}
 	}

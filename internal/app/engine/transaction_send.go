@@ -48,10 +48,12 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 	}
 
 	results, err := tx.send(ctx, all)
-	if err == nil {
-		err = cmp.Or(inParallel(tx.parts, (*part).hasReconnected, func(p *part) error { return p.streams.checkHistory(ctx, p.stream, *p.base) })...)
-	}
 	if err != nil {
+		return nil, err
+	}
+
+	checkHistory := func(p *part) error { return p.streams.checkHistory(ctx, p.stream, *p.base) }
+	if err := cmp.Or(inParallel(tx.parts, (*part).hasReconnected, checkHistory)...); err != nil {
 		return nil, err
 	}
 
@@ -65,7 +67,7 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 
 		end := Mark{int64(results[i].Last), p.events[n-1].ID, p.base.Connection}
 		stored = append(stored, Stored{p.stream, end.Last})
-		if end.Last != p.base.Last+int64(n) { // a deleted stream has continued its old numbering, so our state has wrong numbers
+		if end.Last != p.base.Last+int64(n) { // a deleted stream has continued its old numbering
 			continue
 		}
 		if f := p.commit(end); f != nil {
@@ -92,7 +94,8 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 		return tx.find(ctx, parts, err)
 	case IsConflict(err):
 		tx.markConflicts(err)
-		if tx.conflicts++; tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
+		tx.conflicts++
+		if tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
 			_ = tx.check(ctx, false) // marks the outdated streams; if it fails, later attempts find them
 		}
 	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):

@@ -43,7 +43,9 @@ func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, erro
 // take makes sure that the streams of all parts are locked.
 func (t *turns) take(ctx context.Context, parts []*part) error {
 	isMissing := func(p *part) bool {
-		i, found := slices.BinarySearchFunc(*t, p.stream, func(h heldTurn, stream string) int { return strings.Compare(h.stream, stream) })
+		i, found := slices.BinarySearchFunc(*t, p.stream, func(h heldTurn, stream string) int {
+			return strings.Compare(h.stream, stream)
+		})
 		return !found || (*t)[i].isLost()
 	}
 	if !slices.ContainsFunc(parts, isMissing) {

@@ -14,7 +14,8 @@ func CheckVersions(appends []eventstore.StreamAppend, last func(stream string) i
 	results := make([]eventstore.WriteResult, len(appends))
 	for i, a := range appends {
 		if actual := eventstore.ExpectedVersion(last(a.Stream)); actual != a.Expected {
-			conflicts = append(conflicts, &eventstore.WrongExpectedVersionError{Stream: a.Stream, Expected: a.Expected, Actual: actual})
+			conflict := &eventstore.WrongExpectedVersionError{Stream: a.Stream, Expected: a.Expected, Actual: actual}
+			conflicts = append(conflicts, conflict)
 		}
 		end := a.Expected + eventstore.ExpectedVersion(len(a.Events))
 		results[i] = eventstore.WriteResult{First: min(a.Expected+1, end), Last: end}
