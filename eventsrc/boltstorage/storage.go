@@ -326,7 +326,7 @@ func (s *Storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc
 }
 
 // update calls f in a write transaction, and commits if f succeeds. f receives the bucket of all streams and the given
-// stream's bucket, which is nil if the stream does not exist.
+// stream's bucket, which is nil if the stream has never had events.
 func (s *Storage) update(ctx context.Context, stream string, f func(streams, b *bbolt.Bucket) error) error {
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
@@ -390,8 +390,8 @@ func (s *Storage) begin(ctx context.Context) (*bbolt.Tx, error) {
 	}
 }
 
-// buckets returns the parent bucket of all streams, and the given stream's bucket. b is nil if the stream does not
-// exist.
+// buckets returns the parent bucket of all streams, and the given stream's bucket. b is nil if the stream has never
+// had events.
 func (s *Storage) buckets(tx *bbolt.Tx, stream string) (streams, b *bbolt.Bucket, err error) {
 	if streams = tx.Bucket(s.bucket); streams == nil {
 		return nil, nil, fmt.Errorf("bucket %q does not exist", s.bucket)

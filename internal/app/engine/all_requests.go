@@ -31,7 +31,7 @@ func (r *Requests) RaiseLimit(cacheBytes int) {
 func (r *Requests) IsCached(stream string) bool { return r.cache.Get(stream) != nil }
 
 // Search builds the index of a stream's request IDs, or resumes an interrupted build. That can take long, so call it
-// before Engine.Do, where it would block all other callers for the stream.
+// before Engine.Do. Inside Do, it would block all other callers for the stream.
 //
 // If it has read the stream and found the ID, it returns that request's events. Otherwise Turn.Repeated has the answer.
 func (r *Requests) Search(ctx context.Context, streams *Streams, stream, id string) (earlier *Earlier, err error) {

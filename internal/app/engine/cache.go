@@ -189,7 +189,7 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	}
 	if c.Purity.IsBroken() {
 		c.mu.Unlock()
-		return true // report success, so that the caller still stores a snapshot
+		return true // act as if the state was cached and evicted, so that the caller still stores a snapshot
 	}
 
 	if element != nil {

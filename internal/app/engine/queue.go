@@ -18,7 +18,7 @@ const (
 	maxCallers    = 256
 	maxRoundBytes = 256 << 10
 	maxRoundTime  = 10 * time.Millisecond
-	// roundTimeout is how long a batch waits for a slow caller before it is sent without that caller's events. The late
+	// roundTimeout is the age at which a batch is sent without the caller that is still deciding. That caller's late
 	// decision stays valid if the batch is stored.
 	roundTimeout = 100 * time.Millisecond
 )
@@ -31,7 +31,7 @@ type queue[S any] struct {
 	fresh   bool        // the previous round failed, so cached states must be refreshed
 	watch   *time.Timer // checks for slow callers; nil until a caller has had to wait
 	// straggler is a slow caller that is still deciding although its batch was sent without it. The next batch waits
-	// for it. It stays nil if the engine is configured to allow concurrent decisions.
+	// for it. It stays nil if Engine.Patience is set, which allows concurrent decisions.
 	straggler *caller[S]
 }
 
@@ -130,8 +130,8 @@ func (e *Engine[S]) addQueue(q *queue[S], stream string) *queue[S] {
 	return q
 }
 
-// putBack returns a caller to the front of its queue for another attempt. A caller that has delayed the others too
-// often goes to the back.
+// putBack returns a caller to the front of its queue for another attempt. A caller that has delayed the others both
+// too long and too often goes to the back.
 func (e *Engine[S]) putBack(c *caller[S]) {
 	q := e.queues[c.Stream]
 	if q == nil {
@@ -232,7 +232,7 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 
 	r := c.round
-	// A decision that missed its batch can be reused only if that batch was stored and nobody decides before it here.
+	// A decision that missed its batch can be reused only if that batch was stored and the caller is first in this one.
 	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
 		c.late = nil
 	}
@@ -255,8 +255,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	return &c.turn, nil
 }
 
-// accept adds a caller's decision to the current batch. It returns true if nobody else joins the batch, in which case
-// the caller must send the append itself.
+// accept adds a caller's decision to the current batch. It returns true if the caller is the batch's only member and
+// must send the append itself.
 func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventData, outdated error) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -316,8 +316,8 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 		return nil
 	}
 
-	// A stream that looks new may have been deleted, and then the server continues its old numbering. So nobody may
-	// build on a stream's first events until they are stored.
+	// A stream that looks new may have been soft-deleted, and then the server continues its old numbering. So nobody
+	// may build on a stream's first events until they are stored.
 	if r.base.Last == -1 && r.count > 0 {
 		return nil
 	}

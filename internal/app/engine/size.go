@@ -109,7 +109,7 @@ func (m *measurement) isNew(v reflect.Value) bool {
 type shape struct {
 	isFlat  bool  // its values point to nothing
 	fields  []int // the indexes of the struct fields to traverse; none if the struct has a lock
-	hasLock bool  // the struct has a field whose type is from package sync
+	hasLock bool  // the struct has a field of a type from package sync, or a pointer to such a type
 }
 
 var shapes sync.Map // caches a *shape for each reflect.Type

@@ -143,8 +143,8 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 // maxParallelReads is how many streams a transaction checks at the same time.
 const maxParallelReads = 128
 
-// inParallel calls read concurrently for each part that needs selects. It returns each part's error, or nil if no part
-// was selected. If a call panics, the panic is raised again in the calling goroutine.
+// inParallel calls read concurrently for the parts that pass the filter. It returns an error or nil for every part, or
+// a nil slice if no part passes. If a call panics, the panic is raised again in the calling goroutine.
 func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) []error {
 	if !slices.ContainsFunc(parts, needs) {
 		return nil

@@ -17,11 +17,11 @@ type turns []heldTurn
 type heldTurn struct {
 	stream  string
 	calling *atomic.Int64 // when the running application callback started, in Unix nanoseconds, or 0
-	isLost  func() bool   // reports whether the other callers have timed out and stopped waiting
+	isLost  func() bool   // reports whether the queue has moved on, because Engine.Patience ran out
 	end     func()
 }
 
-// lockStream locks a stream by waiting in its queue like any other caller, and then keeping the turn.
+// takeTurn locks a stream by waiting in its queue like any other caller, and then keeping the turn.
 func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, error) {
 	c := &caller[S]{Request: Request[S]{Stream: stream}, ctx: ctx}
 	c.alone = true
@@ -65,7 +65,8 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 	return nil
 }
 
-// setCalling records whether application code is running. Only that time counts toward the timeout of waiting callers.
+// setCalling records whether application code is running. If that code runs for longer than Engine.Patience, waiting
+// callers may go ahead despite the locks.
 func (t *turns) setCalling(isCalling bool) {
 	var since int64
 	if isCalling && len(*t) > 0 {
