@@ -6,8 +6,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// These functions convert between the program's types and those of the core. Their literals name no fields, so that the compiler
-// notices a new one.
+// These functions convert between the application's types and the any values that the store uses internally. Their
+// struct literals are unkeyed, so that forgetting a new field is a compile error.
 
 func boxedConfig[E any](c Config[E]) Config[any] {
 	var scope func(any) string

@@ -7,12 +7,11 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The files core_*.go do the work of Store and FoldedStore, without type parameters. anyScopes has one implementation,
-// and exists to save compile time. Go compiles a generic type again in each package that can reach it through fields.
-// The core has many fields of such types, and an interface hides them.
-// See docs/maintainers/aggregates.md, "Fronts and cores".
+// Store and FoldedStore are thin generic wrappers around a core without type parameters, to save compile time. Go
+// compiles a generic type again in each package that can reach it through fields. The core has many fields of such
+// types, so an interface hides it. See docs/maintainers/aggregates.md, "Fronts and cores".
 
-// anyScopes is a *scopes.
+// anyScopes hides the core of a store from the generic types. Its only implementation is *scopes.
 type anyScopes interface {
 	store(ctx context.Context, scope string, values []any, validate func(context.Context, any) error, opts []Option) (accepted, error)
 	read(ctx context.Context, scope string) (state any, err error)
@@ -20,9 +19,9 @@ type anyScopes interface {
 	close()
 }
 
-// accepted is the result of a request.
+// accepted is the result of a successful request.
 type accepted struct {
 	state   any
 	stored  []typed.Event[any]
-	earlier *engine.Earlier // see request
+	earlier *engine.Earlier // set if the request is a repeat: where its events were stored the first time
 }

@@ -14,28 +14,28 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// scopes does the work of Store and FoldedStore. It computes a state from the events of each scope.
+// scopes implements Store and FoldedStore. It computes a state from the events of each scope.
 type scopes struct {
 	cfg    Config[any]
 	server engine.Server
 	fold   func(state any, e typed.Event[any]) any
-	guard  *engine.Guard           // of fold; may be nil
-	undo   func(before, after any) // gives back what fold has taken for a state that nobody uses; may be nil
-	window int64                   // for how many further events a RequestID is remembered; 0: all
+	guard  *engine.Guard           // keeps fold from modifying shared states; may be nil
+	undo   func(before, after any) // releases the slice capacity that a discarded state has claimed; may be nil
+	window int64                   // for how many later events a request ID is remembered; 0 means forever
 	engine engine.Engine[round]
 	cache  engine.Cache[*past] // by stream
 
-	closed context.Context //nolint:containedctx // ends all requests
+	closed context.Context //nolint:containedctx // canceled by Close, to stop all requests
 	cancel context.CancelFunc
 
-	snapshots     string // the category of the streams with snapshots; "" for none
+	snapshots     string // the prefix of the snapshot streams; "" disables snapshots
 	snapshotEvery int64
 	stateType     reflect.Type
 	version       snapshotVersion
 	isPersonal    bool // events can have personal data
 }
 
-// round is what the requests that share an append pass on.
+// round is the state shared by requests that are batched into one append: before the batch, and with its events so far.
 type round struct{ stored, now *past }
 
 func newScopes(
@@ -60,11 +60,13 @@ func newScopes(
 	if err := checkCategory(cfg.Category); err != nil {
 		return nil, fmt.Errorf("atomic store: Category: %w", err)
 	}
+
 	s := &scopes{cfg: cfg, server: engine.OnServer(client, cfg.CallOptions...), fold: fold, window: window}
 	s.closed, s.cancel = context.WithCancel(context.Background()) // #nosec G118 -- Close calls it
 	s.cache = engine.Cache[*past]{
 		MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(p *past) int { return 1 + weight(p.state) },
 	}
+
 	s.engine = engine.Engine[round]{
 		Streams: engine.NewStreams(s.server), Requests: engine.NewRequests(requestKey, window, cfg.CacheBytes), MaxWaiting: cfg.Queue,
 		Full: func(waiting int) error {
@@ -106,7 +108,7 @@ func checkScope(scope string) error {
 
 func (s *scopes) stream(scope string) string { return s.cfg.Category + "-" + scope }
 
-// names returns the scopes in memory.
+// names returns the names of the cached scopes.
 func (s *scopes) names() []string {
 	names := s.cache.Keys()
 	for i := range names {
@@ -117,14 +119,16 @@ func (s *scopes) names() []string {
 
 func (s *scopes) close() { s.cancel() }
 
-// untilClosed calls work with a context that Close ends.
+// untilClosed calls work with a context that is canceled when the store is closed.
 func (s *scopes) untilClosed(ctx context.Context, work func(context.Context) error) error {
 	if s.closed.Err() != nil {
 		return errClosed
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(s.closed, func() { cancel(errClosed) })() //nolint:contextcheck // both contexts end the work
+	defer context.AfterFunc(s.closed, func() { cancel(errClosed) })() //nolint:contextcheck // both cancel the work
+
 	return work(ctx)
 }
 
@@ -133,6 +137,7 @@ func (s *scopes) read(ctx context.Context, scope string) (state any, err error) 
 	if err := checkScope(scope); err != nil {
 		return state, fmt.Errorf("read a scope of %q: %w", s.cfg.Category, err)
 	}
+
 	err = s.untilClosed(ctx, func(ctx context.Context) error {
 		p, err := s.latest(ctx, scope)
 		if err == nil {

@@ -25,7 +25,7 @@ func (queueFullError) Error() string { return "too many requests for the scope" 
 
 func (queueFullError) Is(target error) bool { return target == eventstore.ErrQueueFull }
 
-// errClosed is the cause of the contexts that Close ends.
+// errClosed is the cause with which Close cancels running requests.
 var errClosed = fmt.Errorf("the atomic store is closed: %w", eventstore.ErrClosed)
 
 func invalid(category, format string, args ...any) error {

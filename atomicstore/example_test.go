@@ -42,6 +42,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer srv.Close()
+
 	client, err := eventstore.Connect(ctx, srv.URL())
 	if err != nil {
 		log.Fatal(err)
@@ -83,6 +84,7 @@ func ExampleNewFolded() {
 		log.Fatal(err)
 	}
 	defer srv.Close()
+
 	client, err := eventstore.Connect(ctx, srv.URL())
 	if err != nil {
 		log.Fatal(err)

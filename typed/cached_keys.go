@@ -26,7 +26,7 @@ func CachedKeys(keys Keys, keep time.Duration) Keys {
 	return &cachedKeys{Keys: keys, keep: keep, known: make(map[keyID]cachedKey), origins: make(map[uint64]keyID)}
 }
 
-// keyID is the first part of a Key. Each new key has another one.
+// keyID is the public prefix of a Key. It is different for each new key.
 type keyID = erasure.KeyID
 
 func (k *Key) id() keyID { return keyID(k[:keyIDSize]) }
@@ -36,16 +36,16 @@ type cachedKeys struct {
 	keep time.Duration
 
 	mu      sync.Mutex
-	erased  atomic.Int64 // how many erasures it has seen; a key that was read before must not be kept
+	erased  atomic.Int64 // counts erasures, so that a key that was read before an erasure is not cached
 	known   map[keyID]cachedKey
-	origins map[uint64]keyID // which key has decrypted a value, by hashOf
+	origins map[uint64]keyID // maps the hash of a decrypted value to the key that decrypted it
 }
 
 type cachedKey struct {
 	person string
 	key    Key
 	gone   bool      // the key was erased
-	until  time.Time // when to read it again
+	until  time.Time // when the key must be read from the store again
 }
 
 // These bound the memory of the cache. Each map is emptied when it is full.
@@ -54,11 +54,13 @@ const (
 	maxOrigins = 100_000
 )
 
-// findID returns the key of a person with this id, and how long it may be used. The expiry is nil if it was erased.
+// findID returns a person's key with the given ID, and how long it may be used. It reads the key store unless the key
+// is cached. The expiry is nil if the key was erased.
 func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, *erasure.Expiry, error) {
 	c.mu.Lock()
 	known, erased := c.known[id], c.erased.Load()
 	c.mu.Unlock()
+
 	if now := time.Now(); !now.Before(known.until) {
 		k, found, err := findStored(ctx, c.Keys, person, id)
 		if err != nil {
@@ -67,16 +69,18 @@ func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, 
 		known = cachedKey{person: person, key: k, gone: !found || k.id() != id, until: now.Add(c.keep)}
 		c.remember(id, known, erased)
 	}
+
 	if known.gone {
 		return Key{}, nil, nil
 	}
 	return known.key, &erasure.Expiry{Until: known.until, Erasures: &c.erased, Seen: erased}, nil
 }
 
-// remember keeps a key, unless Erase was called while it was read.
+// remember caches a key, unless an erasure has happened since the caller read the count of erasures.
 func (c *cachedKeys) remember(id keyID, k cachedKey, erased int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if len(c.known) >= maxCached {
 		clear(c.known)
 	}
@@ -87,31 +91,34 @@ func (c *cachedKeys) remember(id keyID, k cachedKey, erased int64) {
 
 var valueSeed = maphash.MakeSeed()
 
-// hashOf returns the hash of a JSON value of a person.
+// hashOf hashes a JSON value together with the person to whom it belongs.
 func hashOf(person string, value []byte) uint64 {
 	return maphash.Comparable(valueSeed, [2]uint64{maphash.String(valueSeed, person), maphash.Bytes(valueSeed, value)})
 }
 
-// noteValue remembers that a key has decrypted a value. Empty values say nothing about a person.
+// noteValue records which key has decrypted a value, so that a copy of the value can be detected after an erasure.
 func (c *cachedKeys) noteValue(person string, id keyID, value []byte) {
 	switch string(value) {
-	case `""`, "0", "false", "[]", "{}":
+	case `""`, "0", "false", "[]", "{}": // an empty value says nothing about a person
 		return
 	}
+
 	hash := hashOf(person, value)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if _, isKnown := c.origins[hash]; !isKnown && len(c.origins) >= maxOrigins {
 		clear(c.origins)
 	}
 	c.origins[hash] = id
 }
 
-// originOf returns the key that has decrypted an equal value of the person, if it is still kept.
+// originOf returns the ID of the key that has decrypted an equal value for this person, if that key is still cached.
 func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool) {
 	hash := hashOf(person, value)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	id, found = c.origins[hash]
 	known := c.known[id]
 	return id, found && !known.gone && time.Now().Before(known.until)
@@ -119,14 +126,15 @@ func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool
 
 // Erase implements Keys.
 func (c *cachedKeys) Erase(ctx context.Context, person string) error {
-	defer c.forget(person) // also a key that is read meanwhile
+	defer c.forget(person) // runs last, so that it also evicts a key that is read during the erasure
 	return c.Keys.Erase(ctx, person)
 }
 
-// forget removes the keys of a person, and ends all values that were computed with any key of the cache.
+// forget evicts a person's keys. It also expires every value that was computed with any key in this cache.
 func (c *cachedKeys) forget(person string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.erased.Add(1)
 	for id, k := range c.known {
 		if k.person == person {

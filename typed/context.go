@@ -30,6 +30,7 @@ func (r *Registry[E]) MetadataFromContext(add ...func(context.Context, []eventst
 	if slices.ContainsFunc(add, func(f addMetadata) bool { return f == nil }) {
 		panic("typed: a function passed to MetadataFromContext is nil")
 	}
+
 	causation.Enable()
 	changed := *r
 	changed.usesContext, changed.add = true, slices.Concat(r.add, add)
@@ -48,6 +49,7 @@ func WithMetadata(ctx context.Context, key string, value any) context.Context {
 	old, _ := ctx.Value(valuesKey{}).(contextValues)
 	values := contextValues{byKey: make(map[string]json.RawMessage, len(old.byKey)+1), err: old.err}
 	maps.Copy(values.byKey, old.byKey)
+
 	var err error
 	if values.byKey[key], err = encodeMetadata(value); err != nil {
 		values.err = fmt.Errorf("encode metadata value %q as JSON: %w", key, err)
@@ -65,22 +67,22 @@ func WithCause(ctx context.Context, e eventstore.ResolvedEvent) context.Context 
 
 type valuesKey struct{}
 
-// contextValues are the values of WithMetadata. They do not change.
+// contextValues holds the metadata that WithMetadata has put into a context. It is immutable.
 type contextValues struct {
 	byKey map[string]json.RawMessage
 	err   error
 }
 
-// checkNoRequestKey refuses the keys of request ids, because a later request with such an id would not be stored. Package
-// json ignores the case of keys.
+// checkNoRequestKey rejects the metadata keys under which request IDs are stored. A value there would make a later
+// request with that ID look like a repeat, so it would not be stored.
 func checkNoRequestKey(key string) error {
-	if strings.EqualFold(key, "atomicStoreRequest") || strings.EqualFold(key, "eventsrcRequest") {
+	if strings.EqualFold(key, "atomicStoreRequest") || strings.EqualFold(key, "eventsrcRequest") { // JSON ignores case
 		return fmt.Errorf("%w: metadata key %q is reserved for request IDs: use another key, or the RequestID option", eventstore.ErrArgument, key)
 	}
 	return nil
 }
 
-// addFromContext adds the metadata of the context to events that have none yet.
+// addFromContext adds the metadata from ctx to new events, which must not have any metadata yet.
 func (r *Registry[E]) addFromContext(ctx context.Context, events NewEvents) NewEvents {
 	values, _ := ctx.Value(valuesKey{}).(contextValues)
 	metadata := make(map[string]any, len(values.byKey)+2)
@@ -90,6 +92,7 @@ func (r *Registry[E]) addFromContext(ctx context.Context, events NewEvents) NewE
 	for key, value := range values.byKey {
 		metadata[key] = value
 	}
+
 	for i := range events {
 		if values.err != nil {
 			events[i] = events[i].WithError(invalid(values.err))
@@ -97,12 +100,14 @@ func (r *Registry[E]) addFromContext(ctx context.Context, events NewEvents) NewE
 			events[i] = events[i].WithMetadata(metadata)
 		}
 	}
+
 	if len(r.add) == 0 {
 		return events
 	}
 	for _, add := range r.add {
 		events = add(ctx, events)
 	}
+
 	for i := range events {
 		added, err := metadataOf(events[i].Metadata)
 		events[i] = events[i].WithError(invalid(err))

@@ -29,7 +29,7 @@ func TrackKeys(ctx context.Context) context.Context {
 	return ctx
 }
 
-// tracked returns the context for a handler.
+// tracked returns a context that records which encryption keys a handler reads, if the registry has a key store.
 func (r *Registry[E]) tracked(ctx context.Context) context.Context {
 	if r.keys == nil {
 		return ctx
@@ -37,19 +37,19 @@ func (r *Registry[E]) tracked(ctx context.Context) context.Context {
 	return TrackKeys(ctx)
 }
 
-// erasedError also tells a listener that the event has not failed.
+// erasedError wraps ErrErased so that a listener retries the event instead of counting it as failed.
 type erasedError struct{ cause error }
 
 func (e erasedError) Error() string { return e.cause.Error() }
 
 func (e erasedError) Unwrap() []error { return []error{e.cause, listener.ErrStoreUnavailable} }
 
-// encryption implements encrypter for one call of Encode. It asks once for the key of each person.
+// encryption supplies the encryption keys for one call of Encode. It looks up each person's key only once.
 type encryption struct {
 	lookup
 	byPerson map[string]Key
-	stored   map[erasure.KeyID]bool // the store has had these keys during the call
-	erased   error                  // the later events of the call fail too
+	stored   map[erasure.KeyID]bool // the keys that this call has already found in the key store
+	erased   error                  // set once erased data is detected; fails all later key lookups
 }
 
 func (e *encryption) key(person string, value []byte) (Key, error) {
@@ -61,6 +61,7 @@ func (e *encryption) key(person string, value []byte) (Key, error) {
 	case e.byPerson == nil:
 		e.byPerson, e.stored = make(map[string]Key), make(map[erasure.KeyID]bool)
 	}
+
 	k, err := e.choose(e.base(), person, value)
 	if errors.Is(err, ErrErased) {
 		e.erased = erasedError{err}
@@ -69,8 +70,8 @@ func (e *encryption) key(person string, value []byte) (Key, error) {
 	return k, err
 }
 
-// choose creates a key only after all checks. If data of the person were read, it returns the key that it has compared with
-// theirs. So an erasure at any later moment also covers the new event.
+// choose returns the key with which to encrypt a person's value. It fails if the value may derive from erased data, and
+// creates a key only after all checks have passed.
 func (e *encryption) choose(ctx context.Context, person string, value []byte) (k Key, err error) {
 	trace := erasure.From(ctx)
 	cached, _ := e.keys.(*cachedKeys)
@@ -78,8 +79,11 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 	if cached != nil && trace != nil {
 		origin, isCopy = cached.originOf(person, value)
 	}
+
 	k, found := e.byPerson[person]
 	if !found {
+		// If the caller has read this person's data, fetch the key before checking for erasures, and encrypt with that
+		// key. An erasure at any later moment then covers the new event too.
 		if isCopy || trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
@@ -89,10 +93,12 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 			return k, err
 		}
 	}
+
 	if isCopy && (!found || k.id() != origin) {
 		cached.forget(person)
 		return k, &erasure.Error{Person: person}
 	}
+
 	if !found {
 		if k, err = e.create(ctx, person); err != nil {
 			return k, err
@@ -102,10 +108,11 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 	return k, nil
 }
 
-// existing returns the key that the store has for a person now.
+// existing returns a person's current key from the key store, without creating a key.
 func (e *encryption) existing(ctx context.Context, person string) (Key, bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, keysTime)
 	defer cancel()
+
 	k, found, err := e.keys.Find(ctx, person)
 	if err != nil {
 		return k, false, keysError(person, err)
@@ -116,10 +123,11 @@ func (e *encryption) existing(ctx context.Context, person string) (Key, bool, er
 	return k, found, nil
 }
 
-// create returns the key of a person, which may be a new one.
+// create returns a person's key from the key store, which creates it if necessary.
 func (e *encryption) create(ctx context.Context, person string) (Key, error) {
 	ctx, cancel := context.WithTimeout(ctx, keysTime)
 	defer cancel()
+
 	k, err := e.keys.Key(ctx, person)
 	if err != nil {
 		return k, keysError(person, err)

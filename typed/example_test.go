@@ -40,6 +40,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer srv.Close()
+
 	client, err := eventstore.Connect(ctx, srv.URL())
 	if err != nil {
 		log.Fatal(err)
@@ -50,6 +51,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	for e, err := range typed.Events(exampleEvents, client.ReadStream(ctx, "account-7", eventstore.Start)) {
 		if err != nil {
 			log.Fatal(err)
@@ -66,7 +68,8 @@ func Example() {
 	// 1 deposited 500
 }
 
-// An old event stored a price in dollars. The upcaster converts it, so that the program only deals with the current type.
+// An old event stored a price in dollars. The upcaster converts it, so that the program only deals with the current
+// type.
 func ExampleFormerly() {
 	type (
 		PaidV1 struct{ Dollars float64 }
@@ -103,12 +106,14 @@ func ExampleRegistry_Personal() {
 		Name     string `personal:"Customer"`
 		Country  string
 	}
+
 	ctx := context.Background()
 	srv, err := server.Start(server.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer srv.Close()
+
 	client, err := eventstore.Connect(ctx, srv.URL())
 	if err != nil {
 		log.Fatal(err)
@@ -117,6 +122,7 @@ func ExampleRegistry_Personal() {
 
 	keys := typed.CachedKeys(typed.StreamKeys(client, "person"), time.Minute)
 	events := typed.NewRegistry[Registered](typed.JSON[Registered]("customer-registered")).Personal(keys)
+
 	show := func() {
 		for e, err := range typed.Events(events.WithContext(ctx), client.ReadStream(ctx, "customer-7", eventstore.Start)) {
 			if err != nil {
@@ -131,6 +137,7 @@ func ExampleRegistry_Personal() {
 		log.Fatal(err)
 	}
 	show()
+
 	if err := keys.Erase(ctx, "7"); err != nil {
 		log.Fatal(err)
 	}

@@ -16,11 +16,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/nilerror"
 )
 
-// This file closes the ways by which personal data could pass the encryption: inside of other fields, under other keys of
-// the JSON, and in error messages.
+// This file keeps personal data from bypassing encryption: nested in another field, written under another JSON key, or
+// quoted in an error message.
 
-// exposedField returns the name of a field in v that has the tag personal and a value, and is not among those that are
-// encrypted. It returns "" if there is none.
+// exposedField looks for personal data that would be stored in plaintext. It returns the name of a non-zero field in v
+// that is tagged "personal" but will not be encrypted, or "" if there is none.
 func exposedField(v any, encrypted []personalField, isJSON bool) string {
 	s := search{encrypted: encrypted, isJSON: isJSON}
 	return s.in(reflect.ValueOf(v), nil, !isJSON)
@@ -29,7 +29,7 @@ func exposedField(v any, encrypted []personalField, isJSON bool) string {
 type search struct {
 	encrypted []personalField
 	isJSON    bool
-	seen      map[reference]bool // ends cycles
+	seen      map[reference]bool // keeps the search from following a cycle forever
 }
 
 type reference struct {
@@ -39,20 +39,22 @@ type reference struct {
 	hidden  bool
 }
 
-// inside stands for an index that leads through something else than structs and pointers.
+// inside is the field index of a value in a map, slice, array or interface. It matches no encrypted field.
 var inside = []int{-1}
 
-// in searches a value. index leads to it from the event. hidden says that code of the program encodes the value, and may
-// write fields that JSON leaves out. This ends at an interface, which may hold something like a logger that is in use.
+// in returns the name of an unencrypted personal field in v, or "". index is the path of fields from the event to v.
+// hidden is true if a custom encoder writes v, because it may write fields that encoding/json omits.
 func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 	if !v.IsValid() || !mayHaveTags(v.Type()) || s.visited(v, index, hidden) {
 		return ""
 	}
+
 	hidden = hidden || jsonshape.EncodesItself(v.Type())
 	switch v.Kind() {
 	case reflect.Pointer:
 		return s.in(v.Elem(), index, hidden)
 	case reflect.Interface:
+		// An interface may hold something like a logger that is in use, so do not search its private fields.
 		return s.in(v.Elem(), inside, false)
 	case reflect.Struct:
 		for i := 0; i < v.NumField() && name == ""; i++ {
@@ -82,12 +84,13 @@ func (s *search) isEncrypted(index []int) bool {
 	return slices.ContainsFunc(s.encrypted, func(f personalField) bool { return slices.Equal(f.index, index) })
 }
 
-// visited reports whether a pointer, map or slice was searched before. The way to encrypted fields does not count: a
-// second pointer to their struct exposes them.
+// visited reports whether a pointer, map or slice has been searched before, and records it as searched.
 func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	r := reference{t: v.Type(), hidden: hidden}
 	switch v.Kind() {
 	case reflect.Pointer:
+		// Do not record a pointer that leads to an encrypted field. A second pointer to the same struct would expose
+		// that field, so it must still be searched.
 		if slices.ContainsFunc(s.encrypted, func(f personalField) bool {
 			return len(index) < len(f.index) && slices.Equal(f.index[:len(index)], index)
 		}) {
@@ -98,6 +101,7 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	default:
 		return false
 	}
+
 	r.address = v.Pointer()
 	if s.seen == nil {
 		s.seen = make(map[reference]bool)
@@ -107,21 +111,23 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	return seen
 }
 
-var typesWithTags sync.Map // reflect.Type to the result of mayHaveTags
+var typesWithTags sync.Map // caches the result of mayHaveTags for each reflect.Type
 
-// mayHaveTags reports whether a type contains the tag personal or an interface.
+// mayHaveTags reports whether a value of type t can contain a field that is tagged "personal". Any interface can.
 func mayHaveTags(t reflect.Type) bool {
 	if known, ok := typesWithTags.Load(t); ok {
 		return known.(bool)
 	}
+
 	seen := make(map[reflect.Type]bool)
 	var visit func(t reflect.Type) bool
 	visit = func(t reflect.Type) bool {
-		// The state of a message leads to the tables of its package, which other goroutines change.
+		// Skip the internals of a protobuf message. They point to global tables that other goroutines modify.
 		if seen[t] || strings.HasPrefix(t.PkgPath(), "google.golang.org/protobuf/internal/") {
 			return false
 		}
 		seen[t] = true
+
 		switch t.Kind() {
 		case reflect.Struct:
 			for i := range t.NumField() {
@@ -138,20 +144,24 @@ func mayHaveTags(t reflect.Type) bool {
 			return t.Kind() == reflect.Interface
 		}
 	}
+
 	may := visit(t)
 	typesWithTags.Store(t, may)
 	return may
 }
 
-// checkKeys returns an error if the personal fields of v are in its JSON under other keys than their own. It encodes the
-// event again without them: all other keys must stay the same.
+// checkKeys returns an error if a personal field of v leaks into another key of its JSON, where it would not be
+// encrypted. If that is possible, it encodes v again with those fields zeroed, and requires the other keys to stay the
+// same.
 func checkKeys(v any, fields []personalField, all map[string]json.RawMessage) error {
 	event := reflect.Indirect(reflect.ValueOf(v))
 	if len(fields) == 0 || !event.IsValid() {
 		return nil
 	}
+
 	doubtful := jsonshape.EncodesItself(event.Type())
 	var names []string
+
 	for _, f := range fields {
 		if value, err := event.FieldByIndexErr(f.index); err == nil && !value.IsZero() {
 			doubtful = doubtful || !f.hasOwnKey || all[f.key] == nil
@@ -172,7 +182,7 @@ func checkKeys(v any, fields []personalField, all map[string]json.RawMessage) er
 		strings.Join(names, " or "))
 }
 
-// without returns a copy of v in which a field is zero.
+// without returns a copy of v in which the field at the given index path is zero.
 func without(v reflect.Value, index []int) reflect.Value {
 	c := reflect.New(v.Type()).Elem()
 	switch {
@@ -188,11 +198,13 @@ func without(v reflect.Value, index []int) reflect.Value {
 }
 
 func sameOtherKeys(blank any, fields []personalField, all map[string]json.RawMessage) bool {
-	defer func() { _ = recover() }() // MarshalJSON may not expect a nil field. Then the result is false
+	defer func() { _ = recover() }() // MarshalJSON may panic on a nil field, and the result is then false
+
 	var rest map[string]json.RawMessage
 	if data, err := json.Marshal(blank); err != nil || json.Unmarshal(data, &rest) != nil {
 		return false
 	}
+
 	for key, value := range all {
 		if !bytes.Equal(value, rest[key]) && !slices.ContainsFunc(fields, func(f personalField) bool { return f.key == key }) {
 			return false
@@ -201,7 +213,7 @@ func sameOtherKeys(blank any, fields []personalField, all map[string]json.RawMes
 	return true
 }
 
-// discreet returns a function that encodes or decodes like f, but whose errors and panics do not quote the data.
+// discreet wraps an encoding or decoding function so that its errors and panics do not quote personal data.
 func discreet[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
 	return func(in In) (Out, error) {
 		defer func() {
@@ -213,6 +225,7 @@ func discreet[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
 				panic(fmt.Sprintf("typed: panic with a value of type %T, %s", v, leftOut))
 			}
 		}()
+
 		out, err := f(in)
 		if err != nil {
 			err = discreetError{err}
@@ -223,7 +236,8 @@ func discreet[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
 
 const leftOut = "whose message is omitted because it may contain personal data"
 
-// discreetError hides the text of an error. It has no method Unwrap, because some loggers print all causes.
+// discreetError hides the text of an error, which may quote personal data. It has no Unwrap method, because some
+// loggers print every wrapped error.
 type discreetError struct{ cause error }
 
 func (e discreetError) Error() string {
@@ -233,6 +247,7 @@ func (e discreetError) Error() string {
 	if wrong, ok := nilerror.As[*json.UnmarshalTypeError](e.cause); ok {
 		return fmt.Sprintf("a JSON value does not fit the Go type %v: use errors.As to get the %T, %s", wrong.Type, wrong, leftOut)
 	}
+
 	cause := e.cause
 	for errors.Unwrap(cause) != nil {
 		cause = errors.Unwrap(cause)

@@ -9,41 +9,39 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/erasure"
 )
 
-// keyring looks up the keys for one call of a registry.
+// keyring looks up encryption keys during one call that encodes or decodes events.
 type keyring interface {
 	find(person string, id keyID) (k Key, found bool, err error) // found is false if the key was erased
 	decrypted(person string, id keyID, value []byte)
 	forNewEvents() encrypter
 }
 
-// encrypter returns the key with which a value of a person is encrypted.
+// encrypter supplies the keys with which the personal data in new events is encrypted.
 type encrypter interface {
 	key(person string, value []byte) (Key, error)
 	logger() *slog.Logger
 }
 
-// keysTime is how long a call waits for the key of a person.
+// keysTime is the timeout of each request to the key store.
 const keysTime = 10 * time.Second
 
-// errNoKeys says that a registry needs keys.
 var errNoKeys = errors.New("the event contains personal data, but the registry has no key store: use the registry that Registry.Personal returns")
 
-// lookup implements keyring.
+// lookup is a keyring that reads from a key store.
 type lookup struct {
-	ctx  context.Context //nolint:containedctx // of one call; nil if the caller has given none
-	keys Keys            // nil if the registry has none
+	ctx  context.Context //nolint:containedctx // lives for one call; nil if the caller gave none
+	keys Keys            // nil if the registry has no key store
 }
 
-// These belong to a registry without keys. They never change.
+// All registries without a key store share these values, which are never modified.
 var (
 	noKeys       keyring   = lookup{}
 	noEncryption encrypter = new(encryption)
 )
 
-// keyring returns the keys for a call without an argument for the context.
+// keyring returns a key lookup that uses the context given to WithContext, if any.
 func (r *Registry[E]) keyring() keyring { return r.keyringFor(r.ctx) }
 
-// keyringFor returns the keys for a call with a context.
 func (r *Registry[E]) keyringFor(ctx context.Context) keyring {
 	if r.keys == nil {
 		return noKeys
@@ -58,7 +56,7 @@ func (l lookup) forNewEvents() encrypter {
 	return &encryption{lookup: l}
 }
 
-// base returns the context of the call.
+// base returns the caller's context, or the background context if the caller gave none.
 func (l lookup) base() context.Context {
 	if l.ctx == nil {
 		return context.Background()
@@ -66,7 +64,7 @@ func (l lookup) base() context.Context {
 	return l.ctx
 }
 
-// logger returns the logger of the client that stores the keys, or else the default one.
+// logger returns the client's logger if the keys are stored in streams, and otherwise the default logger.
 func (l lookup) logger() *slog.Logger {
 	keys := l.keys
 	if cached, ok := keys.(*cachedKeys); ok {
@@ -78,13 +76,15 @@ func (l lookup) logger() *slog.Logger {
 	return slog.Default()
 }
 
-// find returns the key with an id, and reports it to the trace of the context. found is false if the key was erased.
+// find returns a person's key with the given ID. found is false if that key was erased.
 func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	if l.keys == nil {
 		return Key{}, false, errNoKeys
 	}
+
 	ctx, cancel := context.WithTimeout(l.base(), keysTime)
 	defer cancel()
+
 	var expiry *erasure.Expiry
 	if cached, ok := l.keys.(*cachedKeys); ok {
 		k, expiry, err = cached.findID(ctx, person, id)
@@ -96,9 +96,11 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	if err != nil {
 		return k, false, keysError(person, err)
 	}
-	if !found || k.id() != id { // a new key cannot read data from before the erasure
+	if !found || k.id() != id { // a different ID means that the person got a new key after an erasure
 		return k, false, nil
 	}
+
+	// If the context tracks keys, record this key, so that a later write can check that it has not been erased.
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
 		read := erasure.Key{Person: person, ID: id, IsStored: func(ctx context.Context) (bool, error) { return isStored(ctx, keys, person, id) }}
 		trace.AddKey(read, expiry, func(ctx context.Context) (bool, error) {
@@ -109,17 +111,18 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	return k, true, nil
 }
 
-// decrypted tells a cache of the keys which value a key has decrypted.
+// decrypted tells the key cache, if there is one, which value a key has decrypted.
 func (l lookup) decrypted(person string, id keyID, value []byte) {
 	if cached, ok := l.keys.(*cachedKeys); ok {
 		cached.noteValue(person, id, value)
 	}
 }
 
-// isStored implements erasure.Key.IsStored.
+// isStored reports whether the key store still has the key with the given ID. It bypasses any cache.
 func isStored(ctx context.Context, keys Keys, person string, id keyID) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, keysTime)
 	defer cancel()
+
 	k, found, err := findStored(ctx, keys, person, id)
 	switch {
 	case err != nil:
@@ -127,7 +130,9 @@ func isStored(ctx context.Context, keys Keys, person string, id keyID) (bool, er
 	case found && k.id() == id:
 		return true, nil
 	}
-	if cached, ok := keys.(*cachedKeys); ok { // without a cache, the values have expired already
+
+	// The key was erased, so expire the values that were computed with it. Without a cache, they have expired already.
+	if cached, ok := keys.(*cachedKeys); ok {
 		cached.forget(person)
 	}
 	return false, nil

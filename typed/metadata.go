@@ -25,6 +25,7 @@ func (events NewEvents) With(key string, value any) NewEvents {
 	if err != nil {
 		err = fmt.Errorf("encode metadata value %q as JSON: %w", key, err)
 	}
+
 	changed := make(NewEvents, len(events))
 	for i, e := range events {
 		changed[i] = withMetadata(e, key, raw, err)
@@ -43,6 +44,7 @@ func withMetadata(e eventstore.EventData, key string, value json.RawMessage, err
 	if err != nil {
 		return e.WithError(invalid(err))
 	}
+
 	metadata, err := metadataOf(e.Metadata)
 	if err != nil {
 		return e.WithError(invalid(err))
@@ -58,15 +60,16 @@ func (events NewEvents) CausedBy(cause eventstore.ResolvedEvent) NewEvents {
 	return events.With(KeyCausation, id).With(KeyCorrelation, correlation)
 }
 
-// idsOfCause returns $causationId and $correlationId for the events that an event has caused.
+// idsOfCause returns the $causationId and $correlationId for new events that are written in reaction to an event.
 func idsOfCause(cause eventstore.ResolvedEvent) (id, correlation string) {
 	e := cause.Event
 	if e == nil {
 		e = cause.Link
 	}
 	id = e.ID.String()
+
 	_, err := Metadata(cause, KeyCorrelation, &correlation)
-	if err != nil || correlation == "" { // with an error, the cause was not written by a program that uses this key
+	if err != nil || correlation == "" { // an error means that its writer does not use this key as we do
 		return id, id
 	}
 	return id, correlation
@@ -78,10 +81,12 @@ func Metadata(e eventstore.ResolvedEvent, key string, into any) (found bool, err
 	if e.Event == nil {
 		return false, nil
 	}
+
 	metadata, err := metadataOf(e.Event.Metadata)
 	if err != nil {
 		return false, &DecodeError{Event: e.Event, Err: err}
 	}
+
 	value, found := metadata[key]
 	if !found {
 		return false, nil
@@ -97,10 +102,11 @@ func metadataOf(data []byte) (map[string]json.RawMessage, error) {
 	if len(data) == 0 {
 		return metadata, nil
 	}
+
 	if err := json.Unmarshal(data, &metadata); err != nil {
 		return nil, fmt.Errorf("the metadata is not a JSON object: %w", err)
 	}
-	if metadata == nil { // null
+	if metadata == nil { // the JSON was null
 		metadata = make(map[string]json.RawMessage)
 	}
 	return metadata, nil

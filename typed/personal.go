@@ -17,33 +17,33 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// personalTag marks a field with personal data. Its value is the name of the field that says whose data they are.
+// personalTag is the struct tag for personal data. Its value names the field that identifies the person.
 const personalTag = "personal"
 
-// personalField is a field that is encrypted, with the JSON keys of the two fields.
+// personalField describes a struct field that is encrypted, and the field that identifies the person it belongs to.
 type personalField struct {
-	name, key, person string
-	ownPerson         string       // like person, but in the field's own struct. An outer field can have the same name
-	index             []int        // as for reflect.Value.FieldByIndex
-	personIndex       []int        // the same for the field that identifies the person
-	hasOwnKey         bool         // otherwise its content may be spread over other keys
-	hasLoggedZeroID   *atomic.Bool // see logZeroIDs
+	name, key, person string       // the Go name, the JSON key, and the JSON key of the person's ID
+	ownPerson         string       // the JSON key of the ID in the field's own struct, which an outer field can shadow
+	index             []int        // the path to the field, for reflect.Value.FieldByIndex
+	personIndex       []int        // the path to the field with the person's ID
+	hasOwnKey         bool         // false if the field's content may be spread over other JSON keys
+	hasLoggedZeroID   *atomic.Bool // set once an unset person ID has been logged for this field
 }
 
-// secret takes the place of an encrypted value in the JSON of an event. It names the person, so that the value can be
-// read whatever the Go type looks like by then.
+// secret is the JSON object that replaces a personal value in a stored event. It names the person, so that the value
+// can be decrypted even after the Go type has changed.
 type secret struct {
 	Person string `json:"$person"`
-	Sealed []byte `json:"$sealed"` // the id of the key, a nonce and the encrypted JSON value
+	Sealed []byte `json:"$sealed"` // the key's ID, a nonce and the encrypted JSON value
 }
 
-// secretMark is in the data of each event with encrypted values.
+// secretMark occurs in the JSON of every event that has encrypted values.
 var secretMark = []byte(`"$sealed"`)
 
-// escapedMark is the same string to every reader of JSON, but marks nothing.
+// escapedMark spells "$sealed" with an escape. It decodes to the same string, but is not taken for encrypted data.
 var escapedMark = []byte(`"\u0024sealed"`)
 
-// secretIn returns the secret that a JSON value is, if it has exactly that form.
+// secretIn parses a JSON value as an encrypted value, and reports whether it has exactly that form.
 func secretIn(value json.RawMessage) (s secret, ok bool) {
 	const least = keyIDSize + 12 + 16 // the nonce and the tag of GCM
 	var keys map[string]json.RawMessage
@@ -58,9 +58,11 @@ func personalFields(t reflect.Type) (fields []personalField) {
 	if t = elementOf(t); t.Kind() != reflect.Struct {
 		return nil
 	}
+
 	wrong := func(f reflect.StructField, problem string) {
 		panic(fmt.Sprintf("typed: the %s tag on field %s of %v %s", personalTag, f.Name, t, problem))
 	}
+
 	seen := make(map[reflect.Type]bool)
 	var visit func(in reflect.Type, index []int, nested bool)
 	visit = func(in reflect.Type, index []int, nested bool) {
@@ -68,6 +70,7 @@ func personalFields(t reflect.Type) (fields []personalField) {
 			return
 		}
 		seen[in] = true
+
 		for i := range in.NumField() {
 			f, index := in.Field(i), append(slices.Clone(index), i)
 			if of, tagged := f.Tag.Lookup(personalTag); tagged {
@@ -84,11 +87,14 @@ func personalFields(t reflect.Type) (fields []personalField) {
 					index: index, personIndex: person.Index, hasOwnKey: jsonshape.HasOwnKey(f), hasLoggedZeroID: new(atomic.Bool),
 				})
 			}
-			embedded := f.Anonymous && f.Tag.Get("json") == "" && isStruct(f.Type) // its fields are in the same JSON object
+
+			// The fields of an embedded struct are in the same JSON object, so they do not count as nested.
+			embedded := f.Anonymous && f.Tag.Get("json") == "" && isStruct(f.Type)
 			visit(elementOf(f.Type), index, nested || !embedded)
 		}
 	}
 	visit(t, nil, !isStruct(outer))
+
 	for _, f := range fields {
 		if slices.ContainsFunc(fields, func(other personalField) bool { return other.key == f.person }) {
 			wrong(t.FieldByIndex(f.index), "names a field that is also tagged: the field that identifies the person must stay in plaintext")
@@ -104,7 +110,7 @@ func isStruct(t reflect.Type) bool {
 
 // elementOf returns the type of the values in pointers, slices, arrays and maps.
 func elementOf(t reflect.Type) reflect.Type {
-	for seen := make(map[reflect.Type]bool); !seen[t]; t = t.Elem() { // a map can contain its own type
+	for seen := make(map[reflect.Type]bool); !seen[t]; t = t.Elem() { // a map type can have itself as its element
 		seen[t] = true
 		if k := t.Kind(); k != reflect.Pointer && k != reflect.Slice && k != reflect.Array && k != reflect.Map {
 			break
@@ -113,7 +119,7 @@ func elementOf(t reflect.Type) reflect.Type {
 	return t
 }
 
-// jsonKey returns the key of a field in JSON, "" if it has none.
+// jsonKey returns the JSON key of a field, or "" if the field is not encoded.
 func jsonKey(f reflect.StructField) string {
 	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 	switch {
@@ -141,12 +147,13 @@ func (e *KeysError) Error() string {
 // Unwrap returns the cause and [listener.ErrStoreUnavailable], which tells a listener that the event is not at fault.
 func (e *KeysError) Unwrap() []error { return []error{e.Err, listener.ErrStoreUnavailable} }
 
-// dataOf returns the data that are stored for a value.
+// dataOf encodes v as the data of an event, and encrypts its personal fields.
 func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	if field := exposedField(v, t.personal, t.isJSON); field != "" {
 		return nil, fmt.Errorf("field %s contains personal data but is nested in another field, where it would not be encrypted: "+
 			"tag the outer field of an event that is registered with typed.JSON", field)
 	}
+
 	encode := t.encode
 	if len(t.personal) > 0 {
 		encode = discreet(encode)
@@ -155,6 +162,7 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	if err != nil || !t.isJSON || len(t.personal) == 0 && !bytes.Contains(data, secretMark) {
 		return data, err
 	}
+
 	var all map[string]json.RawMessage
 	if json.Unmarshal(data, &all) != nil {
 		if len(t.personal) > 0 {
@@ -165,15 +173,18 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	if err := checkKeys(v, t.personal, all); err != nil {
 		return nil, err
 	}
+
 	changed := len(t.personal) > 0
 	for key, value := range all {
-		if _, ok := secretIn(value); ok { // data of the program, which only look encrypted
+		// Escape application data that only looks encrypted, so that a reader does not try to decrypt it.
+		if _, ok := secretIn(value); ok {
 			all[key], changed = bytes.ReplaceAll(value, secretMark, escapedMark), true
 		}
 	}
 	if !changed {
 		return data, nil
 	}
+
 	data, err = protect(keys, t.personal, all)
 	if err == nil {
 		t.logZeroIDs(keys, v, all)
@@ -188,6 +199,7 @@ func protect(keys encrypter, fields []personalField, all map[string]json.RawMess
 		if !there || string(value) == "null" {
 			continue
 		}
+
 		person := personIn(all[f.person])
 		if person == "" {
 			return nil, fmt.Errorf("field %s contains personal data, but the field that identifies the person is empty", f.name)
@@ -196,6 +208,7 @@ func protect(keys encrypter, fields []personalField, all map[string]json.RawMess
 			return nil, fmt.Errorf("the tag on field %s matches two fields that identify different people, one of them in an embedded struct: "+
 				"rename one, and use a json tag to keep its key", f.name)
 		}
+
 		k, err := keys.key(person, value)
 		if err != nil {
 			return nil, err
@@ -207,18 +220,19 @@ func protect(keys encrypter, fields []personalField, all map[string]json.RawMess
 	return json.Marshal(all)
 }
 
-// personIn returns the text of a JSON string or number, "" for anything else.
+// personIn returns a person's ID as text if its JSON is a string or a number, and otherwise "".
 func personIn(value json.RawMessage) string {
 	var text string
 	if json.Unmarshal(value, &text) == nil {
 		return text
 	}
+
 	var number json.Number
 	_ = json.Unmarshal(value, &number)
 	return number.String()
 }
 
-// reveal decrypts the values of an event. It removes those whose key was erased.
+// reveal decrypts the personal values in the JSON of an event. It removes each value whose key was erased.
 func reveal(keys keyring, data []byte) (plain []byte, erased bool, err error) {
 	if !bytes.Contains(data, secretMark) {
 		return data, false, nil
@@ -227,16 +241,19 @@ func reveal(keys keyring, data []byte) (plain []byte, erased bool, err error) {
 	if json.Unmarshal(data, &all) != nil {
 		return data, false, nil //nolint:nilerr // only objects have encrypted values, and the decoder reports bad JSON
 	}
+
 	changed := false
 	for key, value := range all {
 		s, ok := secretIn(value)
 		if !ok {
 			continue
 		}
+
 		k, found, err := keys.find(s.Person, keyID(s.Sealed))
 		if err != nil {
 			return nil, false, err
 		}
+
 		changed = true
 		if !found {
 			delete(all, key)
@@ -248,6 +265,7 @@ func reveal(keys keyring, data []byte) (plain []byte, erased bool, err error) {
 		}
 		keys.decrypted(s.Person, k.id(), all[key])
 	}
+
 	if !changed {
 		return data, false, nil
 	}
@@ -263,10 +281,10 @@ func newCipher(k Key) cipher.AEAD {
 			return c
 		}
 	}
-	panic(err) // the size of a Key is right
+	panic(err) // cannot happen, because a Key always has a valid size
 }
 
-// seal encrypts a value. It can only be decrypted as the same field of the same person.
+// seal encrypts a value. The result can be decrypted only for the same person and the same field.
 func seal(k Key, person, field string, value []byte) []byte {
 	return newCipher(k).Seal(bytes.Clone(k[:keyIDSize]), nil, value, []byte(person+"\x00"+field))
 }

@@ -10,13 +10,15 @@ import (
 
 var zeroUUID = uuid.Nil.String()
 
-// logZeroIDs logs an error, once for each field, if personal data belongs to an ID that was never set. Such an ID is
-// not empty in JSON, so all these events share one key. They are not refused, because a program may store guests so.
+// logZeroIDs logs an error, once for each field, if personal data belongs to a person whose ID was never set. A zero
+// UUID is not empty in JSON, so all such events share one encryption key. They are still accepted, because an
+// application may store guests that way.
 func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage) {
 	event := indirect(reflect.ValueOf(v))
 	if !event.IsValid() {
 		return
 	}
+
 	for _, f := range t.personal {
 		id := fieldOf(event, f.personIndex)
 		isAffected := isZeroID(id, all[f.person]) && hasData(fieldOf(event, f.index))
@@ -28,12 +30,13 @@ func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage)
 	}
 }
 
-// isZeroID reports whether an ID with this JSON is an unset UUID or the like. The number 0 can be a real ID, also
-// inside a struct, and a string that is not empty was set by the program.
+// isZeroID reports whether a person's ID is an unset UUID or a similar array or struct. A non-empty string was set on
+// purpose, and the number 0 can be a real ID, even inside a struct.
 func isZeroID(id reflect.Value, encoded json.RawMessage) bool {
 	if id.Kind() != reflect.Array && id.Kind() != reflect.Struct {
 		return false
 	}
+
 	person := personIn(encoded)
 	if id.IsZero() {
 		return person != "" && person != "0"
@@ -48,7 +51,7 @@ func hasData(value reflect.Value) bool {
 	return value.IsValid() && !value.IsZero()
 }
 
-// fieldOf returns the value that a field holds or points to. It is not valid if a pointer on the way is nil.
+// fieldOf returns the value that a field holds or points to, or the zero reflect.Value if it meets a nil pointer.
 func fieldOf(event reflect.Value, index []int) reflect.Value {
 	field, err := event.FieldByIndexErr(index)
 	if err != nil {

@@ -30,6 +30,6 @@
 // InvalidArgument. gRPC itself ends the stream if the client sends a message that is larger than the server accepts. A
 // gRPC server accepts 4 MiB by default.
 //
-// If another program has written a link into a scope, the client receives the link and not its target, so that it cannot
-// see other streams.
+// If another program has written a link into a scope, the client receives the link and not its target, so that it
+// cannot see other streams.
 package atomicgrpc

@@ -42,6 +42,7 @@ func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreM
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(stream.Context())
 	c := &conversation{
 		store: s.store, stream: stream, limit: limit, halfClosed: make(chan struct{}),
@@ -49,9 +50,10 @@ func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreM
 	}
 	defer c.requests.Wait()
 	defer cancel()
+
 	for {
 		m, err := stream.Recv()
-		if errors.Is(err, io.EOF) { // the client still reads
+		if errors.Is(err, io.EOF) { // the client has stopped sending, but still waits for results
 			close(c.halfClosed)
 			c.requests.Wait()
 			return nil
@@ -59,6 +61,7 @@ func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreM
 		if err != nil {
 			return err
 		}
+
 		switch m := m.GetMessage().(type) {
 		case *atomicpb.AtomicStoreMessageProto_ValidationResponse:
 			if m.ValidationResponse.GetValidationToken() == "" {
@@ -87,31 +90,33 @@ func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreM
 	}
 }
 
-// conversation is one stream of a client.
+// conversation is the state of one client's gRPC stream.
 type conversation struct {
 	store      *atomicstore.Store[typed.Raw]
 	stream     grpc.BidiStreamingServer[atomicpb.AtomicStoreMessageProto, atomicpb.AtomicStoreMessageProto]
-	limit      int           // how many bytes a message to the client may have
-	halfClosed chan struct{} // closed by Requests after the last message of the client
+	limit      int           // the maximum size of a message to the client, in bytes
+	halfClosed chan struct{} // closed by Requests when the client has closed its side of the stream
 	requests   sync.WaitGroup
 	inProgress atomic.Int64
 
 	sending sync.Mutex // gRPC allows one Send at a time
 
 	mu      sync.Mutex
-	waiting map[string]chan *atomicpb.ValidationResponseProto // by token
+	waiting map[string]chan *atomicpb.ValidationResponseProto // the validations that await a reply, by token
 }
 
-// start runs a request in a goroutine, and sends its result however do ends. do fills in the result.
+// start runs a request in a goroutine, and sends its result even if it fails or panics. The function do fills in the
+// result.
 func (c *conversation) start(result *atomicpb.ResultProto, do func() error) {
 	if c.inProgress.Add(1) > maxRequests {
 		c.finish(result, fmt.Errorf("%d requests are in progress on this stream: wait for their results", maxRequests))
 		return
 	}
+
 	c.requests.Go(func() {
-		err := errPanic // unless do returns
+		err := errPanic // replaced if the request returns normally
 		defer func() {
-			if v := recover(); v != nil { // no interceptor of the server can do it in this goroutine
+			if v := recover(); v != nil { // the server's interceptors cannot recover a panic in this goroutine
 				grpclog.Errorf("atomicgrpc: a request panicked: %v\n%s", v, debug.Stack())
 			}
 			c.finish(result, err)
@@ -120,13 +125,14 @@ func (c *conversation) start(result *atomicpb.ResultProto, do func() error) {
 	})
 }
 
-// finish sends the result of a request. If that fails, the stream has ended, and Recv returns the error.
+// finish sends the result of a request. It ignores a failed send, because the stream's Recv then fails too.
 func (c *conversation) finish(result *atomicpb.ResultProto, err error) {
 	setError(result, err)
 	m := resultMessage(c.fit(result))
+
 	c.sending.Lock()
 	defer c.sending.Unlock()
-	c.inProgress.Add(-1) // before the client has the result, because it may then send the next request
+	c.inProgress.Add(-1) // before sending, because the client may send its next request as soon as it has the result
 	_ = c.stream.Send(m)
 }
 
@@ -134,12 +140,12 @@ func resultMessage(r *atomicpb.ResultProto) *atomicpb.AtomicStoreMessageProto {
 	return &atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_Result{Result: r}}
 }
 
-// answer passes a decision to the validation that waits for it. It ignores late ones.
+// answer passes the client's decision to the validation that waits for it. It ignores a decision that is too late.
 func (c *conversation) answer(m *atomicpb.ValidationResponseProto) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if waiting := c.waiting[m.GetValidationToken()]; waiting != nil {
-		waiting <- m // there is room for one
+		waiting <- m // never blocks, because the channel has a buffer of one
 		delete(c.waiting, m.GetValidationToken())
 	}
 }
@@ -156,14 +162,17 @@ var (
 )
 
 func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto) error {
-	if strings.HasPrefix(m.GetEventType(), "$") { // a link would show the events of other streams
+	// Types that begin with $ include links, with which a client could see the events of other streams.
+	if strings.HasPrefix(m.GetEventType(), "$") {
 		return fmt.Errorf("%w: event types that begin with \"$\" are reserved for the server, got %q", eventstore.ErrArgument, m.GetEventType())
 	}
+
 	validate := func(ctx context.Context, past []typed.Event[typed.Raw]) error {
 		setEvents(result, past)
 		if err := c.checkAccepted(m, result); err != nil {
 			return err
 		}
+
 		decision, err := c.ask(ctx, m, result)
 		if err != nil {
 			return err
@@ -171,8 +180,9 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 		if result.Meta = decision.GetMeta(); !decision.GetValidationDidPass() {
 			return rejection{decision.GetReason()}
 		}
-		return c.checkAccepted(m, result) // now with the meta
+		return c.checkAccepted(m, result) // check the size again, now that the result includes Meta
 	}
+
 	var opts []atomicstore.Option
 	if m.GetRequestId() != "" {
 		opts = append(opts, atomicstore.RequestID(m.GetRequestId()))
@@ -189,13 +199,14 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 	return err
 }
 
-// ask sends a validation request with the events of result, and waits for the decision of the client.
+// ask sends the new event and the scope's earlier events to the client for validation, and waits for its decision.
 func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto) (*atomicpb.ValidationResponseProto, error) {
 	select {
 	case <-c.halfClosed:
 		return nil, errHalfClosed
 	default:
 	}
+
 	token, decided := uuid.NewString(), make(chan *atomicpb.ValidationResponseProto, 1)
 	request := &atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_ValidationRequest{
 		ValidationRequest: &atomicpb.ValidationRequestProto{
@@ -206,6 +217,7 @@ func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, r
 	if err := c.checkSize(request); err != nil {
 		return nil, err
 	}
+
 	c.mu.Lock()
 	c.waiting[token] = decided
 	c.mu.Unlock()
@@ -214,12 +226,13 @@ func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, r
 		defer c.mu.Unlock()
 		delete(c.waiting, token)
 	}()
+
 	c.send(request)
 	select {
 	case decision := <-decided:
 		return decision, nil
 	case <-c.halfClosed:
-		if len(decided) > 0 { // it came before
+		if len(decided) > 0 { // the client replied before it closed its side
 			return <-decided, nil
 		}
 		return nil, errHalfClosed
@@ -228,30 +241,33 @@ func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, r
 	}
 }
 
-// send sends a message. If it fails, the stream has ended, and Recv returns the error.
+// send sends a message to the client. It ignores a failure, because the stream's Recv then fails too.
 func (c *conversation) send(m *atomicpb.AtomicStoreMessageProto) {
 	c.sending.Lock()
 	defer c.sending.Unlock()
 	_ = c.stream.Send(m)
 }
 
-// setEvents replaces the events of a result. Of a link, the client gets only the link itself: its target is in another stream,
-// which the store has read with the permissions of the service.
+// setEvents replaces the events of a result.
 func setEvents(r *atomicpb.ResultProto, events []typed.Event[typed.Raw]) {
 	r.StoredEventList, r.StoredEventTypes = make([][]byte, len(events)), make([]string, len(events))
 	for i, e := range events {
 		r.StoredEventList[i], r.StoredEventTypes[i] = e.Value.Data, e.Value.Type
+		// Send a link itself, not its target. The target is in another stream, which was read with the service's
+		// permissions and not the client's.
 		if e.Link != nil {
 			r.StoredEventList[i], r.StoredEventTypes[i] = e.Link.Data, e.Link.Type
 		}
 	}
 }
 
-// setError says why an event was not accepted. Failed stays false after a rejection or a late answer.
+// setError records in a result why a request did not succeed. A rejected or timed-out validation is a normal outcome,
+// so it does not set Failed.
 func setError(r *atomicpb.ResultProto, err error) {
 	if err == nil {
 		return
 	}
+
 	r.Reason = proto.String(err.Error())
 	if !errors.As(err, new(rejection)) && !errors.Is(err, atomicstore.ErrValidationTimeout) {
 		isStore := r.WasAccepted != nil

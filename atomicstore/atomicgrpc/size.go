@@ -15,21 +15,24 @@ import (
 	"github.com/goeventstore/eventstore/atomicstore/atomicgrpc/atomicpb"
 )
 
-// A gRPC client ends the whole stream when it gets a message above its limit, and gRPC does not tell the server this limit.
+// A gRPC client aborts the whole stream if a message exceeds its size limit. gRPC does not tell the server that limit,
+// so the client can send it in a header.
 const (
 	limitHeader  = "max-receive-bytes"
 	defaultLimit = 4 << 20
-	// maxText is how many bytes each string keeps in a result that is too large. minLimit has room for all of them.
+	// maxText is the length in bytes to which the strings of an oversized result are truncated. They then fit in
+	// minLimit.
 	maxText  = 2 << 10
 	minLimit = 8 << 10
 )
 
-// limitOf returns how many bytes a message to the client of a stream may have.
+// limitOf returns the size in bytes of the largest message that the client accepts.
 func limitOf(ctx context.Context) (int, error) {
 	values := metadata.ValueFromIncomingContext(ctx, limitHeader)
 	if len(values) == 0 {
 		return defaultLimit, nil
 	}
+
 	limit, err := strconv.ParseInt(values[0], 10, 32)
 	if err != nil || limit < minLimit {
 		return 0, status.Errorf(codes.InvalidArgument, "the %s header must be a number from %d to 2147483647, got %.20q", limitHeader, minLimit, values[0])
@@ -45,7 +48,8 @@ func (c *conversation) checkSize(m *atomicpb.AtomicStoreMessageProto) error {
 	return nil
 }
 
-// checkAccepted checks that the client could get the result if the event were stored. r has the earlier events.
+// checkAccepted returns an error if the result would be too large for the client once the new event is stored. r must
+// contain the scope's earlier events.
 func (c *conversation) checkAccepted(m *atomicpb.StoreIfValidProto, r *atomicpb.ResultProto) error {
 	return c.checkSize(resultMessage(&atomicpb.ResultProto{
 		WasAccepted: proto.Bool(true), ProspectiveEvent: m.GetEvent(), Meta: r.GetMeta(), ScopeId: m.ScopeId, RequestId: m.RequestId,
@@ -54,12 +58,13 @@ func (c *conversation) checkAccepted(m *atomicpb.StoreIfValidProto, r *atomicpb.
 	}))
 }
 
-// fit returns the result, or a failed one without the events if it is too large.
+// fit makes a result small enough for the client. If it is too large, fit removes its events and marks it as failed.
 func (c *conversation) fit(r *atomicpb.ResultProto) *atomicpb.ResultProto {
 	err := c.checkSize(resultMessage(r))
 	if err == nil {
 		return r
 	}
+
 	r.StoredEventList, r.StoredEventTypes = nil, nil
 	if !r.GetFailed() {
 		reason := err.Error()
@@ -68,7 +73,9 @@ func (c *conversation) fit(r *atomicpb.ResultProto) *atomicpb.ResultProto {
 		}
 		r.Failed, r.MaybeStored, r.Reason = proto.Bool(true), proto.Bool(r.GetWasAccepted()), &reason
 	}
-	if c.checkSize(resultMessage(r)) != nil { // because of what the client has sent
+
+	// If it is still too large, the cause is the client's own data that the result echoes.
+	if c.checkSize(resultMessage(r)) != nil {
 		r.ProspectiveEvent, r.Meta = nil, nil
 		r.Reason, r.ScopeId, r.RequestId = shorten(r.Reason), shorten(r.ScopeId), shorten(r.RequestId)
 	}

@@ -1,5 +1,5 @@
-// Package formats compares the types of events with a file that lists what stored events can contain. It does the work of
-// typed.Registry.CheckFormats, whose comment describes the file, which is a stored format.
+// Package formats compares the types of events with a file that lists what stored events can contain. It does the work
+// of typed.Registry.CheckFormats, whose comment describes the file, which is a stored format.
 package formats
 
 import (
@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// Events has the Go type into which the JSON of each event name is decoded. It is nil for a name whose data is not JSON.
+// Events maps each event name to the Go type into which its JSON is decoded, or to nil if its data is not JSON.
 type Events map[string]reflect.Type
 
-// Check returns an error if the events and the file differ. If the events only have further lines, it adds them to the file, so
-// that the next call passes. It changes the file in no other case.
+// Check returns an error if the events and the file differ. If the only difference is that the events have new lines,
+// it adds them to the file, so that the next call passes. It changes the file in no other case.
 func Check(events Events, name string) error {
 	current, err := linesOf(events)
 	if err != nil {
@@ -24,6 +24,7 @@ func Check(events Events, name string) error {
 	if err != nil {
 		return err
 	}
+
 	d := compare(f, current)
 	switch {
 	case len(d.lost) > 0:
@@ -34,6 +35,7 @@ func Check(events Events, name string) error {
 	case len(d.added) == 0:
 		return nil
 	}
+
 	if err := write(name, f.with(d.added)); err != nil {
 		return fmt.Errorf("cannot write the file: %w\n%sRun the test where it can add these lines, and commit the file", err, list("+", d.added))
 	}
@@ -41,13 +43,13 @@ func Check(events Events, name string) error {
 		list("+", d.added))
 }
 
-// difference is what tells the current lines from those of a file.
+// difference is the result of comparing the lines for the current event types with the lines in the file.
 type difference struct {
-	lost   []line // are only in the file, and not dropped
-	added  []line // are not in the file, or only as dropped ones
-	reused []line // are added, and have the path of a dropped line
+	lost   []line // in the file and not marked "dropped", but missing from the current types
+	added  []line // in the current types, but missing from the file or marked "dropped" there
+	reused []line // the added lines that have the same path as a dropped line
 
-	isDropped map[string]bool // by path
+	isDropped map[string]bool // the paths that the file marks "dropped"
 }
 
 func compare(f file, current []line) (d difference) {
@@ -55,6 +57,7 @@ func compare(f file, current []line) (d difference) {
 	for _, l := range current {
 		isCurrent[l] = true
 	}
+
 	isInFile := make(map[line]bool)
 	d.isDropped = make(map[string]bool)
 	for _, r := range f.rows {
@@ -68,6 +71,7 @@ func compare(f file, current []line) (d difference) {
 			}
 		}
 	}
+
 	for _, l := range current {
 		if isInFile[l] {
 			continue
@@ -109,6 +113,7 @@ func (d difference) lostError(events Events) error {
 			isValueLost[l.path] = true
 		}
 	}
+
 	var advice []string
 	if d.hasLostName(events) {
 		advice = append(advice, adviceForRegistries)
@@ -122,6 +127,7 @@ func (d difference) lostError(events Events) error {
 	if slices.ContainsFunc(d.lost, func(l line) bool { return d.isDropped[l.path] }) {
 		advice = append(advice, adviceForMerges)
 	}
+
 	return errors.New("the registry has lost the lines marked -:\n" + list("-", d.lost) + list("+", d.added) + strings.Join(advice, ".\n"))
 }
 

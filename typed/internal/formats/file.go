@@ -22,16 +22,16 @@ const (
 	maxFileSize   = 64 << 20
 )
 
-// file is the content of a file, which can be written back byte for byte.
+// file is a parsed file of event formats. It keeps enough detail to be written back byte for byte.
 type file struct {
 	start   string // the byte-order mark, if it has one
 	rows    []row
-	lineEnd string // for new rows
+	lineEnd string // the line ending to use for new rows
 }
 
-// row is a line of text in a file. That of a comment and of a blank line has only its text.
+// row is one line of text in a file. For a comment or a blank line, the embedded line is zero.
 type row struct {
-	text string // with its line end
+	text string // includes the line ending
 	line
 	isDropped, isComment bool
 }
@@ -48,7 +48,7 @@ var (
 	rowOfLine = lazy.Regexp(`^(dropped\s+)?(` + pathPattern + `)\s+(` + kindPattern + `)(?:\s+#.*)?$`)
 )
 
-// read returns a file with only the header if there is none yet.
+// read reads and parses a file. If the file is missing or empty, the result contains only the standard header.
 func read(name string) (file, error) {
 	f, err := os.Open(name) //nolint:gosec // the caller names it
 	if errors.Is(err, fs.ErrNotExist) {
@@ -58,6 +58,7 @@ func read(name string) (file, error) {
 		return file{}, fmt.Errorf("cannot read the file: %w", err)
 	}
 	defer func() { _ = f.Close() }()
+
 	data, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	switch {
 	case err != nil:
@@ -74,6 +75,7 @@ func parse(content string) (file, error) {
 	if strings.Contains(content, "\x00") {
 		return file{}, errors.New("the file is UTF-16 or binary: save it as UTF-8")
 	}
+
 	f := file{lineEnd: "\n"}
 	if strings.Contains(content, "\r\n") {
 		f.lineEnd = "\r\n"
@@ -81,6 +83,7 @@ func parse(content string) (file, error) {
 	if strings.HasPrefix(content, byteOrderMark) {
 		f.start = byteOrderMark
 	}
+
 	for i, text := range rowOfText().FindAllString(content[len(f.start):], -1) {
 		r, err := parseRow(text)
 		if err != nil {
@@ -91,17 +94,20 @@ func parse(content string) (file, error) {
 	return f, nil
 }
 
-// parseRow refuses all that it does not know, so that a later release can give it a meaning.
+// parseRow parses one line of text. It rejects any unknown syntax, so that a later release can give it a meaning.
 func parseRow(text string) (row, error) {
-	trimmed := strings.TrimSpace(strings.TrimPrefix(text, byteOrderMark)) // joined files have a mark in the middle
+	// Concatenated files can have a byte-order mark in the middle.
+	trimmed := strings.TrimSpace(strings.TrimPrefix(text, byteOrderMark))
 	if trimmed == "" || trimmed[0] == '#' {
 		return row{text: text, isComment: trimmed != ""}, nil
 	}
+
 	parts := rowOfLine().FindStringSubmatch(trimmed)
 	if parts == nil {
 		return row{}, fmt.Errorf("is neither a format nor a # comment: %.200q. "+
 			"Correct it, or after a merge conflict, remove the markers and keep the lines of both sides", trimmed)
 	}
+
 	l := line{path: parts[2], kind: parts[3]}
 	if !utf8.ValidString(l.String()) {
 		return row{}, fmt.Errorf("is not UTF-8: %.200q. Save the file as UTF-8", trimmed)
@@ -109,11 +115,12 @@ func parseRow(text string) (row, error) {
 	return row{text: text, line: l, isDropped: parts[1] != ""}, nil
 }
 
-// with returns the content with further lines, which must be sorted. Each goes before the first line that sorts after it, and
-// before the comment on that line.
+// with returns the text of the file with new lines merged in, which must be sorted. Each goes before the first line
+// that sorts after it, and above any comment on that line.
 func (f file) with(added []line) string {
 	var out, comment strings.Builder
 	out.WriteString(f.start)
+
 	for _, r := range f.rows {
 		if r.isComment {
 			comment.WriteString(r.text)
@@ -127,6 +134,7 @@ func (f file) with(added []line) string {
 		comment.Reset()
 	}
 	out.WriteString(comment.String())
+
 	if len(added) > 0 && f.lacksLastLineEnd() {
 		out.WriteString(f.lineEnd)
 	}
@@ -140,17 +148,19 @@ func (f file) lacksLastLineEnd() bool {
 	return len(f.rows) > 0 && !strings.ContainsAny(f.rows[len(f.rows)-1].text, "\r\n")
 }
 
-// write renames a complete copy over the file, so that a full disk cannot cost it the lines that guard old events.
+// write replaces a file by renaming a complete copy over it, so that a full disk cannot destroy the existing lines.
 func write(name, content string) error {
 	name, mode, err := prepare(name)
 	if err != nil {
 		return err
 	}
+
 	next, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".incomplete-*")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.Remove(next.Name()) }()
+
 	_, err = next.WriteString(content)
 	err = errors.Join(err, next.Chmod(mode), next.Close())
 	if err != nil {
@@ -159,13 +169,14 @@ func write(name, content string) error {
 	return os.Rename(next.Name(), name)
 }
 
-// prepare returns the file that a rename must replace, and its permissions. By itself, a rename would replace a link instead of
-// its target, and also a file that is read-only.
+// prepare returns the path that a rename must replace, and its permissions. It follows symbolic links and fails for a
+// read-only file, because a rename alone would replace the link itself and ignore the permissions.
 func prepare(name string) (target string, mode fs.FileMode, err error) {
 	_, err = os.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return name, 0o644, os.MkdirAll(filepath.Dir(name), 0o755) //nolint:gosec // like other source files
 	}
+
 	info, err := os.Stat(name) // fails for a link whose target is gone
 	if err != nil {
 		return "", 0, err
@@ -175,6 +186,7 @@ func prepare(name string) (target string, mode fs.FileMode, err error) {
 		return "", 0, err
 	}
 	_ = writable.Close()
+
 	target, err = filepath.EvalSymlinks(name)
 	return target, info.Mode().Perm(), err
 }

@@ -13,7 +13,7 @@ import (
 
 var plainWord = lazy.Regexp(`^[\w$@-]+$`)
 
-// word quotes s, unless it cannot be mistaken for the syntax of a line.
+// word returns s as it is written in the file: quoted, unless it has only letters, digits and _$@-.
 func word(s string) string {
 	if plainWord().MatchString(s) {
 		return s
@@ -21,13 +21,15 @@ func word(s string) string {
 	return quote(s)
 }
 
-// quote is like strconv.Quote, but does not escape a character merely because this version of Go does not know it yet.
+// quote returns s as a Go string literal that is the same in every version of Go. It does not escape a character merely
+// because the Unicode tables of this version lack it.
 func quote(s string) string {
 	var quoted strings.Builder
 	for s != "" {
 		r, size := utf8.DecodeRuneInString(s)
 		char := s[:size]
 		s = s[size:]
+
 		isInvisible := unicode.In(r, unicode.Cc, unicode.Cf, unicode.Co, unicode.Z)
 		if size == 1 || isInvisible {
 			char = strconv.Quote(char)
@@ -38,7 +40,8 @@ func quote(s string) string {
 	return `"` + quoted.String() + `"`
 }
 
-// lowerCase leaves a letter as it is if decoding tells it from its lower case, as it does İ from i.
+// lowerCase converts a JSON key to lower case. It keeps any letter that decoding distinguishes from its lower case,
+// such as İ.
 func lowerCase(key string) string {
 	return strings.Map(func(r rune) rune {
 		lower := unicode.ToLower(r)
