@@ -35,17 +35,17 @@ type cachedKeys struct {
 	Keys
 	keep time.Duration
 
-	mu      sync.Mutex
-	erased  atomic.Int64 // counts erasures, so that a key that was read before an erasure is not cached
-	known   map[keyID]cachedKey
-	origins map[uint64]keyID // maps the hash of a decrypted value to the key that decrypted it
+	mu       sync.Mutex
+	erasures atomic.Int64 // counts erasures, so that a key that was read before an erasure is not cached
+	known    map[keyID]cachedKey
+	origins  map[uint64]keyID // maps the hash of a decrypted value to the key that decrypted it
 }
 
 type cachedKey struct {
-	person string
-	key    Key
-	gone   bool      // the key was erased
-	until  time.Time // when the key must be read from the store again
+	person   string
+	key      Key
+	isErased bool      // the key was erased
+	until    time.Time // when the key must be read from the store again
 }
 
 // These bound the memory of the cache. Each map is emptied when it is full.
@@ -58,7 +58,7 @@ const (
 // is cached. The expiry is nil if the key was erased.
 func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, *erasure.Expiry, error) {
 	c.mu.Lock()
-	known, erased := c.known[id], c.erased.Load()
+	known, erased := c.known[id], c.erasures.Load()
 	c.mu.Unlock()
 
 	if now := time.Now(); !now.Before(known.until) {
@@ -66,14 +66,14 @@ func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, 
 		if err != nil {
 			return k, nil, err
 		}
-		known = cachedKey{person: person, key: k, gone: !found || k.id() != id, until: now.Add(c.keep)}
+		known = cachedKey{person: person, key: k, isErased: !found || k.id() != id, until: now.Add(c.keep)}
 		c.remember(id, known, erased)
 	}
 
-	if known.gone {
+	if known.isErased {
 		return Key{}, nil, nil
 	}
-	return known.key, &erasure.Expiry{Until: known.until, Erasures: &c.erased, Seen: erased}, nil
+	return known.key, &erasure.Expiry{Until: known.until, Erasures: &c.erasures, Seen: erased}, nil
 }
 
 // remember caches a key, unless an erasure has happened since the caller read the count of erasures.
@@ -84,7 +84,7 @@ func (c *cachedKeys) remember(id keyID, k cachedKey, erased int64) {
 	if len(c.known) >= maxCached {
 		clear(c.known)
 	}
-	if c.erased.Load() == erased {
+	if c.erasures.Load() == erased {
 		c.known[id] = k
 	}
 }
@@ -96,8 +96,8 @@ func hashOf(person string, value []byte) uint64 {
 	return maphash.Comparable(valueSeed, [2]uint64{maphash.String(valueSeed, person), maphash.Bytes(valueSeed, value)})
 }
 
-// noteValue records which key has decrypted a value, so that a copy of the value can be detected after an erasure.
-func (c *cachedKeys) noteValue(person string, id keyID, value []byte) {
+// recordValue records which key has decrypted a value, so that a copy of the value can be detected after an erasure.
+func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 	switch string(value) {
 	case `""`, "0", "false", "[]", "{}": // an empty value says nothing about a person
 		return
@@ -121,7 +121,7 @@ func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool
 
 	id, found = c.origins[hash]
 	known := c.known[id]
-	return id, found && !known.gone && time.Now().Before(known.until)
+	return id, found && !known.isErased && time.Now().Before(known.until)
 }
 
 // Erase implements Keys.
@@ -135,7 +135,7 @@ func (c *cachedKeys) forget(person string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.erased.Add(1)
+	c.erasures.Add(1)
 	for id, k := range c.known {
 		if k.person == person {
 			delete(c.known, id)

@@ -110,7 +110,7 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 
 // existing returns a person's current key from the key store, without creating a key.
 func (e *encryption) existing(ctx context.Context, person string) (Key, bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, keysTime)
+	ctx, cancel := context.WithTimeout(ctx, keyStoreTimeout)
 	defer cancel()
 
 	k, found, err := e.keys.Find(ctx, person)
@@ -125,7 +125,7 @@ func (e *encryption) existing(ctx context.Context, person string) (Key, bool, er
 
 // create returns a person's key from the key store, which creates it if necessary.
 func (e *encryption) create(ctx context.Context, person string) (Key, error) {
-	ctx, cancel := context.WithTimeout(ctx, keysTime)
+	ctx, cancel := context.WithTimeout(ctx, keyStoreTimeout)
 	defer cancel()
 
 	k, err := e.keys.Key(ctx, person)

@@ -39,8 +39,8 @@ type reference struct {
 	hidden  bool
 }
 
-// inside is the field index of a value in a map, slice, array or interface. It matches no encrypted field.
-var inside = []int{-1}
+// elementIndex is the field index of a value in a map, slice, array or interface. It matches no encrypted field.
+var elementIndex = []int{-1}
 
 // in returns the name of an unencrypted personal field in v, or "". index is the path of fields from the event to v.
 // hidden is true if a custom encoder writes v, because it may write fields that encoding/json omits.
@@ -55,7 +55,7 @@ func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 		return s.in(v.Elem(), index, hidden)
 	case reflect.Interface:
 		// An interface may hold something like a logger that is in use, so do not search its private fields.
-		return s.in(v.Elem(), inside, false)
+		return s.in(v.Elem(), elementIndex, false)
 	case reflect.Struct:
 		for i := 0; i < v.NumField() && name == ""; i++ {
 			f, index := v.Type().Field(i), append(slices.Clip(index), i)
@@ -70,11 +70,11 @@ func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 		}
 	case reflect.Map:
 		for entries := v.MapRange(); name == "" && entries.Next(); {
-			name = cmp.Or(s.in(entries.Key(), inside, hidden), s.in(entries.Value(), inside, hidden))
+			name = cmp.Or(s.in(entries.Key(), elementIndex, hidden), s.in(entries.Value(), elementIndex, hidden))
 		}
 	default: // a slice or an array
 		for i := 0; i < v.Len() && name == ""; i++ {
-			name = s.in(v.Index(i), inside, hidden)
+			name = s.in(v.Index(i), elementIndex, hidden)
 		}
 	}
 	return name
@@ -150,25 +150,25 @@ func mayHaveTags(t reflect.Type) bool {
 	return may
 }
 
-// checkKeys returns an error if a personal field of v leaks into another key of its JSON, where it would not be
+// checkJSONKeys returns an error if a personal field of v leaks into another key of its JSON, where it would not be
 // encrypted. If that is possible, it encodes v again with those fields zeroed, and requires the other keys to stay the
 // same.
-func checkKeys(v any, fields []personalField, all map[string]json.RawMessage) error {
+func checkJSONKeys(v any, fields []personalField, all map[string]json.RawMessage) error {
 	event := reflect.Indirect(reflect.ValueOf(v))
 	if len(fields) == 0 || !event.IsValid() {
 		return nil
 	}
 
-	doubtful := jsonshape.EncodesItself(event.Type())
+	mayLeak := jsonshape.EncodesItself(event.Type())
 	var names []string
 
 	for _, f := range fields {
 		if value, err := event.FieldByIndexErr(f.index); err == nil && !value.IsZero() {
-			doubtful = doubtful || !f.hasOwnKey || all[f.key] == nil
+			mayLeak = mayLeak || !f.hasOwnKey || all[f.key] == nil
 			names = append(names, f.name)
 		}
 	}
-	if !doubtful || names == nil {
+	if !mayLeak || names == nil {
 		return nil
 	}
 	for _, f := range fields {
@@ -213,8 +213,8 @@ func sameOtherKeys(blank any, fields []personalField, all map[string]json.RawMes
 	return true
 }
 
-// discreet wraps an encoding or decoding function so that its errors and panics do not quote personal data.
-func discreet[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
+// redactErrors wraps an encoding or decoding function so that its errors and panics do not quote personal data.
+func redactErrors[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
 	return func(in In) (Out, error) {
 		defer func() {
 			switch v := recover().(type) {
@@ -222,7 +222,7 @@ func discreet[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
 			case runtime.Error:
 				panic(v)
 			default:
-				panic(fmt.Sprintf("typed: panic with a value of type %T, %s", v, leftOut))
+				panic(fmt.Sprintf("typed: panic with a value of type %T, %s", v, omittedMessage))
 			}
 		}()
 
@@ -234,7 +234,7 @@ func discreet[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
 	}
 }
 
-const leftOut = "whose message is omitted because it may contain personal data"
+const omittedMessage = "whose message is omitted because it may contain personal data"
 
 // discreetError hides the text of an error, which may quote personal data. It has no Unwrap method, because some
 // loggers print every wrapped error.
@@ -245,14 +245,14 @@ func (e discreetError) Error() string {
 		return loss.Error()
 	}
 	if wrong, ok := nilerror.As[*json.UnmarshalTypeError](e.cause); ok {
-		return fmt.Sprintf("a JSON value does not fit the Go type %v: use errors.As to get the %T, %s", wrong.Type, wrong, leftOut)
+		return fmt.Sprintf("a JSON value does not fit the Go type %v: use errors.As to get the %T, %s", wrong.Type, wrong, omittedMessage)
 	}
 
 	cause := e.cause
 	for errors.Unwrap(cause) != nil {
 		cause = errors.Unwrap(cause)
 	}
-	return fmt.Sprintf("error of type %T, %s: use errors.As to get it", cause, leftOut)
+	return fmt.Sprintf("error of type %T, %s: use errors.As to get it", cause, omittedMessage)
 }
 
 func (e discreetError) Is(target error) bool { return errors.Is(e.cause, target) }

@@ -22,8 +22,8 @@ type encrypter interface {
 	logger() *slog.Logger
 }
 
-// keysTime is the timeout of each request to the key store.
-const keysTime = 10 * time.Second
+// keyStoreTimeout is the timeout of each request to the key store.
+const keyStoreTimeout = 10 * time.Second
 
 var errNoKeys = errors.New("the event contains personal data, but the registry has no key store: use the registry that Registry.Personal returns")
 
@@ -82,7 +82,7 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		return Key{}, false, errNoKeys
 	}
 
-	ctx, cancel := context.WithTimeout(l.base(), keysTime)
+	ctx, cancel := context.WithTimeout(l.base(), keyStoreTimeout)
 	defer cancel()
 
 	var expiry *erasure.Expiry
@@ -114,13 +114,13 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 // decrypted tells the key cache, if there is one, which value a key has decrypted.
 func (l lookup) decrypted(person string, id keyID, value []byte) {
 	if cached, ok := l.keys.(*cachedKeys); ok {
-		cached.noteValue(person, id, value)
+		cached.recordValue(person, id, value)
 	}
 }
 
 // isStored reports whether the key store still has the key with the given ID. It bypasses any cache.
 func isStored(ctx context.Context, keys Keys, person string, id keyID) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, keysTime)
+	ctx, cancel := context.WithTimeout(ctx, keyStoreTimeout)
 	defer cancel()
 
 	k, found, err := findStored(ctx, keys, person, id)

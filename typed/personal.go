@@ -37,17 +37,17 @@ type secret struct {
 	Sealed []byte `json:"$sealed"` // the key's ID, a nonce and the encrypted JSON value
 }
 
-// secretMark occurs in the JSON of every event that has encrypted values.
-var secretMark = []byte(`"$sealed"`)
+// sealedMarker occurs in the JSON of every event that has encrypted values.
+var sealedMarker = []byte(`"$sealed"`)
 
-// escapedMark spells "$sealed" with an escape. It decodes to the same string, but is not taken for encrypted data.
-var escapedMark = []byte(`"\u0024sealed"`)
+// escapedMarker spells "$sealed" with an escape. It decodes to the same string, but is not taken for encrypted data.
+var escapedMarker = []byte(`"\u0024sealed"`)
 
 // secretIn parses a JSON value as an encrypted value, and reports whether it has exactly that form.
 func secretIn(value json.RawMessage) (s secret, ok bool) {
 	const least = keyIDSize + 12 + 16 // the nonce and the tag of GCM
 	var keys map[string]json.RawMessage
-	ok = bytes.Contains(value, secretMark) && json.Unmarshal(value, &keys) == nil && len(keys) == 2 &&
+	ok = bytes.Contains(value, sealedMarker) && json.Unmarshal(value, &keys) == nil && len(keys) == 2 &&
 		json.Unmarshal(keys["$person"], &s.Person) == nil && json.Unmarshal(keys["$sealed"], &s.Sealed) == nil
 	return s, ok && s.Person != "" && len(s.Sealed) >= least
 }
@@ -156,10 +156,10 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 
 	encode := t.encode
 	if len(t.personal) > 0 {
-		encode = discreet(encode)
+		encode = redactErrors(encode)
 	}
 	data, err := encode(v)
-	if err != nil || !t.isJSON || len(t.personal) == 0 && !bytes.Contains(data, secretMark) {
+	if err != nil || !t.isJSON || len(t.personal) == 0 && !bytes.Contains(data, sealedMarker) {
 		return data, err
 	}
 
@@ -170,7 +170,7 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 		}
 		return data, nil
 	}
-	if err := checkKeys(v, t.personal, all); err != nil {
+	if err := checkJSONKeys(v, t.personal, all); err != nil {
 		return nil, err
 	}
 
@@ -178,22 +178,22 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	for key, value := range all {
 		// Escape application data that only looks encrypted, so that a reader does not try to decrypt it.
 		if _, ok := secretIn(value); ok {
-			all[key], changed = bytes.ReplaceAll(value, secretMark, escapedMark), true
+			all[key], changed = bytes.ReplaceAll(value, sealedMarker, escapedMarker), true
 		}
 	}
 	if !changed {
 		return data, nil
 	}
 
-	data, err = protect(keys, t.personal, all)
+	data, err = encryptFields(keys, t.personal, all)
 	if err == nil {
 		t.logZeroIDs(keys, v, all)
 	}
 	return data, err
 }
 
-// protect encrypts the personal fields in the JSON object of an event.
-func protect(keys encrypter, fields []personalField, all map[string]json.RawMessage) ([]byte, error) {
+// encryptFields encrypts the personal fields in the JSON object of an event.
+func encryptFields(keys encrypter, fields []personalField, all map[string]json.RawMessage) ([]byte, error) {
 	for _, f := range fields {
 		value, there := all[f.key]
 		if !there || string(value) == "null" {
@@ -232,9 +232,9 @@ func personIn(value json.RawMessage) string {
 	return number.String()
 }
 
-// reveal decrypts the personal values in the JSON of an event. It removes each value whose key was erased.
-func reveal(keys keyring, data []byte) (plain []byte, erased bool, err error) {
-	if !bytes.Contains(data, secretMark) {
+// decryptFields decrypts the personal values in the JSON of an event. It removes each value whose key was erased.
+func decryptFields(keys keyring, data []byte) (plain []byte, erased bool, err error) {
+	if !bytes.Contains(data, sealedMarker) {
 		return data, false, nil
 	}
 	var all map[string]json.RawMessage

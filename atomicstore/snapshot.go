@@ -63,9 +63,9 @@ func (s *scopes) logger() *slog.Logger { return s.server.Client.Logger() }
 
 // foundSnapshot says how the last snapshot of a scope can be used. At most one field is set.
 type foundSnapshot struct {
-	exact      *past // set if replaying the events would give the same state
-	lastResort *past // set if a replay may give another state; used only if the events were deleted
-	isPersonal bool  // an earlier release wrote the snapshot, and it may hold personal data in plaintext
+	exact      *scopeState // set if replaying the events would give the same state
+	lastResort *scopeState // set if a replay may give another state; used only if the events were deleted
+	isPersonal bool        // an earlier release wrote the snapshot, and it may hold personal data in plaintext
 }
 
 // loadSnapshot reads the last snapshot of a scope.
@@ -100,7 +100,7 @@ func (s *scopes) loadSnapshot(ctx context.Context, scope string) (found foundSna
 		return found, nil
 	}
 
-	p := newPast(engine.Mark{Last: last.Event, ID: last.ID}, state.Elem().Interface())
+	p := newScopeState(engine.Mark{Last: last.Event, ID: last.ID}, state.Elem().Interface())
 	switch p.isPartial = last.Partial; {
 	case last.Version == s.version, isOld && jsonshape.WasExact(s.stateType, last.State):
 		found.exact = p
@@ -124,10 +124,10 @@ func (s *scopes) removeSnapshots(ctx context.Context, scope string) {
 
 // saveSnapshot stores a snapshot of p if enough events have passed since the last snapshot. A failure does not fail the
 // request.
-func (s *scopes) saveSnapshot(ctx context.Context, scope string, p *past) {
-	covered := p.covered.Load()
+func (s *scopes) saveSnapshot(ctx context.Context, scope string, p *scopeState) {
+	covered := p.progress.Load()
 	// Count the snapshot as taken before storing it, so that a failure does not make every request try again.
-	if s.snapshots == "" || p.Expiry != nil || p.ID == uuid.Nil || p.Last-covered < s.snapshotEvery || !p.covered.CompareAndSwap(covered, p.Last) {
+	if s.snapshots == "" || p.Expiry != nil || p.ID == uuid.Nil || p.Last-covered < s.snapshotEvery || !p.progress.CompareAndSwap(covered, p.Last) {
 		return
 	}
 
@@ -138,9 +138,9 @@ func (s *scopes) saveSnapshot(ctx context.Context, scope string, p *past) {
 	}
 }
 
-func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *past) (err error) {
-	if read := &p.covered.read; read.Load() != nil {
-		p, err = s.upTo(ctx, scope, read.Load(), p.Last)
+func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *scopeState) (err error) {
+	if read := &p.progress.read; read.Load() != nil {
+		p, err = s.stateAt(ctx, scope, read.Load(), p.Last)
 		if err != nil || p.Expiry != nil || p.ID == uuid.Nil {
 			return err
 		}

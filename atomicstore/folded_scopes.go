@@ -18,7 +18,7 @@ func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConf
 	if cfg.SnapshotEvery == 0 {
 		cfg.SnapshotEvery = 100
 	}
-	e, err := newScopes(client, cfg.Config, engine.RequestWindow, cfg.Fold, func(any) int { return foldedWeight })
+	s, err := newScopes(client, cfg.Config, engine.RequestWindow, cfg.Fold, func(any) int { return foldedWeight })
 	switch {
 	case err != nil:
 		return nil, err
@@ -30,8 +30,8 @@ func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConf
 		return nil, invalid(cfg.Category, "Snapshots must differ from Category, got %q for both", cfg.Category)
 	}
 
-	e.guard = engine.NewGuard(stateType, cfg.Clone, engine.NewPurity(stateType, "Fold", false, e.logChange))
-	e.cache.Purity = e.guard.Purity()
+	s.guard = engine.NewGuard(stateType, cfg.Clone, engine.NewPurity(stateType, "Fold", false, s.logChange))
+	s.cache.Purity = s.guard.Purity()
 
 	if cfg.Snapshots != "" {
 		if err := checkCategory(cfg.Snapshots); err != nil {
@@ -40,10 +40,10 @@ func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConf
 		if err := jsonshape.Check(stateType); err != nil {
 			return nil, invalid(cfg.Category, "Snapshots cannot store the state: %v", err)
 		}
-		e.snapshots, e.snapshotEvery = cfg.Snapshots, int64(cfg.SnapshotEvery)
-		e.stateType, e.version, e.isPersonal = stateType, versionOf(stateType, cfg.Events), cfg.Events.IsPersonal()
+		s.snapshots, s.snapshotEvery = cfg.Snapshots, int64(cfg.SnapshotEvery)
+		s.stateType, s.version, s.isPersonal = stateType, versionOf(stateType, cfg.Events), cfg.Events.IsPersonal()
 	}
-	return e, nil
+	return s, nil
 }
 
 // readEarlier rebuilds the result of a repeated request: the events that it stored the first time, and the state right
@@ -63,7 +63,7 @@ func (r *request) readEarlier(ctx context.Context) (err error) {
 		})
 
 	if err == nil && r.after.Last != r.earlier.Last {
-		r.after, err = r.upTo(ctx, r.scope, r.after.trail.UpTo(r.earlier.Last), r.earlier.Last)
+		r.after, err = r.stateAt(ctx, r.scope, r.after.earlierStates.UpTo(r.earlier.Last), r.earlier.Last)
 	}
 	return err
 }

@@ -14,40 +14,40 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// past is the state of a scope after a certain event. It is immutable once other goroutines can see it.
-type past struct {
+// scopeState is the state of a scope after a certain event. It is immutable once other goroutines can see it.
+type scopeState struct {
 	engine.Entry
-	state     any
-	ownsState bool                // no part of state is shared; a shared state must go through Guard.Own before a fold
-	isDeleted bool                // the stream was deleted, and has no new event yet
-	isPartial bool                // an event was skipped or could not be decoded
-	covered   *covered            // snapshot progress, shared with the states that derive from this state
-	trail     engine.Trail[*past] // earlier states, for repeated requests to a FoldedStore; Expiry covers them too
+	state         any
+	ownsState     bool                      // no part of state is shared; a shared state must go through Guard.Own before a fold
+	isDeleted     bool                      // the stream was deleted, and has no new event yet
+	isPartial     bool                      // an event was skipped or could not be decoded
+	progress      *snapshotProgress         // snapshot progress, shared with the states that derive from this state
+	earlierStates engine.Trail[*scopeState] // earlier states, for repeated requests to a FoldedStore; Expiry covers them too
 }
 
-// covered tracks how much of a scope is in a snapshot, and from which state the next snapshot is computed.
-type covered struct {
+// snapshotProgress tracks how much of a scope is in a snapshot, and from which state the next snapshot is computed.
+type snapshotProgress struct {
 	atomic.Int64 // the number of the last event that is in a snapshot, or -1
 	// read is a state that was built only from events read from the server. Snapshots start from it, because events
 	// that this process appended carry the local time instead of the server's. It is nil until this process appends.
-	read atomic.Pointer[past]
+	read atomic.Pointer[scopeState]
 }
 
-func newPast(m engine.Mark, state any) *past {
-	p := &past{Entry: engine.Entry{Mark: m}, state: state, covered: new(covered)}
-	p.covered.Store(m.Last)
+func newScopeState(m engine.Mark, state any) *scopeState {
+	p := &scopeState{Entry: engine.Entry{Mark: m}, state: state, progress: new(snapshotProgress)}
+	p.progress.Store(m.Last)
 	return p
 }
 
 // copy returns a shallow copy to which events can be added.
-func (p *past) copy() past {
+func (p *scopeState) copy() scopeState {
 	next := *p
 	next.ownsState = false
 	return next
 }
 
 // addNew applies events that are not stored yet to p.
-func (s *scopes) addNew(p *past, events []typed.Event[any]) {
+func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) {
 	for _, e := range events {
 		s.add(p, e, true)
 		// The state may now share memory with the event, which the caller's result and any retry also use.
@@ -58,11 +58,11 @@ func (s *scopes) addNew(p *past, events []typed.Event[any]) {
 }
 
 // add applies the next event to p, which no other goroutine may see yet. isNew means that the event is not stored yet.
-func (s *scopes) add(p *past, e typed.Event[any], isNew bool) {
-	if s.window > 0 && p.trail.IsDue(p.Last) {
+func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
+	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
 		older := *p
-		older.trail = engine.Trail[*past]{}
-		p.trail.Add(&older)
+		older.earlierStates = engine.Trail[*scopeState]{}
+		p.earlierStates.Add(&older)
 		// The saved copy shares the state. That matters even without Clone: a fold that calls slices.Insert would move
 		// the copy's elements, and no check would notice.
 		p.ownsState = false
@@ -78,7 +78,7 @@ func (s *scopes) add(p *past, e typed.Event[any], isNew bool) {
 	p.Include(e.Original())
 }
 
-func (s *scopes) foldGuarded(p *past, e typed.Event[any], isNew bool) {
+func (s *scopes) foldGuarded(p *scopeState, e typed.Event[any], isNew bool) {
 	if !p.ownsState {
 		p.state = s.guard.Own(p.state)
 		p.ownsState = true
@@ -97,17 +97,17 @@ func (s *scopes) logChange(err error) {
 }
 
 // latest reads a scope to its end, and caches and returns the resulting state.
-func (s *scopes) latest(ctx context.Context, scope string) (*past, error) {
+func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) {
 	stream := s.stream(scope)
-	return s.cache.Load(ctx, stream, func(known *past) (*past, error) {
-		p, err := s.upTo(ctx, scope, known, engine.End)
+	return s.cache.Load(ctx, stream, func(known *scopeState) (*scopeState, error) {
+		p, err := s.stateAt(ctx, scope, known, engine.End)
 		if p != nil {
 			s.cache.Replace(stream, known, p) // even after an error, so that the next call resumes from there
 		}
 
 		// Deleting events does not change a stream's version, so an append would not detect it. Force a read first.
 		if engine.IsDeletion(err) {
-			s.cache.Invalidate(stream, func(cached *past) *past {
+			s.cache.Invalidate(stream, func(cached *scopeState) *scopeState {
 				next := cached.copy()
 				return &next
 			})
@@ -126,12 +126,12 @@ const (
 	fromRecreation // the first event after a deletion; tried once more if the stream was recreated meanwhile
 )
 
-// upTo computes the state of a scope up to and including the event with the number until. It continues from known,
+// stateAt computes the state of a scope up to and including the event with the number until. It continues from known,
 // which may be nil, if the stream still has the events of that state.
-func (s *scopes) upTo(ctx context.Context, scope string, known *past, until int64) (*past, error) {
+func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, until int64) (*scopeState, error) {
 	var found foundSnapshot
 	for source := fromCache; ; source++ {
-		var start *past
+		var start *scopeState
 		var err error
 		switch source {
 		case fromCache:
@@ -140,7 +140,7 @@ func (s *scopes) upTo(ctx context.Context, scope string, known *past, until int6
 			found, err = s.loadSnapshot(ctx, scope)
 			start = found.exact
 		case fromFirstEvent:
-			start = newPast(engine.Mark{Last: -1}, nil)
+			start = newScopeState(engine.Mark{Last: -1}, nil)
 		case fromLastResort:
 			start = found.lastResort
 		default:
@@ -151,14 +151,14 @@ func (s *scopes) upTo(ctx context.Context, scope string, known *past, until int6
 		}
 
 		// If Fold was caught modifying its argument, it may have corrupted the cached state for another caller.
-		isSpoiled := func() bool { return start == known && s.cache.Purity.IsBroken() }
-		if start == nil || start.Last > until || isSpoiled() {
+		isCorrupted := func() bool { return start == known && s.cache.Purity.IsBroken() }
+		if start == nil || start.Last > until || isCorrupted() {
 			continue
 		}
 
 		p, err := s.advance(ctx, scope, start, until)
 		onlyLookedDeleted := source == fromRecreation && start.isDeleted && errors.Is(err, engine.ErrOtherEvents)
-		if isSpoiled() || onlyLookedDeleted {
+		if isCorrupted() || onlyLookedDeleted {
 			continue
 		}
 
@@ -175,7 +175,7 @@ func (s *scopes) upTo(ctx context.Context, scope string, known *past, until int6
 
 // advance reads the events that follow a state, and returns the state with them applied. If a page cannot be read, it
 // returns the error together with the state after the earlier pages, if there were any.
-func (s *scopes) advance(ctx context.Context, scope string, from *past, until int64) (*past, error) {
+func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, until int64) (*scopeState, error) {
 	p := from.copy()
 	registry, trace := engine.Traced(ctx, s.cfg.Events)
 
@@ -210,10 +210,10 @@ const firstKey = "atomicStoreFirst"
 
 // afterDeletion returns the empty state from which a deleted or recreated scope starts over. It fails with ErrTruncated
 // if the stream was only truncated.
-func (s *scopes) afterDeletion(ctx context.Context, scope string) (*past, error) {
+func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, error) {
 	stream := s.stream(scope)
 	page, failed := history.ReadPage(ctx, s.server.Client, stream, eventstore.End, 1, s.server.Calls, eventstore.Backward())
-	p := newPast(engine.Mark{Last: page.Last}, nil)
+	p := newScopeState(engine.Mark{Last: page.Last}, nil)
 	p.isDeleted = errors.Is(failed, eventstore.ErrStreamNotFound)
 	if p.isDeleted {
 		return p, nil
@@ -237,6 +237,6 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*past, error)
 		return nil, fmt.Errorf("%w: set Config.AllowTruncated if validations do not need them", engine.Truncated(stream, p.Last+1))
 	}
 
-	p.covered.Store(p.Last)
+	p.progress.Store(p.Last)
 	return p, nil
 }
