@@ -40,8 +40,11 @@ func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConf
 		if err := jsonshape.Check(stateType); err != nil {
 			return nil, invalid(cfg.Category, "Snapshots cannot store the state: %v", err)
 		}
-		s.snapshots, s.snapshotEvery = cfg.Snapshots, int64(cfg.SnapshotEvery)
-		s.stateType, s.version, s.isPersonal = stateType, versionOf(stateType, cfg.Events), cfg.Events.IsPersonal()
+		s.snapshots = cfg.Snapshots
+		s.snapshotEvery = int64(cfg.SnapshotEvery)
+		s.stateType = stateType
+		s.version = versionOf(stateType, cfg.Events)
+		s.isPersonal = cfg.Events.IsPersonal()
 	}
 	return s, nil
 }
@@ -62,8 +65,9 @@ func (r *request) readEarlier(ctx context.Context) (err error) {
 			return nil
 		})
 
-	if err == nil && r.after.Last != r.earlier.Last {
-		r.after, err = r.stateAt(ctx, r.scope, r.after.earlierStates.UpTo(r.earlier.Last), r.earlier.Last)
+	if err != nil || r.after.Last == r.earlier.Last {
+		return err
 	}
+	r.after, err = r.stateAt(ctx, r.scope, r.after.earlierStates.UpTo(r.earlier.Last), r.earlier.Last)
 	return err
 }

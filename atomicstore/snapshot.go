@@ -96,13 +96,16 @@ func (s *scopes) loadSnapshot(ctx context.Context, scope string) (found foundSna
 		err = json.Unmarshal(last.State, state.Interface())
 	}
 	if err != nil || last.Event < 0 || last.ID == uuid.Nil {
-		s.logger().WarnContext(ctx, "cannot decode a snapshot, reading all events of the scope", slog.String("scope", scope), slog.Any("err", err))
+		s.logger().WarnContext(ctx, "cannot decode a snapshot, reading all events of the scope",
+			slog.String("scope", scope), slog.Any("err", err))
 		return found, nil
 	}
 
 	p := newScopeState(engine.Mark{Last: last.Event, ID: last.ID}, state.Elem().Interface())
-	switch p.isPartial = last.Partial; {
-	case last.Version == s.version, isOld && jsonshape.WasExact(s.stateType, last.State):
+	p.isPartial = last.Partial
+	isOldButExact := isOld && jsonshape.WasExact(s.stateType, last.State)
+	switch {
+	case last.Version == s.version || isOldButExact:
 		found.exact = p
 	case !last.Partial:
 		found.lastResort = p
@@ -113,12 +116,14 @@ func (s *scopes) loadSnapshot(ctx context.Context, scope string) (found foundSna
 // removeSnapshots removes the snapshots of a scope. A failure is only logged, because the request can still succeed.
 func (s *scopes) removeSnapshots(ctx context.Context, scope string) {
 	stream := s.snapshotStream(scope)
-	written, err := s.server.Client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(removedType, struct{}{}), s.server.Calls)
+	removed := eventstore.JSONEvent(removedType, struct{}{})
+	written, err := s.server.Client.AppendOne(ctx, stream, eventstore.Any, removed, s.server.Calls)
 	if err == nil {
 		err = s.server.Client.TruncateBefore(ctx, stream, int64(written.First), s.server.Calls)
 	}
 	if err != nil {
-		s.logger().WarnContext(ctx, "cannot remove a snapshot that may contain personal data", slog.String("stream", stream), slog.Any("err", err))
+		s.logger().WarnContext(ctx, "cannot remove a snapshot that may contain personal data",
+			slog.String("stream", stream), slog.Any("err", err))
 	}
 }
 
@@ -126,8 +131,12 @@ func (s *scopes) removeSnapshots(ctx context.Context, scope string) {
 // request.
 func (s *scopes) saveSnapshot(ctx context.Context, scope string, p *scopeState) {
 	covered := p.progress.Load()
+	if s.snapshots == "" || p.Expiry != nil || p.ID == uuid.Nil || p.Last-covered < s.snapshotEvery {
+		return
+	}
+
 	// Count the snapshot as taken before storing it, so that a failure does not make every request try again.
-	if s.snapshots == "" || p.Expiry != nil || p.ID == uuid.Nil || p.Last-covered < s.snapshotEvery || !p.progress.CompareAndSwap(covered, p.Last) {
+	if !p.progress.CompareAndSwap(covered, p.Last) {
 		return
 	}
 
@@ -164,7 +173,8 @@ func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *scopeState)
 		return err
 	}
 
-	stream, event := s.snapshotStream(scope), eventstore.JSONEvent(snapshotType, snapshot{p.Last, p.ID, data, s.version, p.isPartial})
+	stream := s.snapshotStream(scope)
+	event := eventstore.JSONEvent(snapshotType, snapshot{p.Last, p.ID, data, s.version, p.isPartial})
 	if _, err := s.server.Client.AppendOne(ctx, stream, eventstore.Any, event, s.server.Calls); err != nil {
 		return err
 	}

@@ -18,11 +18,11 @@ import (
 type scopeState struct {
 	engine.Entry
 	state         any
-	ownsState     bool                      // no part of state is shared; a shared state must go through Guard.Own before a fold
+	ownsState     bool                      // false if state is shared, and must pass Guard.Own before a fold
 	isDeleted     bool                      // the stream was deleted, and has no new event yet
 	isPartial     bool                      // an event was skipped or could not be decoded
 	progress      *snapshotProgress         // snapshot progress, shared with the states that derive from this state
-	earlierStates engine.Trail[*scopeState] // earlier states, for repeated requests to a FoldedStore; Expiry covers them too
+	earlierStates engine.Trail[*scopeState] // a FoldedStore answers repeats from these; Expiry covers them too
 }
 
 // snapshotProgress tracks how much of a scope is in a snapshot, and from which state the next snapshot is computed.
@@ -165,7 +165,8 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 		isBadStart := errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated)
 		if source >= fromRecreation || !isBadStart || errors.Is(err, eventstore.ErrHistoryChanged) {
 			// The snapshot may hold personal data in plaintext, and the scope has turned out not to need it.
-			if found.isPersonal && (err == nil || errors.Is(err, eventstore.ErrStreamDeleted)) {
+			isUnneeded := err == nil || errors.Is(err, eventstore.ErrStreamDeleted)
+			if found.isPersonal && isUnneeded {
 				s.removeSnapshots(ctx, scope)
 			}
 			return p, err
@@ -196,11 +197,13 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, un
 		p.isPartial = p.isPartial || decoded < len(events)
 		return nil
 	})
-	if err != nil && (undecoded != nil || m.Last == from.Last) {
+	hasNoResult := undecoded != nil || m.Last == from.Last
+	if err != nil && hasNoResult {
 		return nil, err
 	}
 
-	p.Mark, p.Expiry = m, p.Expiry.And(trace.Expiry())
+	p.Mark = m
+	p.Expiry = p.Expiry.And(trace.Expiry())
 	return &p, err
 }
 

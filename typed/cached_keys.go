@@ -58,7 +58,8 @@ const (
 // is cached. The expiry is nil if the key was erased.
 func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, *erasure.Expiry, error) {
 	c.mu.Lock()
-	known, erased := c.known[id], c.erasures.Load()
+	known := c.known[id]
+	erased := c.erasures.Load()
 	c.mu.Unlock()
 
 	if now := time.Now(); !now.Before(known.until) {

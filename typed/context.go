@@ -33,7 +33,8 @@ func (r *Registry[E]) MetadataFromContext(add ...func(context.Context, []eventst
 
 	causation.Enable()
 	changed := *r
-	changed.usesContext, changed.add = true, slices.Concat(r.add, add)
+	changed.usesContext = true
+	changed.add = slices.Concat(r.add, add)
 	return &changed
 }
 
@@ -50,8 +51,9 @@ func WithMetadata(ctx context.Context, key string, value any) context.Context {
 	values := contextValues{byKey: make(map[string]json.RawMessage, len(old.byKey)+1), err: old.err}
 	maps.Copy(values.byKey, old.byKey)
 
-	var err error
-	if values.byKey[key], err = encodeMetadata(value); err != nil {
+	encoded, err := encodeMetadata(value)
+	values.byKey[key] = encoded
+	if err != nil {
 		values.err = fmt.Errorf("encode metadata value %q as JSON: %w", key, err)
 	} else if err = checkNoRequestKey(key); err != nil {
 		values.err = err
@@ -77,7 +79,8 @@ type contextValues struct {
 // request with that ID look like a repeat, so it would not be stored.
 func checkNoRequestKey(key string) error {
 	if strings.EqualFold(key, "atomicStoreRequest") || strings.EqualFold(key, "eventsrcRequest") { // JSON ignores case
-		return fmt.Errorf("%w: metadata key %q is reserved for request IDs: use another key, or the RequestID option", eventstore.ErrArgument, key)
+		return fmt.Errorf("%w: metadata key %q is reserved for request IDs: use another key, or the RequestID option",
+			eventstore.ErrArgument, key)
 	}
 	return nil
 }

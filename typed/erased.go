@@ -59,7 +59,8 @@ func (e *encryption) key(person string, value []byte) (Key, error) {
 	case e.erased != nil:
 		return Key{}, e.erased
 	case e.byPerson == nil:
-		e.byPerson, e.stored = make(map[string]Key), make(map[erasure.KeyID]bool)
+		e.byPerson = make(map[string]Key)
+		e.stored = make(map[erasure.KeyID]bool)
 	}
 
 	k, err := e.choose(e.base(), person, value)

@@ -91,9 +91,10 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	case reflect.Pointer:
 		// Do not record a pointer that leads to an encrypted field. A second pointer to the same struct would expose
 		// that field, so it must still be searched.
-		if slices.ContainsFunc(s.encrypted, func(f personalField) bool {
+		leadsTo := func(f personalField) bool {
 			return len(index) < len(f.index) && slices.Equal(f.index[:len(index)], index)
-		}) {
+		}
+		if slices.ContainsFunc(s.encrypted, leadsTo) {
 			return false
 		}
 	case reflect.Map, reflect.Slice:
@@ -178,7 +179,8 @@ func checkJSONKeys(v any, fields []personalField, all map[string]json.RawMessage
 		return nil
 	}
 	return fmt.Errorf("the personal data of %s would be stored in plaintext under another JSON key: name the embedded field, "+
-		"remove the option embed, and make MarshalJSON or MarshalJSONTo write each personal field only under its own JSON key, even when it is zero",
+		"remove the option embed, and make MarshalJSON or MarshalJSONTo write each personal field only under its own JSON key, "+
+		"even when it is zero",
 		strings.Join(names, " or "))
 }
 
@@ -245,7 +247,8 @@ func (e discreetError) Error() string {
 		return loss.Error()
 	}
 	if wrong, ok := nilerror.As[*json.UnmarshalTypeError](e.cause); ok {
-		return fmt.Sprintf("a JSON value does not fit the Go type %v: use errors.As to get the %T, %s", wrong.Type, wrong, omittedMessage)
+		return fmt.Sprintf("a JSON value does not fit the Go type %v: use errors.As to get the %T, %s",
+			wrong.Type, wrong, omittedMessage)
 	}
 
 	cause := e.cause

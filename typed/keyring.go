@@ -25,7 +25,8 @@ type encrypter interface {
 // keyStoreTimeout is the timeout of each request to the key store.
 const keyStoreTimeout = 10 * time.Second
 
-var errNoKeys = errors.New("the event contains personal data, but the registry has no key store: use the registry that Registry.Personal returns")
+var errNoKeys = errors.New("the event contains personal data, but the registry has no key store: " +
+	"use the registry that Registry.Personal returns")
 
 // lookup is a keyring that reads from a key store.
 type lookup struct {
@@ -102,7 +103,11 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 
 	// If the context tracks keys, record this key, so that a later write can check that it has not been erased.
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
-		read := erasure.Key{Person: person, ID: id, IsStored: func(ctx context.Context) (bool, error) { return isStored(ctx, keys, person, id) }}
+		read := erasure.Key{
+			Person:   person,
+			ID:       id,
+			IsStored: func(ctx context.Context) (bool, error) { return isStored(ctx, keys, person, id) },
+		}
 		trace.AddKey(read, expiry, func(ctx context.Context) (bool, error) {
 			_, found, err := lookup{ctx, keys}.find(person, id) //nolint:contextcheck // the lookup has it
 			return found, err

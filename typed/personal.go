@@ -83,8 +83,14 @@ func personalFields(t reflect.Type) (fields []personalField) {
 				}
 				next, _ := in.FieldByName(of)
 				fields = append(fields, personalField{
-					name: f.Name, key: jsonKey(f), person: jsonKey(person), ownPerson: jsonKey(next),
-					index: index, personIndex: person.Index, hasOwnKey: jsonshape.HasOwnKey(f), hasLoggedZeroID: new(atomic.Bool),
+					name:            f.Name,
+					key:             jsonKey(f),
+					person:          jsonKey(person),
+					ownPerson:       jsonKey(next),
+					index:           index,
+					personIndex:     person.Index,
+					hasOwnKey:       jsonshape.HasOwnKey(f),
+					hasLoggedZeroID: new(atomic.Bool),
 				})
 			}
 
@@ -97,7 +103,8 @@ func personalFields(t reflect.Type) (fields []personalField) {
 
 	for _, f := range fields {
 		if slices.ContainsFunc(fields, func(other personalField) bool { return other.key == f.person }) {
-			wrong(t.FieldByIndex(f.index), "names a field that is also tagged: the field that identifies the person must stay in plaintext")
+			wrong(t.FieldByIndex(f.index),
+				"names a field that is also tagged: the field that identifies the person must stay in plaintext")
 		}
 	}
 	return fields
@@ -105,7 +112,10 @@ func personalFields(t reflect.Type) (fields []personalField) {
 
 // isStruct reports whether a type is a struct or a pointer to one.
 func isStruct(t reflect.Type) bool {
-	return t.Kind() == reflect.Struct || t.Kind() == reflect.Pointer && t.Elem().Kind() == reflect.Struct
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	return t.Kind() == reflect.Struct
 }
 
 // elementOf returns the type of the values in pointers, slices, arrays and maps.
@@ -123,7 +133,7 @@ func elementOf(t reflect.Type) reflect.Type {
 func jsonKey(f reflect.StructField) string {
 	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 	switch {
-	case name == "-" && f.Tag.Get("json") == "-", !f.IsExported():
+	case f.Tag.Get("json") == "-" || !f.IsExported():
 		return ""
 	case name == "":
 		return f.Name
@@ -159,14 +169,18 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 		encode = redactErrors(encode)
 	}
 	data, err := encode(v)
-	if err != nil || !t.isJSON || len(t.personal) == 0 && !bytes.Contains(data, sealedMarker) {
+	if err != nil || !t.isJSON {
 		return data, err
+	}
+	if len(t.personal) == 0 && !bytes.Contains(data, sealedMarker) {
+		return data, nil
 	}
 
 	var all map[string]json.RawMessage
 	if json.Unmarshal(data, &all) != nil {
 		if len(t.personal) > 0 {
-			return nil, errors.New("the type has personal fields, but its JSON is not an object: name its embedded fields, or change its MarshalJSON method")
+			return nil, errors.New("the type has personal fields, but its JSON is not an object: " +
+				"name its embedded fields, or change its MarshalJSON method")
 		}
 		return data, nil
 	}
@@ -178,7 +192,8 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	for key, value := range all {
 		// Escape application data that only looks encrypted, so that a reader does not try to decrypt it.
 		if _, ok := secretIn(value); ok {
-			all[key], changed = bytes.ReplaceAll(value, sealedMarker, escapedMarker), true
+			all[key] = bytes.ReplaceAll(value, sealedMarker, escapedMarker)
+			changed = true
 		}
 	}
 	if !changed {
@@ -186,10 +201,11 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	}
 
 	data, err = encryptFields(keys, t.personal, all)
-	if err == nil {
-		t.logZeroIDs(keys, v, all)
+	if err != nil {
+		return data, err
 	}
-	return data, err
+	t.logZeroIDs(keys, v, all)
+	return data, nil
 }
 
 // encryptFields encrypts the personal fields in the JSON object of an event.
@@ -205,8 +221,8 @@ func encryptFields(keys encrypter, fields []personalField, all map[string]json.R
 			return nil, fmt.Errorf("field %s contains personal data, but the field that identifies the person is empty", f.name)
 		}
 		if f.ownPerson != "" && f.ownPerson != f.person && cmp.Or(personIn(all[f.ownPerson]), person) != person {
-			return nil, fmt.Errorf("the tag on field %s matches two fields that identify different people, one of them in an embedded struct: "+
-				"rename one, and use a json tag to keep its key", f.name)
+			return nil, fmt.Errorf("the tag on field %s matches two fields that identify different people, "+
+				"one of them in an embedded struct: rename one, and use a json tag to keep its key", f.name)
 		}
 
 		k, err := keys.key(person, value)
@@ -275,13 +291,15 @@ func decryptFields(keys keyring, data []byte) (plain []byte, erased bool, err er
 
 func newCipher(k Key) cipher.AEAD {
 	block, err := aes.NewCipher(k[keyIDSize:])
-	if err == nil {
-		var c cipher.AEAD
-		if c, err = cipher.NewGCMWithRandomNonce(block); err == nil {
-			return c
-		}
+	if err != nil {
+		panic(err) // cannot happen, because a Key always has a valid size
 	}
-	panic(err) // cannot happen, because a Key always has a valid size
+
+	c, err := cipher.NewGCMWithRandomNonce(block)
+	if err != nil {
+		panic(err)
+	}
+	return c
 }
 
 // seal encrypts a value. The result can be decrypted only for the same person and the same field.

@@ -45,8 +45,11 @@ func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreM
 
 	ctx, cancel := context.WithCancel(stream.Context())
 	c := &conversation{
-		store: s.store, stream: stream, limit: limit, halfClosed: make(chan struct{}),
-		waiting: make(map[string]chan *atomicpb.ValidationResponseProto),
+		store:      s.store,
+		stream:     stream,
+		limit:      limit,
+		halfClosed: make(chan struct{}),
+		waiting:    make(map[string]chan *atomicpb.ValidationResponseProto),
 	}
 	defer c.requests.Wait()
 	defer cancel()
@@ -177,7 +180,8 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 		if err != nil {
 			return err
 		}
-		if result.Meta = decision.GetMeta(); !decision.GetValidationDidPass() {
+		result.Meta = decision.GetMeta()
+		if !decision.GetValidationDidPass() {
 			return rejection{decision.GetReason()}
 		}
 		return c.checkAccepted(m, result) // check the size again, now that the result includes Meta
@@ -200,7 +204,9 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 }
 
 // ask sends the new event and the scope's earlier events to the client for validation, and waits for its decision.
-func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto) (*atomicpb.ValidationResponseProto, error) {
+func (c *conversation) ask(
+	ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto,
+) (*atomicpb.ValidationResponseProto, error) {
 	select {
 	case <-c.halfClosed:
 		return nil, errHalfClosed
@@ -210,8 +216,12 @@ func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, r
 	token, decided := uuid.NewString(), make(chan *atomicpb.ValidationResponseProto, 1)
 	request := &atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_ValidationRequest{
 		ValidationRequest: &atomicpb.ValidationRequestProto{
-			ProspectiveEvent: m.GetEvent(), ScopeId: m.ScopeId, RequestId: m.RequestId, ValidationToken: &token,
-			PastEvents: result.GetStoredEventList(), PastEventTypes: result.GetStoredEventTypes(),
+			ProspectiveEvent: m.GetEvent(),
+			ScopeId:          m.ScopeId,
+			RequestId:        m.RequestId,
+			ValidationToken:  &token,
+			PastEvents:       result.GetStoredEventList(),
+			PastEventTypes:   result.GetStoredEventTypes(),
 		},
 	}}
 	if err := c.checkSize(request); err != nil {
@@ -270,7 +280,8 @@ func setError(r *atomicpb.ResultProto, err error) {
 
 	r.Reason = proto.String(err.Error())
 	if !errors.As(err, new(rejection)) && !errors.Is(err, atomicstore.ErrValidationTimeout) {
-		isStore := r.WasAccepted != nil
-		r.Failed, r.MaybeStored = proto.Bool(true), proto.Bool(eventstore.MaybeApplied(err) || isStore && errors.Is(err, errPanic))
+		panickedWhileStoring := r.WasAccepted != nil && errors.Is(err, errPanic)
+		r.Failed = proto.Bool(true)
+		r.MaybeStored = proto.Bool(eventstore.MaybeApplied(err) || panickedWhileStoring)
 	}
 }

@@ -35,7 +35,8 @@ func limitOf(ctx context.Context) (int, error) {
 
 	limit, err := strconv.ParseInt(values[0], 10, 32)
 	if err != nil || limit < minLimit {
-		return 0, status.Errorf(codes.InvalidArgument, "the %s header must be a number from %d to 2147483647, got %.20q", limitHeader, minLimit, values[0])
+		return 0, status.Errorf(codes.InvalidArgument, "the %s header must be a number from %d to 2147483647, got %.20q",
+			limitHeader, minLimit, values[0])
 	}
 	return int(limit), nil
 }
@@ -71,7 +72,9 @@ func (c *conversation) fit(r *atomicpb.ResultProto) *atomicpb.ResultProto {
 		if r.GetReason() != "" {
 			reason += "; the event was not accepted: " + r.GetReason()
 		}
-		r.Failed, r.MaybeStored, r.Reason = proto.Bool(true), proto.Bool(r.GetWasAccepted()), &reason
+		r.Failed = proto.Bool(true)
+		r.MaybeStored = proto.Bool(r.GetWasAccepted())
+		r.Reason = &reason
 	}
 
 	// If it is still too large, the cause is the client's own data that the result echoes.

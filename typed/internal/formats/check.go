@@ -31,15 +31,18 @@ func Check(events Events, name string) error {
 		return d.lostError(events)
 	case len(d.reused) > 0:
 		return fmt.Errorf("these names were dropped, but stored events can still have them:\n%s"+
-			`Choose other names. If you mean the same field or tag as before, remove the word "dropped" in the file`, list("+", d.reused))
+			`Choose other names. If you mean the same field or tag as before, remove the word "dropped" in the file`,
+			list("+", d.reused))
 	case len(d.added) == 0:
 		return nil
 	}
 
 	if err := write(name, f.with(d.added)); err != nil {
-		return fmt.Errorf("cannot write the file: %w\n%sRun the test where it can add these lines, and commit the file", err, list("+", d.added))
+		return fmt.Errorf("cannot write the file: %w\n%sRun the test where it can add these lines, and commit the file",
+			err, list("+", d.added))
 	}
-	return fmt.Errorf("added these lines:\n%sRun the test again, and commit the file. Deploy all readers before you write a new type or field",
+	return fmt.Errorf("added these lines:\n%sRun the test again, and commit the file. "+
+		"Deploy all readers before you write a new type or field",
 		list("+", d.added))
 }
 
@@ -128,7 +131,8 @@ func (d difference) lostError(events Events) error {
 		advice = append(advice, adviceForMerges)
 	}
 
-	return errors.New("the registry has lost the lines marked -:\n" + list("-", d.lost) + list("+", d.added) + strings.Join(advice, ".\n"))
+	return errors.New("the registry has lost the lines marked -:\n" + list("-", d.lost) + list("+", d.added) +
+		strings.Join(advice, ".\n"))
 }
 
 func list(mark string, lines []line) string {

@@ -64,7 +64,8 @@ func read(name string) (file, error) {
 	case err != nil:
 		return file{}, fmt.Errorf("cannot read the file: %w", err)
 	case len(data) > maxFileSize:
-		return file{}, fmt.Errorf("the file is larger than %d MiB: pass the name of a file that only CheckFormats writes", maxFileSize>>20)
+		return file{}, fmt.Errorf("the file is larger than %d MiB: pass the name of a file that only CheckFormats writes",
+			maxFileSize>>20)
 	case len(data) == 0:
 		return parse(header)
 	}
