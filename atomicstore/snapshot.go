@@ -33,11 +33,11 @@ type snapshot struct {
 	Event   int64           `json:"event"`
 	ID      uuid.UUID       `json:"id"`
 	State   json.RawMessage `json:"state"`
-	Version snapshotVersion `json:"version"`           // zero if written by an earlier release, which did not check it
+	Version snapshotVersion `json:"version"`           // zero if an earlier release wrote State without checking it
 	Partial bool            `json:"partial,omitempty"` // an event was skipped or could not be decoded
 }
 
-// snapshotVersion identifies the code that wrote a snapshot, by checksums of the state's type and of the event types.
+// snapshotVersion holds checksums of the state's type and of the event registry with which a snapshot was written.
 type snapshotVersion struct {
 	State  string `json:"state"`
 	Events string `json:"events"`

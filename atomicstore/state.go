@@ -17,12 +17,15 @@ import (
 // scopeState is the state of a scope after a certain event. It is immutable once other goroutines can see it.
 type scopeState struct {
 	engine.Entry
-	state         any
-	ownsState     bool                      // false if state is shared, and must pass Guard.Own before a fold
-	isDeleted     bool                      // the stream was deleted, and has no new event yet
-	isPartial     bool                      // an event was skipped or could not be decoded
-	progress      *snapshotProgress         // snapshot progress, shared with the states that derive from this state
-	earlierStates engine.Trail[*scopeState] // a FoldedStore answers repeats from these; Expiry covers them too
+	state     any
+	ownsState bool              // false if any part of state may be shared, so a fold needs Guard.Own
+	isDeleted bool              // the stream was deleted, and has no new event yet
+	isPartial bool              // an event was skipped or could not be decoded
+	progress  *snapshotProgress // snapshot progress, shared with the states that derive from this state
+
+	// earlierStates holds older states, from which a FoldedStore rebuilds the result of a repeated request. The Expiry
+	// of this state covers them too.
+	earlierStates engine.Trail[*scopeState]
 }
 
 // snapshotProgress tracks how much of a scope is in a snapshot, and from which state the next snapshot is computed.
@@ -150,7 +153,7 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 			return nil, err
 		}
 
-		// If Fold was caught modifying its argument, it may have corrupted the cached state for another caller.
+		// If Fold was caught modifying its argument, its call for another request may have corrupted the cached state.
 		isCorrupted := func() bool { return start == known && s.cache.Purity.IsBroken() }
 		if start == nil || start.Last > until || isCorrupted() {
 			continue

@@ -54,7 +54,8 @@ func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 	case reflect.Pointer:
 		return s.in(v.Elem(), index, hidden)
 	case reflect.Interface:
-		// An interface may hold something like a logger that is in use, so do not search its private fields.
+		// An interface may hold something like a logger that is in use, so do not search its private fields
+		// merely because an enclosing value has a custom encoder.
 		return s.in(v.Elem(), elementIndex, false)
 	case reflect.Struct:
 		for i := 0; i < v.NumField() && name == ""; i++ {
@@ -152,8 +153,8 @@ func mayHaveTags(t reflect.Type) bool {
 }
 
 // checkJSONKeys returns an error if a personal field of v leaks into another key of its JSON, where it would not be
-// encrypted. If that is possible, it encodes v again with those fields zeroed, and requires the other keys to stay the
-// same.
+// encrypted. If it cannot rule out a leak, it encodes v again with the personal fields zeroed, and requires the other
+// keys to stay the same.
 func checkJSONKeys(v any, fields []personalField, all map[string]json.RawMessage) error {
 	event := reflect.Indirect(reflect.ValueOf(v))
 	if len(fields) == 0 || !event.IsValid() {

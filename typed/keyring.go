@@ -22,7 +22,7 @@ type encrypter interface {
 	logger() *slog.Logger
 }
 
-// keyStoreTimeout is the timeout of each request to the key store.
+// keyStoreTimeout limits how long encoding or decoding waits for one person's key.
 const keyStoreTimeout = 10 * time.Second
 
 var errNoKeys = errors.New("the event contains personal data, but the registry has no key store: " +

@@ -10,9 +10,9 @@ import (
 
 var zeroUUID = uuid.Nil.String()
 
-// logZeroIDs logs an error, once for each field, if personal data belongs to a person whose ID was never set. A zero
-// UUID is not empty in JSON, so all such events share one encryption key. They are still accepted, because an
-// application may store guests that way.
+// logZeroIDs logs an error, once for each field, if personal data belongs to a person whose ID was never set. An unset
+// ID such as a zero UUID is not empty in JSON, so all such events share one encryption key. They are still accepted,
+// because an application may store guests that way.
 func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage) {
 	event := indirect(reflect.ValueOf(v))
 	if !event.IsValid() {

@@ -108,8 +108,8 @@ type conversation struct {
 	waiting map[string]chan *atomicpb.ValidationResponseProto // the validations that await a reply, by token
 }
 
-// start runs a request in a goroutine, and sends its result even if it fails or panics. The function do fills in the
-// result.
+// start runs a request in a goroutine, and sends its result however the request ends, even by a panic. The function do
+// fills in the result.
 func (c *conversation) start(result *atomicpb.ResultProto, do func() error) {
 	if c.inProgress.Add(1) > maxRequests {
 		c.finish(result, fmt.Errorf("%d requests are in progress on this stream: wait for their results", maxRequests))

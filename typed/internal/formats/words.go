@@ -13,7 +13,8 @@ import (
 
 var plainWord = lazy.Regexp(`^[\w$@-]+$`)
 
-// word returns s as it is written in the file: quoted, unless it has only letters, digits and _$@-.
+// word returns s as it is written in the file: quoted, unless it is a run of ASCII letters, digits and _$@-, which
+// cannot be mistaken for the syntax of a line.
 func word(s string) string {
 	if plainWord().MatchString(s) {
 		return s
@@ -21,8 +22,8 @@ func word(s string) string {
 	return quote(s)
 }
 
-// quote returns s as a Go string literal that is the same in every version of Go. It does not escape a character merely
-// because the Unicode tables of this version lack it.
+// quote returns s as a Go string literal. It does not escape a character merely because the Unicode tables of this
+// version of Go lack it.
 func quote(s string) string {
 	var quoted strings.Builder
 	for s != "" {
