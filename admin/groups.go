@@ -50,8 +50,8 @@ type Group struct {
 
 	lag     lagRange
 	parked  int64
-	counted bool // parked is known
-	summary bool // the server has not reported the buffers and the consumers
+	counted bool // the parked messages could be counted
+	summary bool // the server sent only a list entry, which lacks buffer counts and consumers
 }
 
 // Parked returns the number of parked messages, or false if they could not be counted. By default only administrators
@@ -79,7 +79,7 @@ type GroupSettings struct {
 	Strategy        string // "RoundRobin", "DispatchToSingle", "Pinned", "PinnedByCorrelation"
 }
 
-// longestTimeout is the MessageTimeout that package persistent sends for Never.
+// longestTimeout is the message timeout that a server reports for a group created with persistent.Never.
 const longestTimeout = math.MaxInt32 * time.Millisecond
 
 // ForCreate converts the settings for [persistent.Create] and [persistent.Update], so that you can recreate a group on
@@ -95,13 +95,15 @@ func (s GroupSettings) ForCreate() persistent.Settings {
 	case s.StartPosition != eventstore.Position{}:
 		from = eventstore.AtPosition(s.StartPosition)
 	}
+
 	timeout, checkpointAfter := s.MessageTimeout, s.CheckpointAfter
 	if timeout == 0 || timeout == longestTimeout {
-		timeout = persistent.Never // 0 is what older versions of package persistent sent for it
+		timeout = persistent.Never // older versions of package persistent sent 0 for Never
 	}
 	if checkpointAfter == 0 {
 		checkpointAfter = persistent.Never
 	}
+
 	return persistent.Settings{
 		From: from, RawLinks: !s.ResolveLinks, MessageTimeout: timeout, MaxRetries: s.MaxRetries,
 		Buffer: s.Buffer, ReadBatch: s.ReadBatch, LiveBuffer: s.LiveBuffer,
@@ -121,7 +123,7 @@ type Consumer struct {
 	Name      string  `json:"connectionName"` // of its connection; empty if the server does not report it
 }
 
-// group is a group in the JSON of a server. In a list it has fewer keys.
+// group is the server's JSON for a persistent subscription. Entries of a list omit some of the keys.
 type group struct {
 	Stream        string     `json:"eventStreamId"`
 	Name          string     `json:"groupName"`
@@ -135,12 +137,12 @@ type group struct {
 	LiveBuffer    int64      `json:"liveBufferCount"`
 	RetryBuffer   int        `json:"retryBufferCount"`
 	InFlight      int        `json:"totalInFlightMessages"`
-	Outstanding   int        `json:"outstandingMessagesCount"` // from 20.6 on, when InFlight leaves out messages taken over HTTP
+	Outstanding   int        `json:"outstandingMessagesCount"` // since 20.6; also counts messages fetched over HTTP
 	Connections   int        `json:"connectionCount"`
 	Consumers     []Consumer `json:"connections"`
 
-	// Servers from 21.6 on send LastProcessed and LastKnown also as strings. Such a string is null when there is no such event,
-	// and the number is then 0.
+	// Since 21.6, servers also send the last checkpointed and the last known event as strings. If there is no such
+	// event, the string is null and the numeric field is 0.
 	LastProcessedText  json.RawMessage `json:"lastCheckpointedEventPosition"`
 	LastProcessedText6 json.RawMessage `json:"lastProcessedEventPosition"` // only 21.6
 	LastKnownText      json.RawMessage `json:"lastKnownEventPosition"`
@@ -163,7 +165,7 @@ type settings struct {
 	Strategy        string `json:"namedConsumerStrategy"`
 }
 
-// eventNumber returns the event number that a server has sent as a number and as strings, or -1 when a string is null.
+// eventNumber returns number, or -1 if the server has sent null in one of its text forms to say that there is no event.
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
 	for _, text := range texts {
 		if string(text) == "null" && g.Stream != eventstore.AllStreams {
@@ -173,7 +175,7 @@ func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
 	return number
 }
 
-// positionIn returns the position in a string such as C:12/P:12, and zero if the string has an event number or nothing.
+// positionIn parses a log position such as C:12/P:12. It returns zero for other text, such as an event number.
 func positionIn(text string) eventstore.Position {
 	var p eventstore.Position
 	if _, err := fmt.Sscanf(strings.Trim(text, `"`), "C:%d/P:%d", &p.Commit, &p.Prepare); err != nil {
@@ -204,7 +206,7 @@ func (g *group) toGroup() Group {
 	}
 }
 
-// settingsOf converts the stored settings of a group.
+// settingsOf converts a group's entry in the server's configuration stream to GroupSettings.
 func settingsOf(c *groupconfig.Group) GroupSettings {
 	s := GroupSettings{
 		ResolveLinks: c.ResolveLinks, MessageTimeout: time.Duration(c.MessageTimeout) * time.Millisecond,
@@ -212,6 +214,7 @@ func settingsOf(c *groupconfig.Group) GroupSettings {
 		ReadBatch: c.ReadBatch, CheckpointAfter: time.Duration(c.CheckpointAfter) * time.Millisecond,
 		MinCheckpoint: c.CheckpointMin, MaxCheckpoint: c.CheckpointMax, MaxSubscribers: c.MaxSubscribers, Strategy: c.Strategy,
 	}
+
 	s.StartFrom, _ = c.From.Number()
 	s.StartPosition, _ = c.From.Position()
 	if c.From.IsEnd() && c.Stream == eventstore.AllStreams {

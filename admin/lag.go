@@ -14,9 +14,10 @@ import (
 // A server reports the messages that a group has in memory, but not how far the group has read. There are three cases:
 //
 //   - A live group has read everything.
-//   - A group that has seen no append since it was loaded has an empty live buffer. It has read up to its last known event.
-//   - For any other group, the last known event is the end of the stream. The events after the checkpoint wait, except
-//     for those that are finished already. Only a limit of that number is known: see mostFinished.
+//   - A group that has seen no append since it was loaded has an empty live buffer. It has read up to its last
+//     known event.
+//   - For any other group, the last known event is the end of the stream. The events after the checkpoint are
+//     waiting, unless they were already completed. For the number of completed events, only an upper bound is known.
 
 // Lag returns the number of messages that are neither acknowledged nor parked. The number may be a lower bound, see
 // [Group.LagIsLowerBound], and for an active group it can be up to a second old.
@@ -25,7 +26,8 @@ func (g *Group) Lag() int64 { return max(g.lag.least, g.inMemory()) }
 // LagIsLowerBound reports whether the backlog may be larger than [Group.Lag]. For a group that is not live, that
 // happens in these cases:
 //
-//   - The user may not read the stream or the checkpoint, or the reads fail or take longer than the timeout of one request.
+//   - The user may not read the stream or the checkpoint, or the reads fail or take longer than the timeout of one
+//     request.
 //   - More than 20,000 events of $all are left to scan, or the scans of one call take more than 3 seconds.
 //   - Events were appended while the group was behind, and the server's figures do not show how many messages after the
 //     checkpoint are complete. [Group.LagAtMost] is then usually close to the real lag.
@@ -40,19 +42,20 @@ func (g *Group) LagAtMost() (int64, bool) {
 	return max(g.lag.most, g.Lag()), g.lag.hasMost || g.isLive() && !g.summary
 }
 
-// lagRange is what the streams tell about the lag.
+// lagRange holds the bounds on a group's lag that were found by reading streams.
 type lagRange struct {
 	least, most int64
 	hasMost     bool
 }
 
-// inMemory leaves out the live buffer, which has copies of other events.
+// inMemory returns how many waiting messages the server holds in memory for the group. The live buffer is not counted,
+// because it holds copies of other events.
 func (g *Group) inMemory() int64 { return int64(g.ReadBuffer) + g.unfinished() }
 
-// unfinished returns the number of messages that were delivered or replayed, and are not finished.
+// unfinished returns how many messages were delivered or replayed, but are not yet acknowledged or parked.
 func (g *Group) unfinished() int64 { return int64(g.RetryBuffer + g.InFlight) }
 
-// lastKnown returns the checkpoint after the last event that the server has passed to the group, and false if there is none.
+// lastKnown returns the checkpoint after the last event that the group has seen, or false if it has seen none.
 func (g *Group) lastKnown() (eventstore.Checkpoint, bool) {
 	return g.after(g.LastKnown, g.LastKnownPosition)
 }
@@ -67,22 +70,24 @@ func (g *Group) after(number int64, p eventstore.Position) (eventstore.Checkpoin
 	return eventstore.Start, false
 }
 
-// measurement finds the lag of one group.
+// measurement holds the working state for computing the lag of one group.
 type measurement struct {
 	*Group
 
 	reader    *reader
-	where     eventstore.Filter
-	origin    eventstore.Checkpoint // the checkpoint, or else the start. End if it is not known
-	writtenAt time.Time             // of the checkpoint
-	dated     bool                  // writtenAt is known. It is zero if there is no checkpoint
+	where     eventstore.Filter     // the server-side filter of a group on $all
+	origin    eventstore.Checkpoint // the group's checkpoint, or its start if it has none; End if unknown
+	writtenAt time.Time             // when the checkpoint was written; zero if there is none
+	dated     bool                  // writtenAt is known, even if it is zero
 }
 
-// measure sets the lag, the checkpoint, the oldest waiting event and the filter of a group. A failed read leaves its value unknown.
+// measure fills in a group's lag, checkpoint, filter and the time of its oldest waiting event. If a read fails, the
+// values that depend on it stay unknown.
 func (r *reader) measure(ctx context.Context, g *Group) {
 	m := measurement{Group: g, reader: r}
 	start, countable := m.readSettings()
 	m.readCheckpoint(ctx, start)
+
 	known, hasKnown := g.lastKnown()
 	switch {
 	case !countable:
@@ -104,11 +109,13 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	}
 }
 
-// readSettings returns the start of the group, or End if it is not known. countable is false if a filter may be missing.
+// readSettings returns where the group was configured to start, or End if that is unknown. countable is false if the
+// group may have a filter that could not be read.
 func (m *measurement) readSettings() (start eventstore.Checkpoint, countable bool) {
 	if m.Stream != eventstore.AllStreams && !m.summary {
 		return m.Settings.ForCreate().From, true
 	}
+
 	stored := m.reader.config(m.Group)
 	if stored == nil {
 		return eventstore.End, m.Stream != eventstore.AllStreams
@@ -120,19 +127,21 @@ func (m *measurement) readSettings() (start eventstore.Checkpoint, countable boo
 	return m.Settings.ForCreate().From, true
 }
 
-// readCheckpoint sets the checkpoint and the origin. After it has loaded a group, 4.1 reports no checkpoint until it
-// writes the next one.
+// readCheckpoint finds the group's checkpoint, from which waiting events are counted.
 func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Checkpoint) {
 	checkpoint, reported := m.after(m.LastProcessed, m.LastProcessedPosition)
 	m.Checkpoint, m.origin = checkpoint, checkpoint
 	if reported && m.isLive() && !m.summary && m.inMemory() == 0 {
 		return
 	}
+
+	// Read the stored checkpoint. After version 4.1 loads a group, it reports none until it writes the next.
 	e, err := m.reader.event(ctx, groupconfig.CheckpointStream(m.Stream, m.Name), lastEvent)
 	m.dated = err == nil || errors.Is(err, ErrNotFound)
 	if e != nil {
 		m.writtenAt = e.Created
 	}
+
 	switch {
 	case reported:
 	case m.dated && e == nil:
@@ -150,23 +159,26 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpoint) {
 	from, hasOrigin := m.origin, !m.origin.IsEnd()
 	if !hasOrigin {
-		// The events in the live buffer came after the group was loaded. Until this buffer is full or a delivery makes room
-		// for a read, it has all of them. If the group started at the end, it waits for no others.
+		// Without a known starting point, count the events in the live buffer. It holds every event appended since the
+		// group was loaded, until it fills up or a delivery frees capacity for a read. A group that started at the end
+		// of the stream waits for no other events.
 		from = m.newest(ctx, end, m.LiveBuffer)
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
 	if !hasOrigin && m.dated && m.writtenAt.IsZero() && m.Processed == 0 {
 		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
 	}
+
 	finished, inOrder := m.mostFinished(), m.mostUnstored(s)
-	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() { // then nothing holds the checkpoint back
+	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() { // nothing delays the checkpoint
 		finished = min(finished, inOrder)
 	}
 	m.lag.least = s.count - finished
 
-	// Messages in memory can be from before the span: replayed ones, and events that were truncated after they were read.
-	// The checkpoint of a filtered group can be past any number of waiting events.
+	// A filtered group has no upper bound, because its checkpoint can be past any number of waiting events.
 	m.lag.hasMost = hasOrigin && s.complete && m.Filter == ""
+	// Messages in memory can be older than the counted events, if they were replayed or were truncated after being
+	// read.
 	m.lag.most = s.count + min(s.hidden, m.inMemory())
 	switch {
 	case !m.lag.hasMost:
@@ -187,10 +199,12 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 }
 
-// mostFinished returns how many events after the checkpoint are finished at most, minus the replayed messages that wait.
-// The server forgets what is finished when it loads a group, and counts each delivery since then.
+// mostFinished returns an upper bound on the completed events after the checkpoint, minus the replayed messages that
+// still wait. The bound is the number of finished deliveries. When the server loads a group, it forgets which events
+// were completed and restarts its count of deliveries.
 func (m *measurement) mostFinished() int64 {
-	if m.isPinned() && m.Processed > 0 { // 26.1 keeps events for a busy consumer in the retry buffer, without a delivery
+	// Version 26.1 keeps events for a busy consumer in the retry buffer without counting a delivery.
+	if m.isPinned() && m.Processed > 0 {
 		return m.Processed - int64(m.InFlight)
 	}
 	return m.Processed - m.unfinished()
@@ -199,15 +213,16 @@ func (m *measurement) mostFinished() int64 {
 // isPinned reports whether the group can deliver an event before an older one.
 func (m *measurement) isPinned() bool { return strings.HasPrefix(m.Settings.Strategy, "Pinned") }
 
-// checkpointDelay is how long after its time a checkpoint is certainly written. Servers check once a second.
+// checkpointDelay is the longest that a server takes to write a checkpoint that is due. Servers check once a second.
 const checkpointDelay = 2 * time.Second
 
-// mostUnstored returns how many events of s, which begins at the checkpoint, are at most before the first unfinished
-// one. With more, the server would have written another checkpoint.
+// mostUnstored returns an upper bound on how many events in a row are completed right after the checkpoint. If there
+// were more, the server would have written a newer checkpoint. s must begin at the checkpoint.
 func (m *measurement) mostUnstored(s span) int64 {
 	if m.Settings == (GroupSettings{}) {
 		return s.count
 	}
+
 	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
 	if m.dated && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
 		limit = min(limit, m.Settings.MinCheckpoint)
@@ -222,7 +237,8 @@ func (m *measurement) mayHaveReplayed(ctx context.Context) bool {
 	return e != nil || isUnknown
 }
 
-// lastReplay returns the metadata of the parked stream, which each replay writes.
+// lastReplay returns the event that records the latest replay of parked messages. Each replay writes the metadata of
+// the dead-letter stream, so this is its last metadata event.
 func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error) {
 	return m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
 }
@@ -235,7 +251,8 @@ func (m *measurement) dateReplay(ctx context.Context) {
 	}
 }
 
-// findOldest sets OldestWaiting from the messages in memory, of which none is after end.
+// findOldest estimates when the oldest message in the server's memory was written, and stores that in OldestWaiting. No
+// such message may be later than end.
 func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint) {
 	waiting := m.inMemory()
 	if waiting == 0 {
@@ -245,14 +262,17 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 		m.dateReplay(ctx)
 		return
 	}
-	// The checkpoint can be past waiting events if the group has a filter, or if it was written while an update loaded the group.
+
+	// The checkpoint can be past waiting events if the group has a filter, or if it was written while an update
+	// reloaded the group. In those cases, or if it is unknown, count back from the end.
 	order, _ := m.origin.Compare(end)
 	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
 	}
+
 	enough := waiting + min(m.Processed, int64(m.Settings.MaxCheckpoint))
-	limit := min(2*enough, backlog.DefaultLimit) // some events of $all are not for groups
+	limit := min(2*enough, backlog.DefaultLimit) // $all also has events that groups never receive
 	s := m.span(ctx, m.origin, end, limit)
 	switch {
 	case s.complete && s.count+s.hidden == 0: // only replayed messages are before the checkpoint

@@ -10,18 +10,18 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
-// scanTime is how long one call scans $all, for all groups together.
+// scanTime limits how long one call may scan $all, for all groups together.
 const scanTime = 3 * time.Second
 
-// span describes consecutive events of the stream of a group.
+// span describes a range of consecutive events in the stream that a group consumes.
 type span struct {
 	count    int64
-	complete bool                    // false after an error or at a limit, when there may be more events
-	hidden   int64                   // how many events before the first one are truncated or have expired
+	complete bool                    // false if an error or a limit stopped the count early
+	hidden   int64                   // how many events at the start of the range were truncated or expired
 	read     func(i int64) time.Time // returns when an event was written, or zero
 }
 
-// created returns when the event with an index was written, or zero if that is not known.
+// created returns when the i-th event of the range was written, or zero if that is unknown.
 func (s span) created(i int64) time.Time {
 	if i >= s.count {
 		return time.Time{}
@@ -29,8 +29,8 @@ func (s span) created(i int64) time.Time {
 	return s.read(i)
 }
 
-// span returns the events from a checkpoint up to end, which is End or after an event. limit applies only to $all, whose
-// events have to be read. Nothing is known about a span from End.
+// span counts the events between two checkpoints. end must be End or lie just after an event. If from is End, the start
+// is unknown and the result is incomplete. limit applies only to $all, where counting requires reading the events.
 func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint, limit int64) span {
 	switch {
 	case from.IsEnd():
@@ -38,6 +38,7 @@ func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint,
 	case m.Stream == eventstore.AllStreams:
 		return m.spanOfAll(ctx, from, end, limit)
 	}
+
 	last, known := end.Number()
 	if !known {
 		e, err := m.reader.event(ctx, m.Stream, lastEvent)
@@ -46,6 +47,7 @@ func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint,
 		}
 		last, m.LastKnown = e.Number, max(m.LastKnown, e.Number)
 	}
+
 	next, _ := from.Number()
 	if next > last || next == last && from.Exclusive() {
 		return span{complete: true}
@@ -53,6 +55,7 @@ func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint,
 	if from.Exclusive() {
 		next++
 	}
+
 	first, err := m.reader.event(ctx, m.Stream, next)
 	if first == nil || first.Number > last {
 		return span{complete: err == nil, hidden: m.inMemory()}
@@ -74,6 +77,7 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 	if err != nil {
 		return span{}
 	}
+
 	var times []time.Time
 	b, err := backlog.Count(ctx, c, backlog.Query{
 		Stream: m.Stream, From: from, To: end, Where: m.where, Limit: int(limit), Until: m.reader.scanUntil, Options: m.reader.readOptions(),
@@ -88,7 +92,8 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 	return span{count: int64(len(times)), complete: err == nil && !b.IsLowerBound, read: func(i int64) time.Time { return times[i] }}
 }
 
-// newest returns where the last n events up to end begin, or End if that is not known. In $all it can find fewer.
+// newest returns the checkpoint from which a read yields the last n events up to end, or End if that is unknown. In
+// $all it may cover fewer than n events.
 func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n int64) eventstore.Checkpoint {
 	if n <= 0 || end.IsEnd() {
 		return eventstore.End
@@ -96,14 +101,16 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 	if last, ok := end.Number(); ok {
 		return eventstore.At(max(last-(n-1), 0))
 	}
+
 	c, err := m.reader.client()
 	if err != nil {
 		return eventstore.End
 	}
-	opts, count := m.reader.readOptions(eventstore.Backward()), 2*n // some events of $all are not for groups
+	opts, count := m.reader.readOptions(eventstore.Backward()), 2*n // $all also has events that groups never receive
 	if !m.where.IsZero() {
-		opts, count = append(opts, m.where), n // the search for more could scan the whole log
+		opts, count = append(opts, m.where), n // with a filter, asking for more could scan the whole log
 	}
+
 	ctx, cancel := context.WithDeadline(ctx, m.reader.scanUntil)
 	defer cancel()
 	from := eventstore.End
@@ -117,8 +124,8 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 	return from
 }
 
-// isOfGroupOnAll reports whether a stream has the checkpoints or the parked messages of a group on $all. No such group
-// gets its events.
+// isOfGroupOnAll reports whether a stream stores the checkpoints or parked messages of a group on $all. Groups on $all
+// never receive the events of such streams.
 func isOfGroupOnAll(stream string) bool {
 	return strings.HasPrefix(stream, groupconfig.Prefix+eventstore.AllStreams+"::") &&
 		(strings.HasSuffix(stream, groupconfig.CheckpointSuffix) || strings.HasSuffix(stream, groupconfig.ParkedSuffix))

@@ -22,7 +22,7 @@ func (a *Admin) ReplayParked(ctx context.Context, stream, name string) error {
 	return a.replay(ctx, stream, name, "")
 }
 
-// firstWithStopAt is the first major version of servers with the parameter stopAt.
+// firstWithStopAt is the first major server version that can replay only some of the parked messages.
 const firstWithStopAt = 20
 
 // ReplayParkedUpTo replays the parked messages whose [ParkedMessage.Number] is less than stopAt, which must be at least
@@ -36,6 +36,7 @@ func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopA
 	if err := checkStopAt(op, stream, stopAt); err != nil {
 		return err
 	}
+
 	info, err := a.Info(ctx)
 	if err != nil {
 		return err
@@ -44,8 +45,9 @@ func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopA
 	if n, err := strconv.Atoi(major); err == nil && n < firstWithStopAt {
 		return a.failed(op, stream, fmt.Errorf("%w: version %s can replay only all parked messages", ErrUnsupported, info.Version))
 	}
+
 	switch oldest, _, err := a.parkedRange(ctx, op, stream, name); {
-	case errors.Is(err, eventstore.ErrAccessDenied): // it may still be allowed to replay
+	case errors.Is(err, eventstore.ErrAccessDenied): // a user who may not read the messages may still replay them
 	case err != nil:
 		return err
 	case stopAt <= oldest:
@@ -88,7 +90,7 @@ type ParkedMessage struct {
 	Added       time.Time // when it was parked
 }
 
-// setReason sets the fields that are in the metadata of the link.
+// setReason fills in why and when the message was parked, from the metadata of its dead-letter entry.
 func (m *ParkedMessage) setReason(metadata []byte) {
 	var why struct {
 		Added  time.Time `json:"added"`
@@ -111,6 +113,7 @@ func (a *Admin) Parked(ctx context.Context, stream, name string, count int) ([]P
 		return a.parkedOverHTTP(ctx, stream, name, count)
 	}
 	defer r.close()
+
 	var found []ParkedMessage
 	for m, err := range r.parked(ctx, stream, name, count) {
 		if err != nil {
@@ -126,6 +129,7 @@ func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count i
 	if err := a.checkPath(ctx, op, stream, name); err != nil {
 		return nil, err
 	}
+
 	page, err := a.newestPage(ctx, op, stream, name, count, "?embed=body")
 	if errors.Is(err, ErrNotFound) {
 		page, err = a.viewParked(ctx, op, stream, name, "head", count, "?embed=body")
@@ -136,6 +140,7 @@ func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count i
 	if err != nil {
 		return nil, err
 	}
+
 	found := make([]ParkedMessage, len(page.Entries))
 	for i, e := range page.Entries {
 		m := ParkedMessage{Number: e.PositionNumber, Stream: e.StreamID, EventNumber: e.EventNumber, EventID: e.EventID, EventType: e.EventType}
@@ -158,9 +163,9 @@ func (a *Admin) ParkedCount(ctx context.Context, stream, name string) (int64, er
 	return max(next-oldest, 0), err
 }
 
-// parkedPage is a page of parked messages in the JSON of a server.
+// parkedPage is the server's JSON for a page of parked messages.
 type parkedPage struct {
-	ETag    string `json:"eTag"` // "number;hash", with the number of the newest message; only of the newest page
+	ETag    string `json:"eTag"` // "number;hash" of the newest message; set only on the newest page
 	Entries []struct {
 		EventID        uuid.UUID `json:"eventId"`
 		EventType      string    `json:"eventType"`
@@ -175,8 +180,9 @@ type parkedPage struct {
 // atomJSON is the media type of a page of a stream.
 const atomJSON = "application/vnd.eventstore.atom+json"
 
-// newestPage reads the newest parked messages. It returns ErrNotFound when the group has never parked one. Servers from
-// 20.6 on always return it, unless they run with EnableAtomPubOverHttp. viewParked works on these servers.
+// newestPage reads the newest parked messages through the HTTP API for streams. It returns ErrNotFound if the group has
+// never parked a message. Since 20.6, servers disable that API unless EnableAtomPubOverHttp is set, which also results
+// in ErrNotFound.
 func (a *Admin) newestPage(ctx context.Context, op, stream, name string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{
@@ -197,8 +203,8 @@ func (a *Admin) viewParked(ctx context.Context, op, stream, name, from string, c
 	return page, err
 }
 
-// parkedRange returns the number of the oldest parked message, and the number that the next one will have. They are
-// equal when no message is parked.
+// parkedRange returns the number of the oldest parked message, and the number that the next parked message will get.
+// They are equal if nothing is parked.
 func (a *Admin) parkedRange(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
 	if r := a.readerOfParked(ctx, stream, name); r != nil {
 		defer r.close()
@@ -215,6 +221,7 @@ func (a *Admin) parkedRangeOverHTTP(ctx context.Context, op, stream, name string
 	if err := a.checkPath(ctx, op, stream, name); err != nil {
 		return 0, 0, err
 	}
+
 	page, err := a.newestPage(ctx, op, stream, name, 1, "")
 	if errors.Is(err, ErrNotFound) {
 		return a.viewParkedRange(ctx, op, stream, name)
@@ -225,6 +232,7 @@ func (a *Admin) parkedRangeOverHTTP(ctx context.Context, op, stream, name string
 	if err != nil {
 		return 0, 0, err
 	}
+
 	var metadata struct {
 		TruncateBefore int64 `json:"$tb"`
 	}
@@ -233,8 +241,8 @@ func (a *Admin) parkedRangeOverHTTP(ctx context.Context, op, stream, name string
 	return metadata.TruncateBefore, next, err
 }
 
-// viewParkedRange is parkedRange for servers that do not offer streams over HTTP. It counts the messages, because these
-// servers do not report the number of the oldest one.
+// viewParkedRange finds the range of parked message numbers on a server that does not serve streams over HTTP. Such a
+// server does not report the oldest number, so this pages through all messages.
 func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
 	page, err := a.viewParked(ctx, op, stream, name, "head", maxParked, "")
 	if errors.Is(err, ErrNotFound) {
@@ -243,6 +251,7 @@ func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (o
 	if err == nil {
 		next, err = a.nextNumber(op, stream, page)
 	}
+
 	for oldest = next; err == nil; {
 		oldest -= int64(len(page.Entries))
 		if len(page.Entries) < maxParked || oldest <= 0 {
@@ -253,7 +262,7 @@ func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (o
 	return 0, 0, err
 }
 
-// nextNumber returns the number that the next event of a stream will have. page is the newest one.
+// nextNumber returns the number that the next event of a stream will get, given the stream's newest page.
 func (a *Admin) nextNumber(op, stream string, page parkedPage) (int64, error) {
 	number, _, _ := strings.Cut(page.ETag, ";")
 	last, err := strconv.ParseInt(number, 10, 64)

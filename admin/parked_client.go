@@ -29,6 +29,7 @@ const maxByReason = 10_000
 func (a *Admin) ParkedByReason(ctx context.Context, stream, name string) ([]ParkedReason, error) {
 	r := a.newReader(ctx)
 	defer r.close()
+
 	var found []ParkedReason
 	index := map[string]int{}
 	for m, err := range r.parked(ctx, stream, name, maxByReason) {
@@ -43,6 +44,7 @@ func (a *Admin) ParkedByReason(ctx context.Context, stream, name string) ([]Park
 		found[i].Count++
 		found[i].Oldest = m
 	}
+
 	slices.SortStableFunc(found, func(a, b ParkedReason) int { return cmp.Compare(b.Count, a.Count) })
 	return found, nil
 }
@@ -62,23 +64,26 @@ func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stop
 	if _, err := a.find(ctx, stream, name); err != nil {
 		return err
 	}
+
 	r := a.newReader(ctx)
 	defer r.close()
 	c, err := r.client()
 	if err != nil {
 		return a.failed(op, stream, fmt.Errorf("this requires a TCP or gRPC connection; use a tcp:// or kurrentdb:// connection string: %w", err))
 	}
+
 	return a.limited(ctx, op, stream, func(ctx context.Context) error {
 		oldest, next, err := r.parkedRange(ctx, stream, name)
 		if stopAt = min(stopAt, next); err != nil || stopAt <= oldest {
 			return err
 		}
-		// TruncateBefore keeps a higher number, also one that a replay writes in the meantime.
+		// TruncateBefore never lowers the truncation point, even if a concurrent replay has just raised it.
 		return c.TruncateBefore(ctx, ParkedStream(stream, name), stopAt, eventstore.Options(r.opts...), eventstore.RequireLeader(true))
 	})
 }
 
-// limited gives f the time of one request. A client that loses its connection would wait for the next one.
+// limited runs f with the timeout of one request. Without a timeout, a client that loses its connection would block
+// until it reconnects.
 func (a *Admin) limited(ctx context.Context, op, stream string, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, a.side.Timeout)
 	defer cancel()
@@ -89,7 +94,8 @@ func (a *Admin) limited(ctx context.Context, op, stream string, f func(context.C
 	return err
 }
 
-// readerOfParked returns a reader with a client if that is better for parked messages than HTTP, and otherwise nil.
+// readerOfParked returns a connected reader for a group's parked messages, or nil if the caller should use HTTP. A
+// reader is preferred if the program has supplied a client, or if the names are not safe in a URL.
 func (a *Admin) readerOfParked(ctx context.Context, stream, name string) *reader {
 	if a.given == nil && fitsInPath(stream+name) {
 		return nil
@@ -101,17 +107,19 @@ func (a *Admin) readerOfParked(ctx context.Context, stream, name string) *reader
 	return r
 }
 
-// parkedRange is like Admin.parkedRange.
+// parkedRange returns the number of the oldest parked message, and the number that the next parked message will get.
+// They are equal if nothing is parked.
 func (r *reader) parkedRange(ctx context.Context, stream, name string) (oldest, next int64, err error) {
 	if _, err := r.client(); err != nil {
 		return r.admin.parkedRangeOverHTTP(ctx, "count parked messages of group "+name, stream, name)
 	}
+
 	first, err := r.event(ctx, ParkedStream(stream, name), 0)
 	if first == nil {
 		return 0, 0, err
 	}
 	last, err := r.event(ctx, ParkedStream(stream, name), lastEvent)
-	if last == nil { // they were just replayed
+	if last == nil { // the read failed, or the messages were replayed since the first read
 		return 0, 0, err
 	}
 	return first.Number, last.Number + 1, nil
@@ -148,7 +156,7 @@ func (r *reader) parked(ctx context.Context, stream, name string, count int) ite
 	}
 }
 
-// parkedMessageOf converts an event of a stream of parked messages. The result shares no memory with it.
+// parkedMessageOf converts an entry of a dead-letter stream. The result shares no memory with e.
 func parkedMessageOf(e eventstore.ResolvedEvent) ParkedMessage {
 	link := e.Original()
 	m := ParkedMessage{Number: link.Number}
@@ -161,7 +169,7 @@ func parkedMessageOf(e eventstore.ResolvedEvent) ParkedMessage {
 	return m
 }
 
-// setTarget sets the event from the text of a link, such as 7@orders.
+// setTarget fills in the parked event's number and stream from a reference such as 7@orders.
 func (m *ParkedMessage) setTarget(link string) {
 	number, stream, _ := strings.Cut(link, "@")
 	m.Stream = stream

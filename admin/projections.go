@@ -36,7 +36,7 @@ type Projection struct {
 // Running reports whether the projection is running.
 func (p *Projection) Running() bool { return strings.Contains(p.Status, "Running") }
 
-// projection is a Projection in the JSON of a server.
+// projection decodes the server's JSON for a projection, whose progress is not always a number.
 type projection struct {
 	Projection
 	Progress progress `json:"progress"`
@@ -47,7 +47,7 @@ func (p *projection) toProjection() Projection {
 	return p.Projection
 }
 
-// progress is a number, or a string such as "NaN" while the server does not know it. The string becomes -1.
+// progress decodes a percentage. A server that does not know it sends a string such as "NaN", which becomes -1.
 type progress float64
 
 func (p *progress) UnmarshalJSON(b []byte) error {
@@ -65,6 +65,7 @@ func (a *Admin) Projections(ctx context.Context) ([]Projection, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	found := make([]Projection, len(reply.Projections))
 	for i := range reply.Projections {
 		found[i] = reply.Projections[i].toProjection()
@@ -78,11 +79,13 @@ func (a *Admin) Projection(ctx context.Context, name string) (Projection, error)
 	if err := checkProjectionName(name); err != nil {
 		return Projection{}, invalid(op, err)
 	}
+
 	if isPlain(name) {
 		var reply projection
 		err := a.do(ctx, request{op: op, method: http.MethodGet, path: segments("projection", name), into: &reply})
 		return reply.toProjection(), err
 	}
+
 	all, err := a.Projections(ctx)
 	if err != nil {
 		return Projection{}, err
@@ -116,6 +119,7 @@ func (a *Admin) projectionValue(ctx context.Context, name, method, partition str
 	if partition != "" {
 		path += query("partition", partition)
 	}
+
 	var reply []byte
 	err := a.doProjection(ctx, &projectionRequest{
 		name: name, request: request{op: what + " of projection " + name, method: http.MethodGet, path: path, into: &reply},

@@ -60,6 +60,7 @@ func (a *Admin) CreateProjection(ctx context.Context, name, source string, o Cre
 	if err != nil {
 		return invalid(op, err)
 	}
+
 	path := fmt.Sprintf("/projections/continuous%s&type=JS&enabled=true&emit=%t&trackemittedstreams=%t",
 		query("name", name), o.Emit, o.TrackEmittedStreams)
 	continuous := wire.AppendBool(wire.AppendBool(named(name), 2, o.Emit), 3, o.TrackEmittedStreams)
@@ -67,6 +68,7 @@ func (a *Admin) CreateProjection(ctx context.Context, name, source string, o Cre
 	if o.Engine == 2 {
 		path, options = path+"&engineversion=2", wire.AppendInt(options, 5, 2)
 	}
+
 	return a.doProjection(ctx, &projectionRequest{
 		name: name, request: request{op: op, method: http.MethodPost, path: path, body: []byte(source)},
 		rpcMethod: "Create", rpcOptions: append(options, metadata...), hasMetadata: metadata != nil, hasEngine2: o.Engine == 2,
@@ -93,6 +95,7 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 	if err != nil {
 		return invalid(op, err)
 	}
+
 	r := &projectionRequest{
 		name:      name,
 		request:   request{op: op, method: http.MethodPut, path: segments("projection", name, "query"), body: []byte(source)},
@@ -103,7 +106,9 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 		r.rpcOptions = wire.AppendBool(r.rpcOptions, 3, *o.Emit)
 		return a.doProjection(ctx, r)
 	}
-	// Over HTTP, a missing parameter keeps the setting. Over gRPC, servers take no_emit_options for false.
+
+	// The caller wants to keep the emit setting. Over HTTP, omitting it does that. Over gRPC, servers treat an omitted
+	// setting as false, so read the current value and send it back.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
 			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+
@@ -164,8 +169,8 @@ func (a *Admin) ResetProjection(ctx context.Context, name string) error {
 	return a.projectionCommand(ctx, name, "reset", "Reset", named(name))
 }
 
-// refuseEngine2 returns an error for a projection of engine 2. Servers do not report the engine, but only engine 1 has a
-// position once it is loaded, and an epoch other than 0.
+// refuseEngine2 returns an error if a projection runs on version 2 of the projection engine. Servers do not report the
+// engine, so it is inferred: only engine 1 reports a position once loaded, or a nonzero epoch.
 func (a *Admin) refuseEngine2(ctx context.Context, op, name string) error {
 	if strings.HasPrefix(name, "$") {
 		return nil
@@ -174,13 +179,15 @@ func (a *Admin) refuseEngine2(ctx context.Context, op, name string) error {
 	if err != nil || !info.IsAtLeast(26, 1, 0) {
 		return err
 	}
+
 	p, err := a.Projection(ctx, name)
-	if errors.Is(err, ErrNotFound) { // the reset reports it
+	if errors.Is(err, ErrNotFound) { // the reset request will report this error
 		return nil
 	}
 	if err != nil || p.Position != "" {
 		return err
 	}
+
 	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
 		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, which keeps its state after a reset "+
@@ -218,6 +225,7 @@ func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProje
 		name: name, request: request{op: "delete projection " + name, method: http.MethodDelete, path: path},
 		rpcMethod: "Delete", rpcOptions: wire.AppendBool(options, 4, o.CheckpointStream),
 	})
+
 	if failure := (*StatusError)(nil); errors.As(err, &failure) && servertext.RefusesProjectionDelete(failure.Reason) {
 		failure.Reason += " (disable the projection first, even after an abort; system projections cannot be deleted)"
 	}
@@ -232,7 +240,7 @@ func (a *Admin) RestartProjections(ctx context.Context) error {
 	})
 }
 
-// invalid returns the error for an argument that is not valid.
+// invalid wraps err as the ErrArgument of an operation.
 func invalid(op string, err error) error {
 	return &eventstore.OpError{Op: op, Err: fmt.Errorf("%w: %w", eventstore.ErrArgument, err)}
 }

@@ -24,24 +24,25 @@ import (
 )
 
 // Requests for projections use the HTTP API, which all versions have, which followers forward, and whose failures say
-// why. It has no place for metadata, and servers misread some names in a path. Such requests are gRPC calls to the leader.
+// why. But that API cannot carry metadata, and servers misread some names in a URL path. Such requests are gRPC calls
+// to the leader.
 
-// projectionRequest is a request about one projection, in the forms of both protocols.
+// projectionRequest holds both the HTTP and the gRPC form of a request about one projection.
 type projectionRequest struct {
 	request // for HTTP
 	name    string
 
 	rpcMethod  string
-	rpcOptions []byte                    // the encoded field options of the message
-	beforeRPC  func(leader *Admin) error // optional; it may add to rpcOptions
+	rpcOptions []byte                    // the "options" field of the gRPC message, encoded
+	beforeRPC  func(leader *Admin) error // if set, runs before the gRPC call and may add to rpcOptions
 
 	hasMetadata, hasEngine2 bool
 }
 
-// named returns options of a gRPC call that have only the name.
+// named encodes a projection's name as the first field of the options of a gRPC call.
 func named(name string) []byte { return wire.AppendString(nil, 1, name) }
 
-// maxProjectionName keeps the line of a request below the 8 KiB that servers allow, even if each byte is escaped.
+// maxProjectionName keeps the HTTP request line below the servers' limit of 8 KiB, even if every byte is escaped.
 const maxProjectionName = 2000
 
 func checkProjectionName(name string) error {
@@ -56,25 +57,29 @@ func checkProjectionName(name string) error {
 	return nil
 }
 
-// misread finds the names that all servers take for another one, because they clean a path and unescape it twice.
+// misread matches names that every server mistakes for another name, because servers normalize a URL path and unescape
+// it twice.
 var misread = lazy.Regexp(`%[[:xdigit:]]{2}|(^|/)\.\.?(/|$)`)
 
-// isPlain reports whether all servers understand the name of a projection in a path.
+// isPlain reports whether a projection name is safe in a URL path on every server version.
 func isPlain(name string) bool { return fitsInPath(name) && !misread().MatchString(name) }
 
-// doProjection sends a request with the protocol that can express it.
+// doProjection sends a projection request over HTTP if possible, and otherwise over gRPC.
 func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 	if err := checkProjectionName(r.name); err != nil {
 		return invalid(r.op, err)
 	}
+
 	r.textErrors = true
 	if isPlain(r.name) && !r.hasMetadata && !r.hasEngine2 {
 		return a.do(ctx, r.request)
 	}
+
 	var info Info
 	if err := a.do(ctx, request{op: r.op, method: http.MethodGet, path: "/info", into: &info}); err != nil {
 		return err
 	}
+
 	unsupported := func(what, version string) error {
 		return a.failed(r.op, "", fmt.Errorf("%w: %s requires version %s, but the server runs %s", ErrUnsupported, what, version, info.Version))
 	}
@@ -90,18 +95,19 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 	case r.rpcMethod == "Create", misread().MatchString(r.name), !info.IsAtLeast(20, 0, 0) && strings.ContainsAny(r.name, `?#\`):
 		return unsupported(`a name with / \ ? # or %`, "22.10")
 	}
-	return a.do(ctx, r.request) // the server does not take the name for that of another projection
+	return a.do(ctx, r.request) // this server will not mistake the name for another projection
 }
 
-// callLeader makes the gRPC call of a request. info is that of the first node.
+// callLeader sends a projection request to the leader over gRPC. info describes the node that a sends requests to.
 func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info) error {
 	leader := a
-	if !gossipdoc.IsLeader(info.State) { // any other node never replies to the call
+	if !gossipdoc.IsLeader(info.State) { // a node that is not the leader would never reply
 		var err error
 		if leader, err = a.findLeader(ctx, r.op, info); err != nil {
 			return err
 		}
 	}
+
 	if r.beforeRPC != nil {
 		if err := r.beforeRPC(leader); err != nil {
 			return err
@@ -113,7 +119,8 @@ func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info)
 	})
 }
 
-// findLeader returns a copy of a for the leader. The credentials for a single node do not go to another one.
+// findLeader returns a copy of a that talks to the cluster's leader. It fails if the connection string names a single
+// node, because credentials meant for that node must not be sent to another.
 func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, error) {
 	if !a.isCluster {
 		cluster := "kurrentdb+discover://" + a.side.Addrs[0]
@@ -123,6 +130,7 @@ func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, e
 		return nil, a.failed(op, "", fmt.Errorf("%w: the node is in state %s and does not forward this request; "+
 			"connect to the cluster instead, as in %s", eventstore.ErrNotLeader, info.State, cluster))
 	}
+
 	gossip, err := a.Gossip(ctx)
 	if err != nil {
 		return nil, err
@@ -134,7 +142,8 @@ func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, e
 	return a.at(op, &gossip.Members[i])
 }
 
-// encodeMetadata returns the entries of a map<string, google.protobuf.Value>, or nil if there are none.
+// encodeMetadata encodes metadata as a protobuf field of type map<string, google.protobuf.Value>. It returns nil for an
+// empty map.
 func encodeMetadata(field protowire.Number, metadata map[string]any) (b []byte, err error) {
 	for _, key := range slices.Sorted(maps.Keys(metadata)) {
 		var value structpb.Value
@@ -158,7 +167,7 @@ func encodeMetadata(field protowire.Number, metadata map[string]any) (b []byte, 
 	return b, nil
 }
 
-// rpcStatuses has the HTTP status for each status of gRPC that says that a call was refused.
+// rpcStatuses maps the gRPC codes that mean a definite rejection to the equivalent HTTP statuses.
 var rpcStatuses = map[rpc.Code]int{
 	rpc.InvalidArgument:    http.StatusBadRequest,
 	rpc.FailedPrecondition: http.StatusBadRequest,
@@ -169,7 +178,7 @@ var rpcStatuses = map[rpc.Code]int{
 	rpc.Unimplemented:      http.StatusNotImplemented,
 }
 
-// rpcOutcome converts the reply to a gRPC call into that of the HTTP API.
+// rpcOutcome translates a gRPC reply into an HTTP status, reason and body, so that both protocols are handled alike.
 func rpcOutcome(reply *http.Response, body []byte, hasValue bool) (status int, reason string, value []byte, err error) {
 	s := rpc.FinalStatus(reply)
 	switch {
@@ -183,7 +192,8 @@ func rpcOutcome(reply *http.Response, body []byte, hasValue bool) (status int, r
 	case rpcStatuses[s.Code] != 0:
 		return rpcStatuses[s.Code], s.Message, nil, nil
 	}
-	// Most refusals have the status Unknown, and a message that names the reply of the server's projection manager.
+
+	// Most rejections arrive with the code Unknown, and only the message text tells what went wrong.
 	for name, status := range map[string]int{
 		"Conflict": http.StatusConflict, "NotFound": http.StatusNotFound, "NotAuthorized": http.StatusForbidden,
 		"OperationFailed": http.StatusInternalServerError,
@@ -195,7 +205,7 @@ func rpcOutcome(reply *http.Response, body []byte, hasValue bool) (status int, r
 	return 0, "", nil, s
 }
 
-// decodeValue returns the first field of a message, a google.protobuf.Value, as JSON.
+// decodeValue converts the google.protobuf.Value in field 1 of a message to JSON.
 func decodeValue(message []byte) ([]byte, error) {
 	var value structpb.Value
 	f := wire.Fields{Rest: message}

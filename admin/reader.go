@@ -31,10 +31,10 @@ func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) 
 	return &with
 }
 
-// connectLimit is how long a call waits for a connection of its own.
+// connectLimit is the timeout for opening a temporary client, when the program has not supplied a client.
 const connectLimit = 2 * time.Second
 
-// connector returns a function that connects to the target of New. For an HTTP address it uses gRPC, which has the same port.
+// connector returns a function that opens a client for the connection string in text.
 func connector(text string, side target.HTTPSide, opts []eventstore.Option) func(context.Context, ...eventstore.Option) (*eventstore.Client, error) {
 	opts = slices.Clone(opts)
 	return func(ctx context.Context, more ...eventstore.Option) (*eventstore.Client, error) {
@@ -43,9 +43,11 @@ func connector(text string, side target.HTTPSide, opts []eventstore.Option) func
 		if err != nil {
 			return nil, err
 		}
+		// Servers offer gRPC on their HTTP port.
 		if isHTTP {
 			t.Scheme, t.Addr = "kurrentdb", side.Addrs[0]
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, connectLimit)
 		defer cancel()
 		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -55,22 +57,24 @@ func connector(text string, side target.HTTPSide, opts []eventstore.Option) func
 			}
 			return c, err
 		}
+
 		quiet := eventstore.WithLogger(slog.New(slog.DiscardHandler))
-		// A lazy client would hide that the port cannot be reached, and its reads would wait for as long as the caller allows.
+		// Connect now, even if the program asked for lazy connections. A lazy client would hide an unreachable port,
+		// and its reads would block for as long as the caller allows.
 		eager := slices.DeleteFunc(slices.Concat(opts, more), func(o eventstore.Option) bool { return o == eventstore.WithLazyConnect() })
 		return eventstore.ConnectTarget(ctx, t, append(eager, eventstore.WithDialer(dial), quiet)...)
 	}
 }
 
-// reader reads streams during one call. It is safe for concurrent use.
+// reader reads the streams that one call of an Admin method needs. It is safe for concurrent use.
 type reader struct {
 	admin   *Admin
 	opts    []eventstore.CallOption
-	client  func() (*eventstore.Client, error)  // connects at its first call, unless the Admin has a client
-	configs func() ([]groupconfig.Group, error) // reads at its first call
-	own     *eventstore.Client
+	client  func() (*eventstore.Client, error)  // returns the program's client, or connects on first use
+	configs func() ([]groupconfig.Group, error) // reads the stored settings of all groups on first use
+	own     *eventstore.Client                  // the client that this reader opened and must close, or nil
 
-	scanUntil time.Time
+	scanUntil time.Time // deadline for all scans of $all
 }
 
 // newReader returns a reader that the caller must close.
@@ -83,6 +87,7 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 	if a.login != nil {
 		r.opts = append(slices.Clip(r.opts), a.login)
 	}
+
 	r.client = once(func() (c *eventstore.Client, err error) {
 		if given == nil {
 			r.own, err = a.connect(ctx)
@@ -93,6 +98,7 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 		}
 		return given, nil
 	})
+
 	r.configs = once(func() ([]groupconfig.Group, error) {
 		c, err := r.client()
 		if err != nil {
@@ -103,19 +109,19 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 	return r
 }
 
-// errInterrupted is what the other callers of once get if its function panics.
+// errInterrupted is returned in place of a cached result when the function that was computing it has panicked.
 var errInterrupted = errors.New("an earlier read panicked")
 
-// once is like sync.OnceValues. Its callers wait for a channel, because time stands still in a bubble of testing/synctest
-// while a goroutine waits for a mutex.
+// once returns a function that calls f the first time and caches the result. It avoids sync.OnceValues, because the
+// fake clock of testing/synctest stops while a goroutine waits for a mutex, but not for a channel.
 func once[T any](f func() (T, error)) func() (T, error) {
 	var value T
 	var err error
-	turn, done := make(chan struct{}, 1), make(chan struct{}) // the first caller fills turn, and closes done
+	turn, done := make(chan struct{}, 1), make(chan struct{}) // the first caller fills turn and closes done
 	return func() (T, error) {
 		select {
 		case turn <- struct{}{}:
-			defer close(done) // also after a panic, so that the other callers end
+			defer close(done) // also after a panic, so that the other callers do not hang
 			err = errInterrupted
 			value, err = f()
 		case <-done:
@@ -146,16 +152,18 @@ func (r *reader) config(g *Group) *groupconfig.Group {
 	return nil
 }
 
-// lastEvent stands for the number of the last event of a stream.
+// lastEvent is passed in place of an event number to ask for the last event of a stream.
 const lastEvent = -1
 
-// event returns the first event of a stream from a number on, or its lastEvent. It returns nil if there is none. Without
-// a client it reads over HTTP, where ErrNotFound can also mean that the server does not offer streams.
+// event reads the first event whose number is at least from, or the last event if from is lastEvent. It returns nil if
+// there is none. If no client can connect, it reads over HTTP. ErrNotFound can then also mean that the server does not
+// serve streams over HTTP.
 func (r *reader) event(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
 	c, err := r.client()
 	if err != nil {
 		return r.admin.eventOverHTTP(ctx, stream, from)
 	}
+
 	var e eventstore.ResolvedEvent
 	if from == lastEvent {
 		e, err = c.LastEvent(ctx, stream, r.readOptions()...)
@@ -170,13 +178,15 @@ func (r *reader) event(ctx context.Context, stream string, from int64) (*eventst
 	return e.Original(), err
 }
 
-// errHidden says that an event is truncated or has expired. Over HTTP, the reply does not say which one is the next.
+// errHidden means that the requested event was truncated or has expired. An HTTP reply does not tell which event is the
+// first that remains.
 var errHidden = errors.New("the event is hidden")
 
 func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
 	if !fitsInPath(stream) {
 		return nil, errNoPath
 	}
+
 	path := segments("streams", stream, "head", "backward", "1")
 	if from != lastEvent {
 		path = segments("streams", stream, strconv.FormatInt(from, 10), "forward", "1")
@@ -197,6 +207,7 @@ func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*
 	case len(page.Entries) == 0:
 		return nil, errHidden
 	}
+
 	e := page.Entries[0]
 	return &eventstore.Event{Number: e.Number, Created: e.Updated, Data: e.Data}, nil
 }
