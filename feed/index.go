@@ -33,7 +33,7 @@ type Index[D any] interface {
 	Delete(ctx context.Context, generation int) error
 }
 
-// manager has the methods of Index that do not depend on the type of the documents.
+// manager is the part of Index that does not depend on the document type, so that Feed need not be generic.
 type manager interface {
 	Generations(ctx context.Context) (live int, others []int, err error)
 	Create(ctx context.Context, generation int) error

@@ -9,49 +9,52 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// pacer limits how many documents the index gets in a second. The live generation can use the whole limit, and the one
-// that is built gets what is left.
+// pacer limits how many documents are written per second. The generation that serves searches may use the whole rate,
+// and a generation that is being built gets the remainder.
 type pacer struct {
 	rate float64 // documents per second; 0: no limit
 
 	mu        sync.Mutex // guards the fields below
-	live, all budget     // for documents of the live generation, and for those of both
+	live, all budget     // live counts only the live generation's documents, and all counts every document
 }
 
-// budget is how many documents may be sent now. It grows with the time, up to those of one second.
+// budget is a token bucket with one token per document. It holds at most one second's worth, but at least one token.
 type budget struct {
-	left float64 // negative while the documents that were sent last have used more than there was
-	at   time.Time
+	left float64   // negative after a batch that took more tokens than there were
+	at   time.Time // when left was last refilled
 }
 
-// newPacer returns a pacer without a budget, so that a program that restarts all the time keeps to the limit too.
+// newPacer returns a pacer whose buckets start empty, so that a program cannot exceed the rate by restarting often.
 func newPacer(rate float64) *pacer {
 	empty := budget{at: time.Now()}
 	return &pacer{rate: rate, live: empty, all: empty}
 }
 
-// wait waits until n documents may be sent, and reports whether that has taken time.
+// wait blocks until n documents may be sent, and reports whether it had to block.
 func (p *pacer) wait(ctx context.Context, isLive *atomic.Bool, n int) (waited bool, err error) {
 	for ; p.rate > 0; waited = true {
 		d := p.take(isLive.Load(), float64(n))
 		if d == 0 {
 			break
 		}
-		if err := pause.For(ctx, min(d, 50*time.Millisecond)); err != nil { // because isLive can change
+		// Sleep in short steps, because the generation may become live and gain priority.
+		if err := pause.For(ctx, min(d, 50*time.Millisecond)); err != nil {
 			return true, err
 		}
 	}
 	return waited, ctx.Err()
 }
 
-// take takes n documents from the budget, or returns how long to wait before the next attempt.
+// take reserves tokens for n documents and returns 0, or returns how long to wait before trying again.
 func (p *pacer) take(isLive bool, n float64) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	now, most := time.Now(), max(1, p.rate)
 	for _, b := range []*budget{&p.live, &p.all} {
 		b.left, b.at = min(most, b.left+p.rate*now.Sub(b.at).Seconds()), now
 	}
+
 	from := &p.all
 	if isLive {
 		from = &p.live
