@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// system is what the official clients called the database before its name was KurrentDB.
+// system is the database name in telemetry. The official clients used it before the product was renamed KurrentDB.
 const system = "eventstoredb"
 
 var (
@@ -20,7 +20,7 @@ var (
 	messagingSystem = semconv.MessagingSystemKey.String(system)
 )
 
-// Attributes that the official clients have. Spans have them too, so that one query finds the spans of all clients.
+// The official clients set these attributes. Our spans set them too, so that one query finds the spans of all clients.
 const (
 	officialStreamKey    = attribute.Key("db.kurrentdb.stream")
 	officialEventIDKey   = attribute.Key("db.kurrentdb.event.id")
@@ -41,11 +41,12 @@ const (
 	heldKey        = attribute.Key("eventstoredb.listener.key")
 )
 
-// serverOf returns the attributes of a server's address, none for "".
+// serverOf converts host:port to the attributes server.address and server.port. It returns nil for "".
 func serverOf(addr string) []attribute.KeyValue {
 	if addr == "" {
 		return nil
 	}
+
 	addr = validText(addr)
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -6,11 +6,11 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 )
 
-// validText replaces the bytes of text that are not UTF-8. Each text that comes from the program or the server must
-// pass through it, because an OTLP exporter drops a whole batch of spans or metrics for one string that is not valid.
+// validText replaces invalid UTF-8 with a question mark. Every string from the program or the server must pass through
+// it, because one invalid string makes an OTLP exporter drop a whole batch of spans or metrics.
 func validText(text string) string { return strings.ToValidUTF8(text, "?") }
 
-// validAttributes returns a copy of attrs in which validText is applied to keys, strings and slices of strings.
+// validAttributes returns a copy of attrs with invalid UTF-8 replaced in all keys and string values.
 func validAttributes(attrs []attribute.KeyValue) []attribute.KeyValue {
 	valid := make([]attribute.KeyValue, len(attrs))
 	for i, a := range attrs {
