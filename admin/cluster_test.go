@@ -104,7 +104,7 @@ func TestTheTLSKeysApplyIfOnlyHTTPHasTLS(t *testing.T) {
 func TestGroupsAreReadAtTheTranslatedAddressOfTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: server.Dialect50()}))
-		s := &stage{T: t, client: cluster.Client(t)}
+		s := &fixture{T: t, client: cluster.Client(t)}
 		s.append("jobs", 3)
 		s.create("jobs", "g")
 		inside, err := admin.New(cluster.URL(), eventstore.WithDialer(cluster.Dial))

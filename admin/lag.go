@@ -21,7 +21,7 @@ import (
 
 // Lag returns the number of messages that are neither acknowledged nor parked. The number may be a lower bound, see
 // [Group.LagIsLowerBound], and for an active group it can be up to a second old.
-func (g *Group) Lag() int64 { return max(g.lag.least, g.inMemory()) }
+func (g *Group) Lag() int64 { return max(g.lag.lower, g.inMemory()) }
 
 // LagIsLowerBound reports whether the backlog may be larger than [Group.Lag]. For a group that is not live, that
 // happens in these cases:
@@ -39,13 +39,13 @@ func (g *Group) LagIsLowerBound() bool {
 // LagAtMost returns an upper bound for the lag, or false if none is known. It equals [Group.Lag] when that is exact.
 // Otherwise it includes completed messages after the checkpoint, which the group would redeliver after a restart.
 func (g *Group) LagAtMost() (int64, bool) {
-	return max(g.lag.most, g.Lag()), g.lag.hasMost || g.isLive() && !g.summary
+	return max(g.lag.upper, g.Lag()), g.lag.hasUpper || g.isLive() && !g.summary
 }
 
 // lagRange holds the bounds on a group's lag that were found by reading streams.
 type lagRange struct {
-	least, most int64
-	hasMost     bool
+	lower, upper int64
+	hasUpper     bool
 }
 
 // inMemory returns how many waiting messages the server holds in memory for the group. The live buffer is not counted,
@@ -74,11 +74,11 @@ func (g *Group) after(number int64, p eventstore.Position) (eventstore.Checkpoin
 type measurement struct {
 	*Group
 
-	reader    *reader
-	where     eventstore.Filter     // the server-side filter of a group on $all
-	origin    eventstore.Checkpoint // the group's checkpoint, or its start if it has none; End if unknown
-	writtenAt time.Time             // when the checkpoint was written; zero if there is none
-	dated     bool                  // writtenAt is known, even if it is zero
+	reader       *reader
+	where        eventstore.Filter     // the server-side filter of a group on $all
+	origin       eventstore.Checkpoint // the group's checkpoint, or its start if it has none; End if unknown
+	writtenAt    time.Time             // when the checkpoint was written; zero if there is none
+	hasWrittenAt bool                  // writtenAt is known, even if it is zero
 }
 
 // measure fills in a group's lag, checkpoint, filter and the time of its oldest waiting event. If a read fails, the
@@ -137,14 +137,14 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 
 	// Read the stored checkpoint. After version 4.1 loads a group, it reports none until it writes the next.
 	e, err := m.reader.event(ctx, groupconfig.CheckpointStream(m.Stream, m.Name), lastEvent)
-	m.dated = err == nil || errors.Is(err, ErrNotFound)
+	m.hasWrittenAt = err == nil || errors.Is(err, ErrNotFound)
 	if e != nil {
 		m.writtenAt = e.Created
 	}
 
 	switch {
 	case reported:
-	case m.dated && e == nil:
+	case m.hasWrittenAt && e == nil:
 		m.origin = start
 	case e != nil && checkpoint.UnmarshalText([]byte("after "+strings.Trim(string(e.Data), "\"\\ \r\n"))) == nil:
 		m.Checkpoint, m.origin = checkpoint, checkpoint
@@ -165,27 +165,27 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 		from = m.newest(ctx, end, m.LiveBuffer)
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
-	if !hasOrigin && m.dated && m.writtenAt.IsZero() && m.Processed == 0 {
+	if !hasOrigin && m.hasWrittenAt && m.writtenAt.IsZero() && m.Processed == 0 {
 		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
 	}
 
-	finished, inOrder := m.mostFinished(), m.mostUnstored(s)
+	finished, inOrder := m.maxFinished(), m.maxFinishedInOrder(s)
 	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() { // nothing delays the checkpoint
 		finished = min(finished, inOrder)
 	}
-	m.lag.least = s.count - finished
+	m.lag.lower = s.count - finished
 
 	// A filtered group has no upper bound, because its checkpoint can be past any number of waiting events.
-	m.lag.hasMost = hasOrigin && s.complete && m.Filter == ""
+	m.lag.hasUpper = hasOrigin && s.complete && m.Filter == ""
 	// Messages in memory can be older than the counted events, if they were replayed or were truncated after being
 	// read.
-	m.lag.most = s.count + min(s.hidden, m.inMemory())
+	m.lag.upper = s.count + min(s.hidden, m.inMemory())
 	switch {
-	case !m.lag.hasMost:
+	case !m.lag.hasUpper:
 	case m.summary:
-		m.lag.hasMost = s.hidden == 0 && !m.mayHaveReplayed(ctx)
+		m.lag.hasUpper = s.hidden == 0 && !m.mayHaveReplayed(ctx)
 	case m.unfinished() > 0 && (m.Processed == 0 || m.mayHaveReplayed(ctx)):
-		m.lag.most += m.unfinished()
+		m.lag.upper += m.unfinished()
 	}
 
 	if s.complete {
@@ -199,10 +199,10 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 }
 
-// mostFinished returns an upper bound on the completed events after the checkpoint, minus the replayed messages that
+// maxFinished returns an upper bound on the completed events after the checkpoint, minus the replayed messages that
 // still wait. The bound is the number of finished deliveries. When the server loads a group, it forgets which events
 // were completed and restarts its count of deliveries.
-func (m *measurement) mostFinished() int64 {
+func (m *measurement) maxFinished() int64 {
 	// Version 26.1 keeps events for a busy consumer in the retry buffer without counting a delivery.
 	if m.isPinned() && m.Processed > 0 {
 		return m.Processed - int64(m.InFlight)
@@ -216,15 +216,15 @@ func (m *measurement) isPinned() bool { return strings.HasPrefix(m.Settings.Stra
 // checkpointDelay is the longest that a server takes to write a checkpoint that is due. Servers check once a second.
 const checkpointDelay = 2 * time.Second
 
-// mostUnstored returns an upper bound on how many events in a row are completed right after the checkpoint. If there
-// were more, the server would have written a newer checkpoint. s must begin at the checkpoint.
-func (m *measurement) mostUnstored(s span) int64 {
+// maxFinishedInOrder returns an upper bound on how many events in a row are completed right after the checkpoint. If
+// there were more, the server would have written a newer checkpoint. s must begin at the checkpoint.
+func (m *measurement) maxFinishedInOrder(s span) int64 {
 	if m.Settings == (GroupSettings{}) {
 		return s.count
 	}
 
 	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
-	if m.dated && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
+	if m.hasWrittenAt && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
 		limit = min(limit, m.Settings.MinCheckpoint)
 	}
 	return int64(max(limit-1, 0))
@@ -243,8 +243,8 @@ func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error)
 	return m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
 }
 
-// dateReplay sets OldestWaiting for a group in which only replayed messages wait.
-func (m *measurement) dateReplay(ctx context.Context) {
+// useReplayTime sets OldestWaiting for a group in which only replayed messages wait.
+func (m *measurement) useReplayTime(ctx context.Context) {
 	replay, _ := m.lastReplay(ctx)
 	if replay != nil {
 		m.OldestWaiting = replay.Created
@@ -259,7 +259,7 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 		return
 	}
 	if end.IsStart() { // the group has read no event since it was loaded
-		m.dateReplay(ctx)
+		m.useReplayTime(ctx)
 		return
 	}
 
@@ -276,8 +276,8 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	s := m.span(ctx, m.origin, end, limit)
 	switch {
 	case s.complete && s.count+s.hidden == 0: // only replayed messages are before the checkpoint
-		m.dateReplay(ctx)
+		m.useReplayTime(ctx)
 	case s.complete || s.count >= enough:
-		m.OldestWaiting = s.created(max(min(s.count-waiting, m.mostUnstored(s)), 0))
+		m.OldestWaiting = s.created(max(min(s.count-waiting, m.maxFinishedInOrder(s)), 0))
 	}
 }

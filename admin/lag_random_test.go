@@ -32,7 +32,7 @@ func TestLagEqualsACountOfTheWaitingMessages(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%s/seed=%d", name, stream, seed), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						r := &randomRun{rand: rand.New(rand.NewPCG(seed, uint64(2*i+j))), stream: stream}
-						r.stage = newStage(t, server.Config{Dialect: dialect, DB: t.TempDir()}, j == 1 || r.rand.IntN(2) == 0)
+						r.fixture = newFixture(t, server.Config{Dialect: dialect, DB: t.TempDir()}, j == 1 || r.rand.IntN(2) == 0)
 						defer r.leave()
 						for n := range 12 {
 							if n%4 == 0 {
@@ -58,7 +58,7 @@ func TestLagEqualsACountOfTheWaitingMessages(t *testing.T) {
 }
 
 type randomRun struct {
-	*stage
+	*fixture
 
 	rand          *rand.Rand
 	stream, group string
@@ -186,7 +186,7 @@ func (r *randomRun) leave() {
 // sample compares the group with a count, and reports whether its lag is exact.
 func (r *randomRun) sample() bool {
 	time.Sleep(time.Duration(1+r.rand.IntN(6)) * time.Second)
-	g := r.stage.group(r.stream, r.group)
+	g := r.fixture.group(r.stream, r.group)
 
 	var waiting int64
 	var oldest time.Time

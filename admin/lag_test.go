@@ -29,7 +29,7 @@ func lagOf(g *admin.Group) string {
 }
 
 func TestLagOfAGroupWithoutConsumers(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *stage) {
+	inBubble(t, func(t *testing.T, s *fixture) {
 		begun := time.Now()
 		s.append("jobs", 3000)
 		s.create("jobs", "g")
@@ -54,7 +54,7 @@ func TestLagOfAGroupWithoutConsumers(t *testing.T) {
 // through its streams over HTTP.
 func TestLagAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, server.Config{DB: t.TempDir()}, false)
+		s := newFixture(t, server.Config{DB: t.TempDir()}, false)
 		s.append("jobs", 5260)
 		s.create("jobs", "g", func(c *persistent.Settings) { c.CheckpointMin = 1 })
 		s.ack("jobs", "g", 5260)
@@ -64,7 +64,7 @@ func TestLagAfterARestart(t *testing.T) {
 		s.restart()
 		time.Sleep(time.Second)
 		s.append("jobs", 344)
-		for _, a := range []*admin.Admin{s.admin, s.admin.WithClient(s.client), s.adminOf(stageHTTP), s.likeARealOldServer()} {
+		for _, a := range []*admin.Admin{s.admin, s.admin.WithClient(s.client), s.adminOf(fixtureHTTP), s.likeARealOldServer()} {
 			s.admin = a
 			g := s.group("jobs", "g")
 			require.Equal(t, "2344", lagOf(g))
@@ -77,7 +77,7 @@ func TestLagAfterARestart(t *testing.T) {
 
 // The server does not store where a group with the start -1 has begun.
 func TestLagOfAGroupAtTheMovingEnd(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *stage) {
+	inBubble(t, func(t *testing.T, s *fixture) {
 		s.append("jobs", 5489)
 		settings := persistent.DefaultSettings()
 		s.createAtTheMovingEnd("jobs", "g", settings)
@@ -95,7 +95,7 @@ func TestLagOfAGroupAtTheMovingEnd(t *testing.T) {
 
 // One message holds the checkpoint, and 1,499 after it are acknowledged.
 func TestLagBehindAStuckMessage(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *stage) {
+	inBubble(t, func(t *testing.T, s *fixture) {
 		written := time.Now()
 		s.append("jobs", 20)
 		time.Sleep(time.Minute)
@@ -117,7 +117,7 @@ func TestLagBehindAStuckMessage(t *testing.T) {
 
 // The last three acknowledgements are too few for a checkpoint. Their events must not look like ones that wait.
 func TestLagAfterTheLastConsumerHasLeft(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *stage) {
+	inBubble(t, func(t *testing.T, s *fixture) {
 		s.create("jobs", "g")
 		for _, count := range []int{900, 3} {
 			s.append("jobs", count)
@@ -136,7 +136,7 @@ func TestLagAfterTheLastConsumerHasLeft(t *testing.T) {
 
 func TestLagOfAGroupOnAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, server.Config{Dialect: server.Dialect261()}, true)
+		s := newFixture(t, server.Config{Dialect: server.Dialect261()}, true)
 		s.append("before", 10)
 		s.create("$all", "odd", func(c *persistent.Settings) { c.Where = eventstore.EventTypePrefix("odd") })
 		s.append("jobs", 1)
@@ -161,7 +161,7 @@ func TestLagOfAGroupOnAll(t *testing.T) {
 // An event that the filter leaves out moves the checkpoint past those that wait.
 func TestOldestWaitingOfAFilteredGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, server.Config{Dialect: server.Dialect261()}, true)
+		s := newFixture(t, server.Config{Dialect: server.Dialect261()}, true)
 		s.create("$all", "g", func(c *persistent.Settings) { c.Where = eventstore.StreamPrefix("jobs") })
 		time.Sleep(time.Second)
 		written := time.Now()
@@ -176,7 +176,7 @@ func TestOldestWaitingOfAFilteredGroup(t *testing.T) {
 
 // A user who is not an administrator may read the stream, but not the checkpoint or the parked messages.
 func TestLagWithoutPermissions(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *stage) {
+	inBubble(t, func(t *testing.T, s *fixture) {
 		require.NoError(t, s.admin.CreateUser(t.Context(), admin.NewUser{Login: "ada", Password: "x"}))
 		s.append("jobs", 3000)
 		s.create("jobs", "g")
@@ -193,7 +193,7 @@ func TestLagWithoutPermissions(t *testing.T) {
 
 func TestLagWithoutAConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, server.Config{Dialect: server.Dialect2310()}, false)
+		s := newFixture(t, server.Config{Dialect: server.Dialect2310()}, false)
 		s.append("jobs", 3000)
 		s.create("jobs", "g")
 		silent, err := s.network.Listen("tcp", "127.0.0.1:1115")
@@ -211,7 +211,7 @@ func TestLagWithoutAConnection(t *testing.T) {
 
 func TestAnAdminIgnoresLazyConnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, server.Config{Dialect: server.Dialect2310()}, false)
+		s := newFixture(t, server.Config{Dialect: server.Dialect2310()}, false)
 		s.create("jobs", "g")
 		a := s.adminOf("tcp://admin:changeit@127.0.0.1:1114", eventstore.WithLazyConnect())
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -233,14 +233,14 @@ func (c slowConn) Write(b []byte) (int, error) {
 
 func TestListingManyGroupsOverASlowNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, server.Config{}, false)
+		s := newFixture(t, server.Config{}, false)
 		s.append("jobs", 1000)
 		for i := range 50 {
 			s.create("jobs", fmt.Sprint("g", i))
 		}
 		s.append("jobs", 1000)
 		time.Sleep(time.Second)
-		a := s.adminOf(stageTCP, eventstore.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+		a := s.adminOf(fixtureTCP, eventstore.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 			time.Sleep(roundTrip)
 			c, err := s.network.Dial(ctx, network, addr)
 			return slowConn{c}, err
@@ -260,7 +260,7 @@ func TestListingManyGroupsOverASlowNetwork(t *testing.T) {
 // This dialect has TLS on each port, and no streams over HTTP.
 func TestLagWithTheAdminOfATestServer(t *testing.T) {
 	srv := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261()}))
-	s := &stage{T: t, client: srv.Client(t), admin: srv.Admin(t)}
+	s := &fixture{T: t, client: srv.Client(t), admin: srv.Admin(t)}
 	s.append("jobs", 3000)
 	s.create("jobs", "g")
 	require.Equal(t, "3000", lagOf(s.group("jobs", "g")))
@@ -269,7 +269,7 @@ func TestLagWithTheAdminOfATestServer(t *testing.T) {
 func TestLagInACluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := eventstoretest.Cluster(t, 3, eventstoretest.InMemory())
-		s := &stage{T: t, client: cluster.Client(t)}
+		s := &fixture{T: t, client: cluster.Client(t)}
 		s.append("jobs", 3000)
 		s.create("jobs", "g")
 		var err error
@@ -288,7 +288,7 @@ func TestLagInACluster(t *testing.T) {
 // An update can load a group from its old checkpoint while the server is still writing the next one.
 func TestTheOldestEventOfAGroupThatIsBehindItsStoredCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, server.Config{Dialect: server.Dialect226()}, false)
+		s := newFixture(t, server.Config{Dialect: server.Dialect226()}, false)
 		written := time.Now()
 		s.append("jobs", 100)
 		time.Sleep(time.Minute)

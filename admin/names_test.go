@@ -18,7 +18,7 @@ import (
 
 // likeARealOldServer returns an Admin for a proxy that has no gRPC, and that unescapes a path before the server parses it.
 // So ? and # end the path, and / and \ split a name.
-func (s *stage) likeARealOldServer() *admin.Admin {
+func (s *fixture) likeARealOldServer() *admin.Admin {
 	l, err := s.network.Listen("tcp", "127.0.0.1:2114")
 	require.NoError(s, err)
 	proxy := &httputil.ReverseProxy{
@@ -40,7 +40,7 @@ func (s *stage) likeARealOldServer() *admin.Admin {
 // The groups with odd names must not get the figures of the group g of the stream a, or replay its messages.
 func TestNamesThatAServerMisreads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newStage(t, server.Config{}, false), t.Context()
+		s, ctx := newFixture(t, server.Config{}, false), t.Context()
 		s.append("a", 9)
 		s.create("a", "g")
 		s.park("a", "g", "other")

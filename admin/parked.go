@@ -208,7 +208,7 @@ func (a *Admin) viewParked(ctx context.Context, op, stream, name, from string, c
 func (a *Admin) parkedRange(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
 	if r := a.readerOfParked(ctx, stream, name); r != nil {
 		defer r.close()
-		err = a.limited(ctx, op, stream, func(ctx context.Context) (err error) {
+		err = a.withTimeout(ctx, op, stream, func(ctx context.Context) (err error) {
 			oldest, next, err = r.parkedRange(ctx, stream, name)
 			return err
 		})

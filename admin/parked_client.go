@@ -72,7 +72,7 @@ func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stop
 		return a.failed(op, stream, fmt.Errorf("this requires a TCP or gRPC connection; use a tcp:// or kurrentdb:// connection string: %w", err))
 	}
 
-	return a.limited(ctx, op, stream, func(ctx context.Context) error {
+	return a.withTimeout(ctx, op, stream, func(ctx context.Context) error {
 		oldest, next, err := r.parkedRange(ctx, stream, name)
 		if stopAt = min(stopAt, next); err != nil || stopAt <= oldest {
 			return err
@@ -82,9 +82,9 @@ func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stop
 	})
 }
 
-// limited runs f with the timeout of one request. Without a timeout, a client that loses its connection would block
+// withTimeout runs f with the timeout of one request. Without a timeout, a client that loses its connection would block
 // until it reconnects.
-func (a *Admin) limited(ctx context.Context, op, stream string, f func(context.Context) error) error {
+func (a *Admin) withTimeout(ctx context.Context, op, stream string, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, a.side.Timeout)
 	defer cancel()
 	err := f(limited)
@@ -97,7 +97,7 @@ func (a *Admin) limited(ctx context.Context, op, stream string, f func(context.C
 // readerOfParked returns a connected reader for a group's parked messages, or nil if the caller should use HTTP. A
 // reader is preferred if the program has supplied a client, or if the names are not safe in a URL.
 func (a *Admin) readerOfParked(ctx context.Context, stream, name string) *reader {
-	if a.given == nil && fitsInPath(stream+name) {
+	if a.givenClient == nil && fitsInPath(stream+name) {
 		return nil
 	}
 	r := a.newReader(ctx)
@@ -141,7 +141,7 @@ func (r *reader) parked(ctx context.Context, stream, name string, count int) ite
 			opts := []eventstore.ReadOption{
 				eventstore.Options(r.opts...), eventstore.RequireLeader(true), eventstore.Backward(), eventstore.Limit(int64(count)),
 			}
-			err = r.admin.limited(ctx, "read parked messages of group "+name, stream, func(ctx context.Context) error {
+			err = r.admin.withTimeout(ctx, "read parked messages of group "+name, stream, func(ctx context.Context) error {
 				for e, err := range c.ReadStream(ctx, ParkedStream(stream, name), eventstore.End, opts...) {
 					if err != nil || !yield(parkedMessageOf(e), nil) {
 						return err

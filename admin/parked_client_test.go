@@ -17,7 +17,7 @@ import (
 )
 
 func TestParkedByReason(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *stage) {
+	inBubble(t, func(t *testing.T, s *fixture) {
 		s.append("jobs", 4)
 		s.create("jobs", "g")
 		reasons, err := s.admin.ParkedByReason(t.Context(), "jobs", "g")
@@ -46,7 +46,7 @@ func TestParkedByReason(t *testing.T) {
 
 func TestParkedByReasonReadsALimitedNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage(t, server.Config{}, false)
+		s := newFixture(t, server.Config{}, false)
 		s.append("jobs", 1)
 		link := eventstore.EventData{Type: "$>", Data: []byte("0@jobs"), Metadata: []byte(`{"reason":"x"}`)}
 		_, err := s.client.Append(t.Context(), admin.ParkedStream("jobs", "g"), eventstore.Any, slices.Repeat([]eventstore.EventData{link}, 10_005))
@@ -61,7 +61,7 @@ func TestParkedByReasonReadsALimitedNumber(t *testing.T) {
 }
 
 func TestDiscardParkedUpTo(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *stage) {
+	inBubble(t, func(t *testing.T, s *fixture) {
 		ctx := t.Context()
 		discard := func(stopAt, left int64) {
 			t.Helper()

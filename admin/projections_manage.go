@@ -163,15 +163,15 @@ func (a *Admin) ResetProjection(ctx context.Context, name string) error {
 	if err := checkProjectionName(name); err != nil {
 		return invalid(op, err)
 	}
-	if err := a.refuseEngine2(ctx, op, name); err != nil {
+	if err := a.rejectEngine2(ctx, op, name); err != nil {
 		return err
 	}
 	return a.projectionCommand(ctx, name, "reset", "Reset", named(name))
 }
 
-// refuseEngine2 returns an error if a projection runs on version 2 of the projection engine. Servers do not report the
+// rejectEngine2 returns an error if a projection runs on version 2 of the projection engine. Servers do not report the
 // engine, so it is inferred: only engine 1 reports a position once loaded, or a nonzero epoch.
-func (a *Admin) refuseEngine2(ctx context.Context, op, name string) error {
+func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 	if strings.HasPrefix(name, "$") {
 		return nil
 	}

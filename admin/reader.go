@@ -24,15 +24,15 @@ import (
 // it before returning.
 func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) *Admin {
 	with := *a
-	with.given, opts = nil, slices.Clone(opts)
+	with.givenClient, opts = nil, slices.Clone(opts)
 	if c != nil {
-		with.given = func() (*eventstore.Client, []eventstore.CallOption) { return c, opts }
+		with.givenClient = func() (*eventstore.Client, []eventstore.CallOption) { return c, opts }
 	}
 	return &with
 }
 
-// connectLimit is the timeout for opening a temporary client, when the program has not supplied a client.
-const connectLimit = 2 * time.Second
+// connectTimeout is the timeout for opening a temporary client, when the program has not supplied a client.
+const connectTimeout = 2 * time.Second
 
 // connector returns a function that opens a client for the connection string in text.
 func connector(text string, side target.HTTPSide, opts []eventstore.Option) func(context.Context, ...eventstore.Option) (*eventstore.Client, error) {
@@ -48,7 +48,7 @@ func connector(text string, side target.HTTPSide, opts []eventstore.Option) func
 			t.Scheme, t.Addr = "kurrentdb", side.Addrs[0]
 		}
 
-		ctx, cancel := context.WithTimeout(ctx, connectLimit)
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
 		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := side.Dial(ctx, network, addr)
@@ -81,8 +81,8 @@ type reader struct {
 func (a *Admin) newReader(ctx context.Context) *reader {
 	r := &reader{admin: a, scanUntil: time.Now().Add(scanTime)}
 	var given *eventstore.Client
-	if a.given != nil {
-		given, r.opts = a.given()
+	if a.givenClient != nil {
+		given, r.opts = a.givenClient()
 	}
 	if a.login != nil {
 		r.opts = append(slices.Clip(r.opts), a.login)
@@ -117,10 +117,10 @@ var errInterrupted = errors.New("an earlier read panicked")
 func once[T any](f func() (T, error)) func() (T, error) {
 	var value T
 	var err error
-	turn, done := make(chan struct{}, 1), make(chan struct{}) // the first caller fills turn and closes done
+	claim, done := make(chan struct{}, 1), make(chan struct{}) // the first caller fills claim and closes done
 	return func() (T, error) {
 		select {
-		case turn <- struct{}{}:
+		case claim <- struct{}{}:
 			defer close(done) // also after a panic, so that the other callers do not hang
 			err = errInterrupted
 			value, err = f()
@@ -178,9 +178,9 @@ func (r *reader) event(ctx context.Context, stream string, from int64) (*eventst
 	return e.Original(), err
 }
 
-// errHidden means that the requested event was truncated or has expired. An HTTP reply does not tell which event is the
-// first that remains.
-var errHidden = errors.New("the event is hidden")
+// errEventGone means that the requested event was truncated or has expired. An HTTP reply does not tell which event is
+// the first that remains.
+var errEventGone = errors.New("the event is hidden")
 
 func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
 	if !fitsInPath(stream) {
@@ -205,7 +205,7 @@ func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*
 	case err != nil:
 		return nil, err
 	case len(page.Entries) == 0:
-		return nil, errHidden
+		return nil, errEventGone
 	}
 
 	e := page.Entries[0]

@@ -18,15 +18,15 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The addresses of a stage, in its network in memory.
+// The addresses of a fixture, in its network in memory.
 const (
-	stageTCP  = "tcp://admin:changeit@127.0.0.1:1113"
-	stageGRPC = "kurrentdb://admin:changeit@127.0.0.1:2113?tls=false"
-	stageHTTP = "http://admin:changeit@127.0.0.1:2113"
+	fixtureTCP  = "tcp://admin:changeit@127.0.0.1:1113"
+	fixtureGRPC = "kurrentdb://admin:changeit@127.0.0.1:2113?tls=false"
+	fixtureHTTP = "http://admin:changeit@127.0.0.1:2113"
 )
 
-// stage is a server in memory that can restart, with a client and an Admin that connects by itself. It needs a bubble.
-type stage struct {
+// fixture is a server in memory that can restart, with a client and an Admin that connects by itself. It needs a bubble.
+type fixture struct {
 	*testing.T
 
 	network *memnet.Network
@@ -37,11 +37,11 @@ type stage struct {
 	admin   *admin.Admin
 }
 
-func newStage(t *testing.T, config server.Config, grpc bool) *stage {
+func newFixture(t *testing.T, config server.Config, grpc bool) *fixture {
 	t.Helper()
-	s := &stage{T: t, network: memnet.New(), target: stageTCP}
+	s := &fixture{T: t, network: memnet.New(), target: fixtureTCP}
 	if grpc {
-		s.target = stageGRPC
+		s.target = fixtureGRPC
 	}
 	config.TCP, config.HTTP, config.Listen, config.Dialect.TLS = "127.0.0.1:1113", "127.0.0.1:2113", s.network.Listen, false
 	s.config, s.admin = config, s.adminOf(s.target)
@@ -50,13 +50,13 @@ func newStage(t *testing.T, config server.Config, grpc bool) *stage {
 	return s
 }
 
-func (s *stage) adminOf(target string, opts ...eventstore.Option) *admin.Admin {
+func (s *fixture) adminOf(target string, opts ...eventstore.Option) *admin.Admin {
 	a, err := admin.New(target, append([]eventstore.Option{eventstore.WithDialer(s.network.Dial)}, opts...)...)
 	require.NoError(s, err)
 	return a
 }
 
-func (s *stage) start() {
+func (s *fixture) start() {
 	var err error
 	s.server, err = server.Start(s.config)
 	require.NoError(s, err)
@@ -64,18 +64,18 @@ func (s *stage) start() {
 	require.NoError(s, err)
 }
 
-func (s *stage) stop() {
+func (s *fixture) stop() {
 	require.NoError(s, s.client.Close())
 	require.NoError(s, s.server.Close())
 }
 
-func (s *stage) restart() {
+func (s *fixture) restart() {
 	s.stop()
 	s.start()
 }
 
 // append writes events whose types are "even" and "odd" in turn.
-func (s *stage) append(stream string, count int) {
+func (s *fixture) append(stream string, count int) {
 	for ; count > 0; count -= 1000 {
 		events := make([]eventstore.EventData, min(count, 1000))
 		for i := range events {
@@ -86,7 +86,7 @@ func (s *stage) append(stream string, count int) {
 	}
 }
 
-func (s *stage) group(stream, name string) *admin.Group {
+func (s *fixture) group(stream, name string) *admin.Group {
 	time.Sleep(100 * time.Millisecond)
 	g, err := s.admin.Group(s.Context(), stream, name)
 	require.NoError(s, err)
@@ -94,7 +94,7 @@ func (s *stage) group(stream, name string) *admin.Group {
 }
 
 // create creates a group whose messages do not time out.
-func (s *stage) create(stream, name string, change ...func(*persistent.Settings)) {
+func (s *fixture) create(stream, name string, change ...func(*persistent.Settings)) {
 	settings := persistent.DefaultSettings()
 	settings.MessageTimeout = persistent.Never
 	for _, f := range change {
@@ -104,7 +104,7 @@ func (s *stage) create(stream, name string, change ...func(*persistent.Settings)
 }
 
 // consume joins a group until the test ends, and calls handle for the next count messages.
-func (s *stage) consume(stream, name string, count int, handle func(i int, m *persistent.Message) error) *persistent.Subscription {
+func (s *fixture) consume(stream, name string, count int, handle func(i int, m *persistent.Message) error) *persistent.Subscription {
 	sub, err := persistent.Join(s.Context(), s.client, persistent.Config{Stream: stream, Group: name})
 	require.NoError(s, err)
 	s.Cleanup(func() { _ = sub.Close() })
@@ -118,29 +118,29 @@ func (s *stage) consume(stream, name string, count int, handle func(i int, m *pe
 }
 
 // ack acknowledges the next count messages, and leaves the group.
-func (s *stage) ack(stream, name string, count int) {
+func (s *fixture) ack(stream, name string, count int) {
 	require.NoError(s, s.consume(stream, name, count, func(_ int, m *persistent.Message) error { return m.Ack(s.Context()) }).Close())
 }
 
 // park parks the next messages, one for each reason, and leaves the group.
-func (s *stage) park(stream, name string, reasons ...string) {
+func (s *fixture) park(stream, name string, reasons ...string) {
 	require.NoError(s, s.consume(stream, name, len(reasons), func(i int, m *persistent.Message) error {
 		return m.Nack(s.Context(), persistent.ActionPark, reasons[i])
 	}).Close())
 }
 
-// inBubble runs a test with a stage of the oldest dialect over TCP, and with one of the newest over gRPC.
-func inBubble(t *testing.T, test func(*testing.T, *stage)) {
+// inBubble runs a test with a fixture of the oldest dialect over TCP, and with one of the newest over gRPC.
+func inBubble(t *testing.T, test func(*testing.T, *fixture)) {
 	t.Helper()
 	for name, dialect := range map[string]server.Dialect{"tcp": server.Dialect393(), "grpc": server.Dialect261()} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test(t, newStage(t, server.Config{Dialect: dialect}, name == "grpc")) })
+			synctest.Test(t, func(t *testing.T) { test(t, newFixture(t, server.Config{Dialect: dialect}, name == "grpc")) })
 		})
 	}
 }
 
 // createAtTheMovingEnd creates a group with the start -1, as other clients do.
-func (s *stage) createAtTheMovingEnd(stream, name string, c persistent.Settings) {
+func (s *fixture) createAtTheMovingEnd(stream, name string, c persistent.Settings) {
 	body, err := proto.Marshal(&pb.CreatePersistentSubscription{
 		SubscriptionGroupName: &name, EventStreamId: &stream, ResolveLinkTos: proto.Bool(true), StartFrom: proto.Int64(-1),
 		MessageTimeoutMilliseconds: proto.Int32(1 << 30), RecordStatistics: proto.Bool(false), MaxRetryCount: proto.Int32(int32(c.MaxRetries)),
