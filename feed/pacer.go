@@ -14,19 +14,20 @@ import (
 type pacer struct {
 	rate float64 // documents per second; 0: no limit
 
-	mu        sync.Mutex // guards the fields below
-	live, all budget     // live counts only the live generation's documents, and all counts every document
+	mu        sync.Mutex  // guards the fields below
+	live, all tokenBucket // live counts only the live generation's documents, and all counts every document
 }
 
-// budget is a token bucket with one token per document. It holds at most one second's worth, but at least one token.
-type budget struct {
-	left float64   // negative after a batch that took more tokens than there were
-	at   time.Time // when left was last refilled
+// tokenBucket has a token for each document that may be sent now. It holds at most one second's worth, but at least one
+// token.
+type tokenBucket struct {
+	tokens     float64   // negative after a batch that took more tokens than there were
+	refilledAt time.Time // when left was last refilled
 }
 
 // newPacer returns a pacer whose buckets start empty, so that a program cannot exceed the rate by restarting often.
 func newPacer(rate float64) *pacer {
-	empty := budget{at: time.Now()}
+	empty := tokenBucket{refilledAt: time.Now()}
 	return &pacer{rate: rate, live: empty, all: empty}
 }
 
@@ -50,21 +51,21 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	now, most := time.Now(), max(1, p.rate)
-	for _, b := range []*budget{&p.live, &p.all} {
-		b.left, b.at = min(most, b.left+p.rate*now.Sub(b.at).Seconds()), now
+	now, capacity := time.Now(), max(1, p.rate)
+	for _, b := range []*tokenBucket{&p.live, &p.all} {
+		b.tokens, b.refilledAt = min(capacity, b.tokens+p.rate*now.Sub(b.refilledAt).Seconds()), now
 	}
 
 	from := &p.all
 	if isLive {
 		from = &p.live
 	}
-	if missing := min(n, most) - from.left; missing > 1e-6 { // less is a rounding error
+	if missing := min(n, capacity) - from.tokens; missing > 1e-6 { // less is a rounding error
 		return time.Duration(missing/p.rate*float64(time.Second)) + time.Microsecond
 	}
 	if isLive {
-		p.live.left -= n
+		p.live.tokens -= n
 	}
-	p.all.left -= n
+	p.all.tokens -= n
 	return 0
 }
