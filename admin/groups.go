@@ -105,10 +105,19 @@ func (s GroupSettings) ForCreate() persistent.Settings {
 	}
 
 	return persistent.Settings{
-		From: from, RawLinks: !s.ResolveLinks, MessageTimeout: timeout, MaxRetries: s.MaxRetries,
-		Buffer: s.Buffer, ReadBatch: s.ReadBatch, LiveBuffer: s.LiveBuffer,
-		CheckpointAfter: checkpointAfter, CheckpointMin: s.MinCheckpoint, CheckpointMax: s.MaxCheckpoint,
-		MaxSubscribers: s.MaxSubscribers, Strategy: persistent.Strategy(s.Strategy), ExtraStatistics: s.ExtraStatistics,
+		From:            from,
+		RawLinks:        !s.ResolveLinks,
+		MessageTimeout:  timeout,
+		MaxRetries:      s.MaxRetries,
+		Buffer:          s.Buffer,
+		ReadBatch:       s.ReadBatch,
+		LiveBuffer:      s.LiveBuffer,
+		CheckpointAfter: checkpointAfter,
+		CheckpointMin:   s.MinCheckpoint,
+		CheckpointMax:   s.MaxCheckpoint,
+		MaxSubscribers:  s.MaxSubscribers,
+		Strategy:        persistent.Strategy(s.Strategy),
+		ExtraStatistics: s.ExtraStatistics,
 	}
 }
 
@@ -188,20 +197,36 @@ func positionIn(text string) eventstore.Position {
 func (g *group) toGroup() Group {
 	c := &g.Config
 	return Group{
-		Stream: g.Stream, Name: g.Name, Status: g.Status, PerSecond: g.PerSecond, Processed: g.Processed,
-		LastProcessed: g.eventNumber(g.LastProcessed, g.LastProcessedText, g.LastProcessedText6),
-		LastKnown:     g.eventNumber(g.LastKnown, g.LastKnownText),
-		ReadBuffer:    g.ReadBuffer, LiveBuffer: g.LiveBuffer,
-		RetryBuffer: g.RetryBuffer, InFlight: max(g.InFlight, g.Outstanding),
-		Connections: max(g.Connections, len(g.Consumers)), Consumers: g.Consumers,
+		Stream:                g.Stream,
+		Name:                  g.Name,
+		Status:                g.Status,
+		PerSecond:             g.PerSecond,
+		Processed:             g.Processed,
+		LastProcessed:         g.eventNumber(g.LastProcessed, g.LastProcessedText, g.LastProcessedText6),
+		LastKnown:             g.eventNumber(g.LastKnown, g.LastKnownText),
+		ReadBuffer:            g.ReadBuffer,
+		LiveBuffer:            g.LiveBuffer,
+		RetryBuffer:           g.RetryBuffer,
+		InFlight:              max(g.InFlight, g.Outstanding),
+		Connections:           max(g.Connections, len(g.Consumers)),
+		Consumers:             g.Consumers,
 		LastProcessedPosition: positionIn(cmp.Or(string(g.LastProcessedText), string(g.LastProcessedText6))),
 		LastKnownPosition:     positionIn(string(g.LastKnownText)),
 		Settings: GroupSettings{
-			StartFrom: c.StartFrom, StartPosition: positionIn(c.StartPosition),
-			ResolveLinks: c.ResolveLinks, MessageTimeout: time.Duration(c.MessageTimeout) * time.Millisecond,
-			ExtraStatistics: c.ExtraStatistics, MaxRetries: c.MaxRetries, LiveBuffer: c.LiveBuffer, Buffer: c.Buffer,
-			ReadBatch: c.ReadBatch, CheckpointAfter: time.Duration(c.CheckpointAfter) * time.Millisecond,
-			MinCheckpoint: c.MinCheckpoint, MaxCheckpoint: c.MaxCheckpoint, MaxSubscribers: c.MaxSubscribers, Strategy: c.Strategy,
+			StartFrom:       c.StartFrom,
+			StartPosition:   positionIn(c.StartPosition),
+			ResolveLinks:    c.ResolveLinks,
+			MessageTimeout:  time.Duration(c.MessageTimeout) * time.Millisecond,
+			ExtraStatistics: c.ExtraStatistics,
+			MaxRetries:      c.MaxRetries,
+			LiveBuffer:      c.LiveBuffer,
+			Buffer:          c.Buffer,
+			ReadBatch:       c.ReadBatch,
+			CheckpointAfter: time.Duration(c.CheckpointAfter) * time.Millisecond,
+			MinCheckpoint:   c.MinCheckpoint,
+			MaxCheckpoint:   c.MaxCheckpoint,
+			MaxSubscribers:  c.MaxSubscribers,
+			Strategy:        c.Strategy,
 		},
 	}
 }
@@ -209,10 +234,18 @@ func (g *group) toGroup() Group {
 // settingsOf converts a group's entry in the server's configuration stream to GroupSettings.
 func settingsOf(c *groupconfig.Group) GroupSettings {
 	s := GroupSettings{
-		ResolveLinks: c.ResolveLinks, MessageTimeout: time.Duration(c.MessageTimeout) * time.Millisecond,
-		ExtraStatistics: c.Statistics, MaxRetries: c.MaxRetries, LiveBuffer: c.LiveBuffer, Buffer: c.Buffer,
-		ReadBatch: c.ReadBatch, CheckpointAfter: time.Duration(c.CheckpointAfter) * time.Millisecond,
-		MinCheckpoint: c.CheckpointMin, MaxCheckpoint: c.CheckpointMax, MaxSubscribers: c.MaxSubscribers, Strategy: c.Strategy,
+		ResolveLinks:    c.ResolveLinks,
+		MessageTimeout:  time.Duration(c.MessageTimeout) * time.Millisecond,
+		ExtraStatistics: c.Statistics,
+		MaxRetries:      c.MaxRetries,
+		LiveBuffer:      c.LiveBuffer,
+		Buffer:          c.Buffer,
+		ReadBatch:       c.ReadBatch,
+		CheckpointAfter: time.Duration(c.CheckpointAfter) * time.Millisecond,
+		MinCheckpoint:   c.CheckpointMin,
+		MaxCheckpoint:   c.CheckpointMax,
+		MaxSubscribers:  c.MaxSubscribers,
+		Strategy:        c.Strategy,
 	}
 
 	s.StartFrom, _ = c.From.Number()

@@ -97,7 +97,7 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 		m.findOldest(ctx, known)
 	case hasKnown && g.LiveBuffer == 0 && g.Settings.LiveBuffer > 0:
 		unread := m.span(ctx, known, eventstore.End, backlog.DefaultLimit)
-		g.lag = lagRange{g.inMemory() + unread.count, g.inMemory() + unread.count, unread.complete}
+		g.lag = lagRange{lower: g.inMemory() + unread.count, upper: g.inMemory() + unread.count, hasUpper: unread.complete}
 		m.findOldest(ctx, known)
 		if g.inMemory() == 0 {
 			g.OldestWaiting = unread.created(0)
@@ -123,14 +123,16 @@ func (m *measurement) readSettings() (start eventstore.Checkpoint, countable boo
 	if m.summary {
 		m.Settings = settingsOf(stored)
 	}
-	m.Filter, m.where = stored.Filter.String(), stored.Filter.Where()
+	m.Filter = stored.Filter.String()
+	m.where = stored.Filter.Where()
 	return m.Settings.ForCreate().From, true
 }
 
 // readCheckpoint finds the group's checkpoint, from which waiting events are counted.
 func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Checkpoint) {
 	checkpoint, reported := m.after(m.LastProcessed, m.LastProcessedPosition)
-	m.Checkpoint, m.origin = checkpoint, checkpoint
+	m.Checkpoint = checkpoint
+	m.origin = checkpoint
 	if reported && m.isLive() && !m.summary && m.inMemory() == 0 {
 		return
 	}
@@ -147,7 +149,8 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 	case m.hasWrittenAt && e == nil:
 		m.origin = start
 	case e != nil && checkpoint.UnmarshalText([]byte("after "+strings.Trim(string(e.Data), "\"\\ \r\n"))) == nil:
-		m.Checkpoint, m.origin = checkpoint, checkpoint
+		m.Checkpoint = checkpoint
+		m.origin = checkpoint
 		m.LastProcessed, _ = checkpoint.Number()
 		m.LastProcessedPosition, _ = checkpoint.Position()
 	default:
@@ -155,7 +158,7 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 	}
 }
 
-// fromCheckpoint sets the lag from the number of events between the checkpoint and end.
+// fromCheckpoint estimates the lag by counting the events between the group's checkpoint and end.
 func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpoint) {
 	from, hasOrigin := m.origin, !m.origin.IsEnd()
 	if !hasOrigin {

@@ -45,11 +45,13 @@ func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint,
 		if e == nil {
 			return span{complete: err == nil, hidden: m.inMemory()}
 		}
-		last, m.LastKnown = e.Number, max(m.LastKnown, e.Number)
+		last = e.Number
+		m.LastKnown = max(m.LastKnown, e.Number)
 	}
 
 	next, _ := from.Number()
-	if next > last || next == last && from.Exclusive() {
+	isEmpty := next > last || (next == last && from.Exclusive())
+	if isEmpty {
 		return span{complete: true}
 	}
 	if from.Exclusive() {
@@ -80,7 +82,13 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 
 	var times []time.Time
 	b, err := backlog.Count(ctx, c, backlog.Query{
-		Stream: m.Stream, From: from, To: end, Where: m.where, Limit: int(limit), Until: m.reader.scanUntil, Options: m.reader.readOptions(),
+		Stream:  m.Stream,
+		From:    from,
+		To:      end,
+		Where:   m.where,
+		Limit:   int(limit),
+		Until:   m.reader.scanUntil,
+		Options: m.reader.readOptions(),
 		Keep: func(e *eventstore.Event) bool {
 			if isOfGroupOnAll(e.Stream) {
 				return false
@@ -118,7 +126,8 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 	page, _ := c.ReadPage(ctx, m.Stream, eventstore.AtPosition(last), int(min(count, eventstore.MaxPageSize)), opts...)
 	for _, e := range page.Events {
 		if n > 0 && !isOfGroupOnAll(e.Original().Stream) {
-			from, n = eventstore.AtPosition(e.Position), n-1
+			from = eventstore.AtPosition(e.Position)
+			n--
 		}
 	}
 	return from

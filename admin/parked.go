@@ -46,7 +46,8 @@ func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopA
 		return a.failed(op, stream, fmt.Errorf("%w: version %s can replay only all parked messages", ErrUnsupported, info.Version))
 	}
 
-	switch oldest, _, err := a.parkedRange(ctx, op, stream, name); {
+	oldest, _, err := a.parkedRange(ctx, op, stream, name)
+	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied): // a user who may not read the messages may still replay them
 	case err != nil:
 		return err
@@ -69,7 +70,12 @@ func (a *Admin) replay(ctx context.Context, stream, name, query string) error {
 	if err := a.checkPath(ctx, op, stream, name); err != nil {
 		return err
 	}
-	return a.do(ctx, request{op: op, stream: stream, method: http.MethodPost, path: segments("subscriptions", stream, name, "replayParked") + query})
+	return a.do(ctx, request{
+		op:     op,
+		stream: stream,
+		method: http.MethodPost,
+		path:   segments("subscriptions", stream, name, "replayParked") + query,
+	})
 }
 
 // ParkedStream returns the name of a group's dead-letter stream, in which the server keeps links to its parked
@@ -97,7 +103,8 @@ func (m *ParkedMessage) setReason(metadata []byte) {
 		Reason string    `json:"reason"`
 	}
 	if json.Unmarshal(metadata, &why) == nil {
-		m.Reason, m.Added = why.Reason, why.Added
+		m.Reason = why.Reason
+		m.Added = why.Added
 	}
 }
 
@@ -143,7 +150,13 @@ func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count i
 
 	found := make([]ParkedMessage, len(page.Entries))
 	for i, e := range page.Entries {
-		m := ParkedMessage{Number: e.PositionNumber, Stream: e.StreamID, EventNumber: e.EventNumber, EventID: e.EventID, EventType: e.EventType}
+		m := ParkedMessage{
+			Number:      e.PositionNumber,
+			Stream:      e.StreamID,
+			EventNumber: e.EventNumber,
+			EventID:     e.EventID,
+			EventType:   e.EventType,
+		}
 		if e.StreamID == "" { // the event does not exist any more, and the entry has only a title
 			m.Number = -1
 			if next, err := a.nextNumber(op, stream, page); err == nil {
@@ -186,8 +199,12 @@ const atomJSON = "application/vnd.eventstore.atom+json"
 func (a *Admin) newestPage(ctx context.Context, op, stream, name string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{
-		op: op, stream: stream, method: http.MethodGet, accept: atomJSON, into: &page,
-		path: segments("streams", ParkedStream(stream, name), "head", "backward", strconv.Itoa(count)) + query,
+		op:     op,
+		stream: stream,
+		method: http.MethodGet,
+		accept: atomJSON,
+		into:   &page,
+		path:   segments("streams", ParkedStream(stream, name), "head", "backward", strconv.Itoa(count)) + query,
 	})
 	return page, err
 }
@@ -197,8 +214,12 @@ func (a *Admin) newestPage(ctx context.Context, op, stream, name string, count i
 func (a *Admin) viewParked(ctx context.Context, op, stream, name, from string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{
-		op: op, stream: stream, method: http.MethodGet, accept: "application/vnd.eventstore.competingatom+json", into: &page,
-		path: segments("subscriptions", "viewparkedmessages", stream, name, from, "backward", strconv.Itoa(count)) + query,
+		op:     op,
+		stream: stream,
+		method: http.MethodGet,
+		accept: "application/vnd.eventstore.competingatom+json",
+		into:   &page,
+		path:   segments("subscriptions", "viewparkedmessages", stream, name, from, "backward", strconv.Itoa(count)) + query,
 	})
 	return page, err
 }
@@ -226,9 +247,10 @@ func (a *Admin) parkedRangeOverHTTP(ctx context.Context, op, stream, name string
 	if errors.Is(err, ErrNotFound) {
 		return a.viewParkedRange(ctx, op, stream, name)
 	}
-	if err == nil {
-		next, err = a.nextNumber(op, stream, page)
+	if err != nil {
+		return 0, 0, err
 	}
+	next, err = a.nextNumber(op, stream, page)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -248,18 +270,25 @@ func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (o
 	if errors.Is(err, ErrNotFound) {
 		return 0, 0, nil
 	}
-	if err == nil {
-		next, err = a.nextNumber(op, stream, page)
+	if err != nil {
+		return 0, 0, err
+	}
+	next, err = a.nextNumber(op, stream, page)
+	if err != nil {
+		return 0, 0, err
 	}
 
-	for oldest = next; err == nil; {
+	oldest = next
+	for {
 		oldest -= int64(len(page.Entries))
 		if len(page.Entries) < maxParked || oldest <= 0 {
 			return oldest, next, nil
 		}
 		page, err = a.viewParked(ctx, op, stream, name, strconv.FormatInt(oldest-1, 10), maxParked, "")
+		if err != nil {
+			return 0, 0, err
+		}
 	}
-	return 0, 0, err
 }
 
 // nextNumber returns the number that the next event of a stream will get, given the stream's newest page.

@@ -38,7 +38,8 @@ func (a *Admin) ParkedByReason(ctx context.Context, stream, name string) ([]Park
 		}
 		i, known := index[m.Reason]
 		if !known {
-			i, index[m.Reason] = len(found), len(found)
+			i = len(found)
+			index[m.Reason] = i
 			found = append(found, ParkedReason{Reason: m.Reason, Newest: m})
 		}
 		found[i].Count++
@@ -69,12 +70,14 @@ func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stop
 	defer r.close()
 	c, err := r.client()
 	if err != nil {
-		return a.failed(op, stream, fmt.Errorf("this requires a TCP or gRPC connection; use a tcp:// or kurrentdb:// connection string: %w", err))
+		return a.failed(op, stream, fmt.Errorf("this requires a TCP or gRPC connection; "+
+			"use a tcp:// or kurrentdb:// connection string: %w", err))
 	}
 
 	return a.withTimeout(ctx, op, stream, func(ctx context.Context) error {
 		oldest, next, err := r.parkedRange(ctx, stream, name)
-		if stopAt = min(stopAt, next); err != nil || stopAt <= oldest {
+		stopAt = min(stopAt, next)
+		if err != nil || stopAt <= oldest {
 			return err
 		}
 		// TruncateBefore never lowers the truncation point, even if a concurrent replay has just raised it.
@@ -162,7 +165,10 @@ func parkedMessageOf(e eventstore.ResolvedEvent) ParkedMessage {
 	m := ParkedMessage{Number: link.Number}
 	m.setReason(link.Metadata)
 	if to := e.Event; to != nil && e.Link != nil {
-		m.Stream, m.EventNumber, m.EventID, m.EventType = strings.Clone(to.Stream), to.Number, to.ID, strings.Clone(to.Type)
+		m.Stream = strings.Clone(to.Stream)
+		m.EventNumber = to.Number
+		m.EventID = to.ID
+		m.EventType = strings.Clone(to.Type)
 	} else {
 		m.setTarget(string(link.Data))
 	}

@@ -29,8 +29,8 @@ type Projection struct {
 	ProcessingMillis int64  `json:"coreProcessingTime"` // time spent processing events
 	CachedPartitions int    `json:"partitionsCached"`
 	CheckpointStatus string `json:"checkpointStatus"`                   // empty unless a checkpoint is being written
-	PendingBefore    int    `json:"writePendingEventsBeforeCheckpoint"` // emitted events that are not written yet, before the checkpoint
-	PendingAfter     int    `json:"writePendingEventsAfterCheckpoint"`  // and after it
+	PendingBefore    int    `json:"writePendingEventsBeforeCheckpoint"` // unwritten emitted events before the checkpoint
+	PendingAfter     int    `json:"writePendingEventsAfterCheckpoint"`  // unwritten emitted events after the checkpoint
 }
 
 // Running reports whether the projection is running.
@@ -122,8 +122,10 @@ func (a *Admin) projectionValue(ctx context.Context, name, method, partition str
 
 	var reply []byte
 	err := a.doProjection(ctx, &projectionRequest{
-		name: name, request: request{op: what + " of projection " + name, method: http.MethodGet, path: path, into: &reply},
-		rpcMethod: method, rpcOptions: wire.AppendString(named(name), 2, partition),
+		name:       name,
+		request:    request{op: what + " of projection " + name, method: http.MethodGet, path: path, into: &reply},
+		rpcMethod:  method,
+		rpcOptions: wire.AppendString(named(name), 2, partition),
 	})
 	return reply, err
 }

@@ -66,12 +66,17 @@ func (a *Admin) CreateProjection(ctx context.Context, name, source string, o Cre
 	continuous := wire.AppendBool(wire.AppendBool(named(name), 2, o.Emit), 3, o.TrackEmittedStreams)
 	options := wire.AppendString(wire.AppendBytes(nil, 3, continuous), 4, source)
 	if o.Engine == 2 {
-		path, options = path+"&engineversion=2", wire.AppendInt(options, 5, 2)
+		path += "&engineversion=2"
+		options = wire.AppendInt(options, 5, 2)
 	}
 
 	return a.doProjection(ctx, &projectionRequest{
-		name: name, request: request{op: op, method: http.MethodPost, path: path, body: []byte(source)},
-		rpcMethod: "Create", rpcOptions: append(options, metadata...), hasMetadata: metadata != nil, hasEngine2: o.Engine == 2,
+		name:        name,
+		request:     request{op: op, method: http.MethodPost, path: path, body: []byte(source)},
+		rpcMethod:   "Create",
+		rpcOptions:  append(options, metadata...),
+		hasMetadata: metadata != nil,
+		hasEngine2:  o.Engine == 2,
 	})
 }
 
@@ -89,17 +94,19 @@ type UpdateProjectionOptions struct {
 func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o UpdateProjectionOptions) error {
 	op := "update projection " + name
 	metadata, err := encodeMetadata(5, o.Metadata)
-	if err == nil {
-		err = checkQuery(source)
-	}
 	if err != nil {
+		return invalid(op, err)
+	}
+	if err := checkQuery(source); err != nil {
 		return invalid(op, err)
 	}
 
 	r := &projectionRequest{
-		name:      name,
-		request:   request{op: op, method: http.MethodPut, path: segments("projection", name, "query"), body: []byte(source)},
-		rpcMethod: "Update", rpcOptions: append(wire.AppendString(named(name), 2, source), metadata...), hasMetadata: metadata != nil,
+		name:        name,
+		request:     request{op: op, method: http.MethodPut, path: segments("projection", name, "query"), body: []byte(source)},
+		rpcMethod:   "Update",
+		rpcOptions:  append(wire.AppendString(named(name), 2, source), metadata...),
+		hasMetadata: metadata != nil,
 	}
 	if o.Emit != nil {
 		r.path += query("emit", strconv.FormatBool(*o.Emit))
@@ -190,17 +197,19 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 
 	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
-		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, which keeps its state after a reset "+
-			"and after a delete; create it under a new name instead", ErrUnsupported))
+		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, "+
+			"which keeps its state after a reset and after a delete; create it under a new name instead", ErrUnsupported))
 	}
 	return nil
 }
 
 func (a *Admin) projectionCommand(ctx context.Context, name, command, rpcMethod string, rpcOptions []byte) error {
+	path := segments("projection", name, "command", command)
 	return a.doProjection(ctx, &projectionRequest{
-		name:      name,
-		request:   request{op: command + " projection " + name, method: http.MethodPost, path: segments("projection", name, "command", command)},
-		rpcMethod: rpcMethod, rpcOptions: rpcOptions,
+		name:       name,
+		request:    request{op: command + " projection " + name, method: http.MethodPost, path: path},
+		rpcMethod:  rpcMethod,
+		rpcOptions: rpcOptions,
 	})
 }
 
@@ -222,8 +231,10 @@ func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProje
 		segments("projection", name), o.StateStream, o.CheckpointStream, o.EmittedStreams)
 	options := wire.AppendBool(wire.AppendBool(named(name), 2, o.EmittedStreams), 3, o.StateStream)
 	err := a.doProjection(ctx, &projectionRequest{
-		name: name, request: request{op: "delete projection " + name, method: http.MethodDelete, path: path},
-		rpcMethod: "Delete", rpcOptions: wire.AppendBool(options, 4, o.CheckpointStream),
+		name:       name,
+		request:    request{op: "delete projection " + name, method: http.MethodDelete, path: path},
+		rpcMethod:  "Delete",
+		rpcOptions: wire.AppendBool(options, 4, o.CheckpointStream),
 	})
 
 	if failure := (*StatusError)(nil); errors.As(err, &failure) && servertext.RefusesProjectionDelete(failure.Reason) {
@@ -236,7 +247,11 @@ func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProje
 // $admins or $ops.
 func (a *Admin) RestartProjections(ctx context.Context) error {
 	return a.do(ctx, request{ // without a media type, the reply is 415
-		op: "restart projections", method: http.MethodPost, path: "/projections/restart", body: []byte{}, textErrors: true,
+		op:         "restart projections",
+		method:     http.MethodPost,
+		path:       "/projections/restart",
+		body:       []byte{},
+		textErrors: true,
 	})
 }
 

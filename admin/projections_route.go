@@ -81,7 +81,8 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 	}
 
 	unsupported := func(what, version string) error {
-		return a.failed(r.op, "", fmt.Errorf("%w: %s requires version %s, but the server runs %s", ErrUnsupported, what, version, info.Version))
+		return a.failed(r.op, "", fmt.Errorf("%w: %s requires version %s, but the server runs %s",
+			ErrUnsupported, what, version, info.Version))
 	}
 	switch {
 	case r.hasMetadata && !info.IsAtLeast(26, 2, 0): // older servers would ignore these options
@@ -92,7 +93,10 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return a.do(ctx, r.request)
 	case info.IsAtLeast(22, 10, 0):
 		return a.callLeader(ctx, r, info)
-	case r.rpcMethod == "Create", misread().MatchString(r.name), !info.IsAtLeast(20, 0, 0) && strings.ContainsAny(r.name, `?#\`):
+	}
+
+	isMisread := misread().MatchString(r.name) || (!info.IsAtLeast(20, 0, 0) && strings.ContainsAny(r.name, `?#\`))
+	if r.rpcMethod == "Create" || isMisread {
 		return unsupported(`a name with / \ ? # or %`, "22.10")
 	}
 	return a.do(ctx, r.request) // this server will not mistake the name for another projection
@@ -114,8 +118,12 @@ func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info)
 		}
 	}
 	return leader.do(ctx, request{
-		op: r.op, method: http.MethodPost, path: "/event_store.client.projections.Projections/" + r.rpcMethod, isRPC: true,
-		body: rpc.EndMessage(wire.AppendBytes(rpc.BeginMessage(nil), 1, r.rpcOptions), 0), into: r.into,
+		op:     r.op,
+		method: http.MethodPost,
+		path:   "/event_store.client.projections.Projections/" + r.rpcMethod,
+		isRPC:  true,
+		body:   rpc.EndMessage(wire.AppendBytes(rpc.BeginMessage(nil), 1, r.rpcOptions), 0),
+		into:   r.into,
 	})
 }
 
@@ -146,25 +154,34 @@ func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, e
 // empty map.
 func encodeMetadata(field protowire.Number, metadata map[string]any) (b []byte, err error) {
 	for _, key := range slices.Sorted(maps.Keys(metadata)) {
-		var value structpb.Value
-		encoded, err := json.Marshal(metadata[key])
-		if err == nil {
-			err = value.UnmarshalJSON(encoded)
-		}
-		if err == nil {
-			encoded, err = proto.Marshal(&value)
-		}
+		encoded, err := encodeValue(metadata[key])
 		if err == nil && !utf8.ValidString(key) {
 			err = errors.New("the key is not valid UTF-8")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("metadata key %q: %w", key, err)
 		}
-		if b = wire.AppendBytes(b, field, wire.AppendBytes(wire.AppendString(nil, 1, key), 2, encoded)); len(b) > MaxQuerySize {
+
+		b = wire.AppendBytes(b, field, wire.AppendBytes(wire.AppendString(nil, 1, key), 2, encoded))
+		if len(b) > MaxQuerySize {
 			return nil, fmt.Errorf("the metadata is larger than %d bytes", MaxQuerySize)
 		}
 	}
 	return b, nil
+}
+
+// encodeValue encodes v as a google.protobuf.Value, by way of its JSON form.
+func encodeValue(v any) ([]byte, error) {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return nil, err
+	}
+
+	var value structpb.Value
+	if err := value.UnmarshalJSON(text); err != nil {
+		return nil, err
+	}
+	return proto.Marshal(&value)
 }
 
 // rpcStatuses maps the gRPC codes that mean a definite rejection to the equivalent HTTP statuses.

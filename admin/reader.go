@@ -24,7 +24,8 @@ import (
 // it before returning.
 func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) *Admin {
 	with := *a
-	with.givenClient, opts = nil, slices.Clone(opts)
+	with.givenClient = nil
+	opts = slices.Clone(opts)
 	if c != nil {
 		with.givenClient = func() (*eventstore.Client, []eventstore.CallOption) { return c, opts }
 	}
@@ -35,7 +36,9 @@ func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) 
 const connectTimeout = 2 * time.Second
 
 // connector returns a function that opens a client for the connection string in text.
-func connector(text string, side target.HTTPSide, opts []eventstore.Option) func(context.Context, ...eventstore.Option) (*eventstore.Client, error) {
+func connector(
+	text string, side target.HTTPSide, opts []eventstore.Option,
+) func(context.Context, ...eventstore.Option) (*eventstore.Client, error) {
 	opts = slices.Clone(opts)
 	return func(ctx context.Context, more ...eventstore.Option) (*eventstore.Client, error) {
 		converted, isHTTP := target.FromHTTP(text)
@@ -45,7 +48,8 @@ func connector(text string, side target.HTTPSide, opts []eventstore.Option) func
 		}
 		// Servers offer gRPC on their HTTP port.
 		if isHTTP {
-			t.Scheme, t.Addr = "kurrentdb", side.Addrs[0]
+			t.Scheme = "kurrentdb"
+			t.Addr = side.Addrs[0]
 		}
 
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
@@ -61,7 +65,8 @@ func connector(text string, side target.HTTPSide, opts []eventstore.Option) func
 		quiet := eventstore.WithLogger(slog.New(slog.DiscardHandler))
 		// Connect now, even if the program asked for lazy connections. A lazy client would hide an unreachable port,
 		// and its reads would block for as long as the caller allows.
-		eager := slices.DeleteFunc(slices.Concat(opts, more), func(o eventstore.Option) bool { return o == eventstore.WithLazyConnect() })
+		isLazy := func(o eventstore.Option) bool { return o == eventstore.WithLazyConnect() }
+		eager := slices.DeleteFunc(slices.Concat(opts, more), isLazy)
 		return eventstore.ConnectTarget(ctx, t, append(eager, eventstore.WithDialer(dial), quiet)...)
 	}
 }
@@ -199,7 +204,13 @@ func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*
 		} `json:"entries"`
 	}
 	err := a.do(ctx, request{
-		op: "read", stream: stream, method: http.MethodGet, path: path + "?embed=body", accept: atomJSON, rawLinks: true, into: &page,
+		op:       "read",
+		stream:   stream,
+		method:   http.MethodGet,
+		path:     path + "?embed=body",
+		accept:   atomJSON,
+		rawLinks: true,
+		into:     &page,
 	})
 	switch {
 	case err != nil:

@@ -99,5 +99,10 @@ func (a *Admin) ResetPassword(ctx context.Context, login, password string) error
 }
 
 func (a *Admin) userCommand(ctx context.Context, login, command string, body any) error {
-	return a.do(ctx, request{op: command + " of user " + login, method: http.MethodPost, path: segments("users", login, "command", command), body: body})
+	return a.do(ctx, request{
+		op:     command + " of user " + login,
+		method: http.MethodPost,
+		path:   segments("users", login, "command", command),
+		body:   body,
+	})
 }
