@@ -18,8 +18,8 @@ type pacer struct {
 	live, all tokenBucket // live counts only the live generation's documents, and all counts every document
 }
 
-// tokenBucket has a token for each document that may be sent now. It holds at most one second's worth, but at least one
-// token.
+// tokenBucket has a token for each document that may be sent now. Its capacity is one second's worth of tokens, or one
+// token if that is more.
 type tokenBucket struct {
 	tokens     float64   // negative after a batch that took more tokens than there were
 	refilledAt time.Time // when left was last refilled
@@ -53,7 +53,8 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 
 	now, capacity := time.Now(), max(1, p.rate)
 	for _, b := range []*tokenBucket{&p.live, &p.all} {
-		b.tokens, b.refilledAt = min(capacity, b.tokens+p.rate*now.Sub(b.refilledAt).Seconds()), now
+		b.tokens = min(capacity, b.tokens+p.rate*now.Sub(b.refilledAt).Seconds())
+		b.refilledAt = now
 	}
 
 	from := &p.all
@@ -63,6 +64,7 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 	if missing := min(n, capacity) - from.tokens; missing > 1e-6 { // less is a rounding error
 		return time.Duration(missing/p.rate*float64(time.Second)) + time.Microsecond
 	}
+
 	if isLive {
 		p.live.tokens -= n
 	}
