@@ -24,9 +24,11 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	if err := a.CreateUser(ctx, admin.NewUser{Login: "billing", FullName: "Billing", Groups: []string{"services"}, Password: "s3cret"}); err != nil {
 		log.Fatal(err)
 	}
+
 	users, err := a.Users(ctx)
 	if err != nil {
 		log.Fatal(err)
@@ -86,6 +88,7 @@ func ExampleAdmin_Groups() {
 	if _, err := client.Append(ctx, "orders", eventstore.Any, []eventstore.EventData{placed, placed, placed}); err != nil {
 		log.Fatal(err)
 	}
+
 	settings := persistent.DefaultSettings()
 	settings.From = eventstore.Start
 	if err := persistent.Create(ctx, client, "orders", "billing", settings); err != nil {

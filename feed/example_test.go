@@ -22,11 +22,13 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer srv.Close()
+
 	client, err := eventstore.Connect(ctx, srv.URL(), eventstore.WithCredentials("admin", "changeit"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer client.Close()
+
 	_, err = client.Append(ctx, "articles", eventstore.NoStream, []eventstore.EventData{
 		{Type: "published", Data: []byte("Event sourcing")},
 		{Type: "published", Data: []byte("Read models")},
@@ -53,6 +55,7 @@ func Example() {
 		if err != nil {
 			log.Fatal(err)
 		}
+
 		running, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		wg.Go(func() {
@@ -60,6 +63,7 @@ func Example() {
 				log.Fatal(err)
 			}
 		})
+
 		live := <-index.switched
 		fmt.Println("generation", live, "is live:", index.Search())
 		stop()

@@ -43,6 +43,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer client.Close()
+
 	registration, err := telemetry.Observe(client, attribute.String("client", "orders"))
 	if err != nil {
 		log.Fatal(err)
