@@ -79,7 +79,7 @@ type GroupSettings struct {
 	Strategy        string // "RoundRobin", "DispatchToSingle", "Pinned", "PinnedByCorrelation"
 }
 
-// longestTimeout is the message timeout that a server reports for a group created with persistent.Never.
+// longestTimeout is the message timeout that package persistent sends to the server for persistent.Never.
 const longestTimeout = math.MaxInt32 * time.Millisecond
 
 // ForCreate converts the settings for [persistent.Create] and [persistent.Update], so that you can recreate a group on
@@ -146,7 +146,7 @@ type group struct {
 	LiveBuffer    int64      `json:"liveBufferCount"`
 	RetryBuffer   int        `json:"retryBufferCount"`
 	InFlight      int        `json:"totalInFlightMessages"`
-	Outstanding   int        `json:"outstandingMessagesCount"` // since 20.6; also counts messages fetched over HTTP
+	Outstanding   int        `json:"outstandingMessagesCount"` // since 20.6, when InFlight omits HTTP deliveries
 	Connections   int        `json:"connectionCount"`
 	Consumers     []Consumer `json:"connections"`
 
@@ -175,6 +175,7 @@ type settings struct {
 }
 
 // eventNumber returns number, or -1 if the server has sent null in one of its text forms to say that there is no event.
+// For a group on $all it always returns number.
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
 	for _, text := range texts {
 		if string(text) == "null" && g.Stream != eventstore.AllStreams {

@@ -162,9 +162,9 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpoint) {
 	from, hasOrigin := m.origin, !m.origin.IsEnd()
 	if !hasOrigin {
-		// Without a known starting point, count the events in the live buffer. It holds every event appended since the
-		// group was loaded, until it fills up or a delivery frees capacity for a read. A group that started at the end
-		// of the stream waits for no other events.
+		// Without a known starting point, count the events in the live buffer. It holds only events appended since the
+		// group was loaded. It has all of them until it fills up or a delivery frees capacity for a read. A group that
+		// started at the end of the stream waits for no other events.
 		from = m.newest(ctx, end, m.LiveBuffer)
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
@@ -178,7 +178,7 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 	m.lag.lower = s.count - finished
 
-	// A filtered group has no upper bound, because its checkpoint can be past any number of waiting events.
+	// With a filter the count is not an upper bound, because the checkpoint can be past any number of waiting events.
 	m.lag.hasUpper = hasOrigin && s.complete && m.Filter == ""
 	// Messages in memory can be older than the counted events, if they were replayed or were truncated after being
 	// read.
@@ -203,8 +203,8 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 }
 
 // maxFinished returns an upper bound on the completed events after the checkpoint, minus the replayed messages that
-// still wait. The bound is the number of finished deliveries. When the server loads a group, it forgets which events
-// were completed and restarts its count of deliveries.
+// still wait. When the server loads a group, it forgets which events were completed, and from then on it counts every
+// delivery. So the bound is that count minus the unfinished messages.
 func (m *measurement) maxFinished() int64 {
 	// Version 26.1 keeps events for a busy consumer in the retry buffer without counting a delivery.
 	if m.isPinned() && m.Processed > 0 {
@@ -267,7 +267,7 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	}
 
 	// The checkpoint can be past waiting events if the group has a filter, or if it was written while an update
-	// reloaded the group. In those cases, or if it is unknown, count back from the end.
+	// reloaded the group. So count back from end if there is a filter, or if the checkpoint is unknown or past end.
 	order, _ := m.origin.Compare(end)
 	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)

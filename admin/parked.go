@@ -178,7 +178,7 @@ func (a *Admin) ParkedCount(ctx context.Context, stream, name string) (int64, er
 
 // parkedPage is the server's JSON for a page of parked messages.
 type parkedPage struct {
-	ETag    string `json:"eTag"` // "number;hash" of the newest message; set only on the newest page
+	ETag    string `json:"eTag"` // "number;hash", with the newest message's number; set only on the newest page
 	Entries []struct {
 		EventID        uuid.UUID `json:"eventId"`
 		EventType      string    `json:"eventType"`
@@ -195,7 +195,7 @@ const atomJSON = "application/vnd.eventstore.atom+json"
 
 // newestPage reads the newest parked messages through the HTTP API for streams. It returns ErrNotFound if the group has
 // never parked a message. Since 20.6, servers disable that API unless EnableAtomPubOverHttp is set, which also results
-// in ErrNotFound.
+// in ErrNotFound. viewParked works on those servers.
 func (a *Admin) newestPage(ctx context.Context, op, stream, name string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{

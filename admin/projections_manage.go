@@ -114,8 +114,8 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 		return a.doProjection(ctx, r)
 	}
 
-	// The caller wants to keep the emit setting. Over HTTP, omitting it does that. Over gRPC, servers treat an omitted
-	// setting as false, so read the current value and send it back.
+	// The caller wants to keep the emit setting. Over HTTP, omitting it does that. Over gRPC, servers treat even the
+	// explicit no_emit_options as false, so read the current value and send it back.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
 			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+

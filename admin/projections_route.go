@@ -210,7 +210,7 @@ func rpcOutcome(reply *http.Response, body []byte, hasValue bool) (status int, r
 		return rpcStatuses[s.Code], s.Message, nil, nil
 	}
 
-	// Most rejections arrive with the code Unknown, and only the message text tells what went wrong.
+	// Most rejections arrive with the code Unknown, and their text names the reply of the server's projection manager.
 	for name, status := range map[string]int{
 		"Conflict": http.StatusConflict, "NotFound": http.StatusNotFound, "NotAuthorized": http.StatusForbidden,
 		"OperationFailed": http.StatusInternalServerError,
