@@ -22,7 +22,7 @@ type pacer struct {
 // token if that is more.
 type tokenBucket struct {
 	tokens     float64   // negative after a batch that took more tokens than there were
-	refilledAt time.Time // when left was last refilled
+	refilledAt time.Time // when tokens were last added
 }
 
 // newPacer returns a pacer whose buckets start empty, so that a program cannot exceed the rate by restarting often.
