@@ -21,10 +21,10 @@ type ClusterServer struct {
 	network   Network
 	identity  *localcert.Identity // nil without TLS
 	overGRPC  bool
-	gossipTLS bool // also over HTTP
+	gossipTLS bool // the HTTP ports, where clients discover the nodes, use TLS too
 }
 
-// readyTime is how long Ready, Leader and Elect wait.
+// readyTime limits how long a test waits for the cluster to elect a leader or become ready.
 const readyTime = time.Minute
 
 // Cluster starts an embedded cluster and returns once a leader is elected and the other nodes follow it. This takes a
@@ -35,16 +35,19 @@ const readyTime = time.Minute
 // The nodes are numbered from 0 to nodes-1. See [server.Cluster] for details.
 func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 	tb.Helper()
+
 	cfg := newConfig(opts)
 	if cfg.external != nil && *cfg.external != "" {
 		tb.Fatalf("eventstoretest: Cluster always starts embedded nodes; remove External, or use Run")
 	}
 	logIgnored(tb, "Cluster")
+
 	s := &ClusterServer{tb: tb, network: cfg.network, overGRPC: cfg.overGRPC()}
 	err := cfg.configureServer()
 	if err != nil {
 		tb.Fatalf("eventstoretest: %v", err)
 	}
+
 	if cfg.useTLS || cfg.server.Dialect.TLS {
 		if s.identity, err = localcert.New(tb.TempDir()); err != nil {
 			tb.Fatalf("eventstoretest: %v", err)
@@ -52,6 +55,7 @@ func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 		cfg.useIdentity(s.identity)
 		s.gossipTLS = cfg.server.Dialect.TLS
 	}
+
 	if s.Cluster, err = server.StartCluster(nodes, cfg.server); err != nil {
 		tb.Fatalf("eventstoretest: start the embedded cluster: %v", err)
 	}
@@ -60,6 +64,7 @@ func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 			tb.Errorf("eventstoretest: close the embedded cluster: %v", err)
 		}
 	})
+
 	s.Ready()
 	return s
 }
@@ -79,6 +84,7 @@ func (s *ClusterServer) Leader() int {
 	s.tb.Helper()
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
+
 	for end := time.Now().Add(readyTime); ; <-ticker.C {
 		if leader, ok := s.Cluster.Leader(); ok {
 			return leader
@@ -153,10 +159,12 @@ func (s *ClusterServer) NodeURL(id int) string {
 	if n := s.Nodes(); id < 0 || id >= n {
 		s.tb.Fatalf("eventstoretest: %v: %d, in a cluster with nodes 0 to %d", server.ErrNoNode, id, n-1)
 	}
+
 	if s.overGRPC {
 		_, host, _ := strings.Cut(s.HTTPURL(id), "://")
 		return embeddedOverGRPC(grpcScheme, host, s.identity).String()
 	}
+
 	address := s.Cluster.NodeURL(id)
 	if s.identity != nil && !s.gossipTLS {
 		address = s.SecureURL(id)
@@ -165,6 +173,7 @@ func (s *ClusterServer) NodeURL(id int) string {
 	return s.target(scheme, host)
 }
 
+// target builds a connection string with the admin credentials and the cluster's TLS settings.
 func (s *ClusterServer) target(scheme, host string) string {
 	u := url.URL{Scheme: scheme, User: url.UserPassword("admin", "changeit"), Host: host}
 	if s.identity != nil {

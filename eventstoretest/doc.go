@@ -43,8 +43,9 @@
 // connection, the proxy forwards what was already sent and then does the same to the other side. To bypass the proxy,
 // use [Server.DirectURL].
 //
-// When a test fails that has used a fault or an interceptor, the proxy's last 16 frames and connection events are written to the
-// test log. They also are with -v, and if the proxy could not reach its server. Heartbeats are omitted unless a fault affected them.
+// When a test fails that has used a fault or an interceptor, the proxy's last 16 frames and connection events are
+// written to the test log. They also are with -v, and if the proxy could not reach its server. Heartbeats are omitted
+// unless a fault affected them.
 //
 // # Reproducible events
 //

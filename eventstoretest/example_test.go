@@ -59,9 +59,11 @@ func ExampleServer_Intercept() {
 func ExampleServer_Refuse() {
 	srv := eventstoretest.Run(t)
 	client := srv.Client(t)
+
 	srv.Refuse()
 	srv.Cut() // without Cut, the client would keep its connection
 	time.AfterFunc(100*time.Millisecond, srv.Accept)
+
 	if err := client.Ping(t.Context()); err != nil { // the call waits until the server accepts connections again
 		t.Error(err)
 	}
@@ -70,8 +72,10 @@ func ExampleServer_Refuse() {
 func ExampleServer_Pause() {
 	srv := eventstoretest.Run(t)
 	client := srv.Client(t)
+
 	srv.Pause()
 	time.AfterFunc(100*time.Millisecond, srv.Resume)
+
 	if err := client.Ping(t.Context()); err != nil { // the call waits until then
 		t.Error(err)
 	}
@@ -81,6 +85,7 @@ func ExampleServer_SlowReads() {
 	srv := eventstoretest.Run(t)
 	srv.SlowReads(64 << 10) // 64 KiB per second
 	defer srv.SlowReads(0)
+
 	client := srv.Client(t) // everything still works, but slowly
 	if err := client.Ping(t.Context()); err != nil {
 		t.Error(err)
@@ -94,6 +99,7 @@ func ExampleTLS() {
 		t.Fatal(err)
 	}
 	defer func() { _ = client.Close() }()
+
 	if err := client.Ping(t.Context()); err != nil {
 		t.Error(err)
 	}

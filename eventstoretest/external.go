@@ -20,8 +20,8 @@ import (
 //
 // The connection string names a single node and starts with kurrentdb://, esdb://, tcp:// or tls://. It overrides
 // GOEVENTSTORE_TEST_TCP, also if it is empty. [Run] waits up to a minute for a server that is starting. Faults work as
-// with the embedded server, and affect only the clients of this test. Of a cluster, name the leader: a follower redirects
-// the clients to an address without the proxy, where no fault reaches them.
+// with the embedded server, and affect only the clients of this test. Of a cluster, name the leader: a follower
+// redirects the clients to an address without the proxy, where no fault reaches them.
 //
 // [Dev], [Projections] and [NoAuth] configure only the embedded server, so start yours with the same settings.
 // [Clock], [ForceEmbedded], [IDs], [InMemory], [WithServer] and [Cluster] need the embedded server, and fail the test.
@@ -37,16 +37,17 @@ func External(connectionString string) Option {
 
 // external is a server that the test has not started.
 type external struct {
-	source string   // what has named it, for errors: the option or the variable
-	shown  string   // its connection string without the password
-	direct *url.URL // its connection string
-	http   string   // empty if it is unknown
+	source string   // the option or environment variable that specified the server; used in errors
+	shown  string   // the connection string without its password
+	direct *url.URL // the full connection string, which bypasses the proxy
+	http   string   // the server's HTTP address, or empty if it is unknown
 	to     upstream
 }
 
 func (e *external) String() string { return e.source + "=" + e.shown }
 
-// chooseServer returns the external server of a test, or nil for the embedded one.
+// chooseServer decides from the options and the environment which server a test uses. It returns nil for the embedded
+// server.
 func (cfg *config) chooseServer(tb testing.TB) (*external, error) {
 	tb.Helper()
 	named := strings.TrimSpace(testenv.TCP.Get())
@@ -56,6 +57,7 @@ func (cfg *config) chooseServer(tb testing.TB) (*external, error) {
 		}
 		return cfg.serverOfOption()
 	}
+
 	if cfg.dev {
 		logIgnored(tb, "Dev")
 		return nil, nil
@@ -67,6 +69,7 @@ func (cfg *config) chooseServer(tb testing.TB) (*external, error) {
 	if named == "" {
 		return nil, nil
 	}
+
 	e, err := parseExternal(string(testenv.TCP), named)
 	if err != nil {
 		return nil, err
@@ -75,7 +78,7 @@ func (cfg *config) chooseServer(tb testing.TB) (*external, error) {
 	return e, nil
 }
 
-// logIgnored says why a test does not use the server of the environment, if there is one.
+// logIgnored logs why the test does not use the server in GOEVENTSTORE_TEST_TCP, if that variable is set.
 func logIgnored(tb testing.TB, reason string) {
 	tb.Helper()
 	if testenv.TCP.Get() != "" {
@@ -83,7 +86,7 @@ func logIgnored(tb testing.TB, reason string) {
 	}
 }
 
-// serverOfOption returns the server of the option External, or nil if its connection string is empty.
+// serverOfOption returns the server that the test passed to External, or nil if it passed an empty string.
 func (cfg *config) serverOfOption() (*external, error) {
 	if *cfg.external == "" {
 		return nil, nil
@@ -92,12 +95,15 @@ func (cfg *config) serverOfOption() (*external, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if len(cfg.embeddedOnly) > 0 {
 		return nil, fmt.Errorf("%s: only the embedded server can obey %s; remove that, or External", e, strings.Join(cfg.embeddedOnly, " and "))
 	}
 	if cfg.useTLS && strings.HasPrefix(e.http, "http://") {
 		return nil, fmt.Errorf("%s: the option TLS cannot add TLS to gRPC; remove it, or name a server with TLS", e)
 	}
+
+	// Use the HTTP address from the environment, unless the environment describes a different server.
 	named := strings.TrimSpace(testenv.TCP.Get())
 	isOfThisServer := named == "" || named == *cfg.external
 	if e.http == "" && isOfThisServer {
@@ -116,9 +122,10 @@ func parseExternal(source, text string) (*external, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", source, err)
 	}
+
 	e := &external{source: source, shown: parsed.String(), to: upstream{addr: parsed.Addr}}
 	switch parsed.Scheme {
-	case grpcScheme: // the proxy does not decrypt
+	case grpcScheme: // the proxy forwards gRPC without decrypting it, so it needs no TLS settings
 		e.direct = realOverGRPC(&parsed)
 		e.http = httpOfGRPC(e.direct)
 	case "tcp":
@@ -141,10 +148,12 @@ func (e *external) setTCP(parsed *target.Target) (err error) {
 	if parsed.User != "" {
 		e.direct.User = url.UserPassword(parsed.User, parsed.Password)
 	}
+
 	settings := tlsOf(parsed)
 	if !settings.On {
 		return nil
 	}
+
 	host, _, _ := net.SplitHostPort(parsed.Addr)
 	settings.ServerName = cmp.Or(settings.ServerName, host)
 	e.to.tls, err = settings.Config()

@@ -36,6 +36,7 @@ type Fault struct {
 	body    []byte
 }
 
+// kind is the action that a Fault applies to a frame.
 type kind uint8
 
 const (

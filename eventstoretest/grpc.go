@@ -34,7 +34,7 @@ func (s *Server) GRPCURL() string {
 	return text
 }
 
-// openGRPC opens a port of the proxy that leads to the HTTP port of the server, and returns its target.
+// openGRPC opens a proxy port that forwards to the server's HTTP port, and returns a gRPC connection string for it.
 func (s *Server) openGRPC() (string, error) {
 	address, err := url.Parse(s.http)
 	if err != nil || address.Host == "" {
@@ -45,6 +45,7 @@ func (s *Server) openGRPC() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	at := &port{server: upstream{addr: net.JoinHostPort(address.Hostname(), cmp.Or(address.Port(), "2113"))}, raw: true}
 	err = s.proxy.open(at)
 	if err != nil {
@@ -53,12 +54,12 @@ func (s *Server) openGRPC() (string, error) {
 	return target.ForOfficialClients(s.direct.User, at.addr, settings), nil
 }
 
-// tlsOfGRPC returns the TLS settings for a client that reaches the HTTP address through the proxy. What that address
-// does not say comes from the server's connection string.
+// tlsOfGRPC returns the TLS settings for a gRPC client that connects through the proxy.
 func (s *Server) tlsOfGRPC() (target.TLS, error) {
 	if s.Embedded() {
 		return trusting(s.identity), nil
 	}
+
 	asTCP, _ := target.FromHTTP(s.http)
 	web, err := target.Parse(asTCP)
 	if err != nil {
@@ -68,6 +69,8 @@ func (s *Server) tlsOfGRPC() (target.TLS, error) {
 	if err != nil {
 		return target.TLS{}, err
 	}
+
+	// Settings in the HTTP address take precedence. The server's connection string fills in the missing settings.
 	settings, named := tlsOf(&web), tlsOf(&direct)
 	if settings.CA == "" && !settings.SkipVerify {
 		settings.CA, settings.SkipVerify = named.CA, named.SkipVerify
@@ -80,7 +83,7 @@ func (s *Server) tlsOfGRPC() (target.TLS, error) {
 	return settings, nil
 }
 
-// trusting returns the TLS settings for a client of embedded nodes. id is nil without TLS.
+// trusting returns client TLS settings that trust the test's certificate. If id is nil, they turn TLS off.
 func trusting(id *localcert.Identity) target.TLS {
 	if id == nil {
 		return target.TLS{}

@@ -20,15 +20,15 @@ type Option interface{ apply(*config) }
 type config struct {
 	network     Network
 	server      server.Config
-	now         func() time.Time // nil: the default of server
-	newID       func() uuid.UUID // nil: the default of server
-	projections bool             // also if server.Projections is false
-	noAuth      bool             // also if server.NoAuth is false
+	now         func() time.Time // overrides server.Now unless it is nil
+	newID       func() uuid.UUID // overrides server.NewID unless it is nil
+	projections bool             // enables projections even if server.Projections is false
+	noAuth      bool             // disables authentication even if server.NoAuth is false
 	useTLS      bool
 	dev         bool
 
 	external     *string  // the argument of External; nil without that option
-	embeddedOnly []string // the names of the options that only the embedded server can obey
+	embeddedOnly []string // names of the given options that require the embedded server
 }
 
 func newConfig(opts []Option) *config {
@@ -125,7 +125,7 @@ func (cfg *config) overGRPC() bool { return cfg.dev || overgrpc.Embedded() }
 // also $bc- in dialects 5.0 and later. It has no effect on a real server.
 func Projections() Option { return option(func(c *config) { c.projections = true }) }
 
-// loopback is the network of the operating system.
+// loopback is the default Network. It uses the sockets of the operating system.
 type loopback struct{}
 
 func (loopback) Listen(network, addr string) (net.Listener, error) {

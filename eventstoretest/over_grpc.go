@@ -10,12 +10,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
-// This file is for servers whose methods URL and Client use gRPC.
+// This file supports tests whose clients connect over gRPC.
 
-// grpcScheme is the scheme of one node that is reached over gRPC.
+// grpcScheme is the URL scheme for a gRPC connection to a single node.
 const grpcScheme = "kurrentdb"
 
-// embeddedOverGRPC returns the target of embedded nodes. id is nil without TLS.
+// embeddedOverGRPC builds the gRPC connection string of an embedded server or cluster. If id is nil, TLS is off.
 func embeddedOverGRPC(scheme, hosts string, id *localcert.Identity) *url.URL {
 	query := url.Values{"tls": {"false"}}
 	if id != nil {
@@ -24,17 +24,18 @@ func embeddedOverGRPC(scheme, hosts string, id *localcert.Identity) *url.URL {
 	return &url.URL{Scheme: scheme, User: url.UserPassword("admin", "changeit"), Host: hosts, RawQuery: encodeQuery(query)}
 }
 
-// realOverGRPC returns the target of a real server. Its certificate stays valid if the address of the proxy replaces
-// the host.
+// realOverGRPC builds the gRPC connection string of an external server.
 func realOverGRPC(t *target.Target) *url.URL {
 	query := url.Values{"tls": {"false"}}
 	if t.TLS {
+		// Clients will dial the proxy's address, but must verify the certificate against the server's host name.
 		host, _, _ := net.SplitHostPort(t.Addr)
 		query = url.Values{"tlsServerName": {host}}
 	}
 	for name, value := range t.Settings {
 		query.Set(name, value)
 	}
+
 	u := &url.URL{Scheme: grpcScheme, Host: t.Addr, RawQuery: encodeQuery(query)}
 	if t.User != "" {
 		u.User = url.UserPassword(t.User, t.Password)
@@ -42,7 +43,7 @@ func realOverGRPC(t *target.Target) *url.URL {
 	return u
 }
 
-// httpOfGRPC returns the HTTP address for a result of realOverGRPC. A server has one port for both.
+// httpOfGRPC derives a server's HTTP address from its gRPC connection string. One port serves both protocols.
 func httpOfGRPC(direct *url.URL) string {
 	if direct.Query().Get("tls") == "false" {
 		return "http://" + direct.Host
@@ -50,10 +51,12 @@ func httpOfGRPC(direct *url.URL) string {
 	return "https://" + direct.Host
 }
 
-// encodeQuery avoids +, which is not a space in the connection strings of gRPC.
+// encodeQuery encodes URL parameters with %20 for a space, because gRPC connection strings take + literally.
 func encodeQuery(query url.Values) string { return strings.ReplaceAll(query.Encode(), "+", "%20") }
 
-// relay puts a link between a client and its bridge, and returns the new end of the bridge.
+// relay lets interceptors see the requests of a gRPC client. Such a client writes TCP protocol frames to an in-process
+// bridge, which translates them to gRPC calls. relay puts the proxy between the two, and returns the connection that
+// the bridge must use from then on.
 func (p *proxy) relay(client net.Conn) net.Conn {
 	server, bridge := memnet.Pipe()
 	if !p.serve(client, false, func() (net.Conn, error) { return server, nil }) {

@@ -13,15 +13,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
-// proxy accepts connections of clients, and forwards their frames to connections to the server. One goroutine for each
-// port accepts connections, and each connection has one that waits for its two pumps.
+// proxy sits between the clients and the server, and forwards their traffic so that tests can inject faults. It runs
+// one accept loop per port. Each connection has a goroutine per direction, and a third that waits for both.
 type proxy struct {
 	network Network
 	trace   trace
 
 	start   func(*port, net.Listener) // starts a goroutine that accepts connections
-	stop    context.CancelFunc        // ends dials and the waits of accept
-	running sync.WaitGroup            // the goroutines of accept and of links
+	stop    context.CancelFunc        // cancels dials in progress and stops the accept loops from retrying
+	running sync.WaitGroup            // counts the goroutines that accept or serve connections
 
 	paused       atomic.Pointer[chan struct{}] // closed by resume; nil while the proxy is not paused
 	rate         atomic.Int64                  // bytes per second for each direction of a connection; 0: no limit
@@ -31,16 +31,16 @@ type proxy struct {
 	ports    []*port
 	refusing bool
 	links    map[*link]struct{}
-	count    int // connections since the start
+	count    int // the number of connections accepted so far
 	closed   bool
 }
 
-// port is an address of the proxy, and the port of the server that it leads to.
+// port is an address where the proxy listens, together with the server address that it forwards to.
 type port struct {
 	server   upstream
-	identity *localcert.Identity // nil: the proxy does not decrypt
+	identity *localcert.Identity // the certificate for terminating TLS, or nil if the proxy does not decrypt
 	raw      bool                // the proxy forwards bytes without looking for frames
-	addr     string              // set by open
+	addr     string              // the address that the proxy listens on
 	listener net.Listener        // nil while connections are refused; proxy.mu guards it
 }
 
@@ -59,13 +59,15 @@ func newProxy(n Network) *proxy {
 	return p
 }
 
-// open adds a port with a free address.
+// open adds a port to the proxy and assigns it a free local address.
 func (p *proxy) open(at *port) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	l, err := p.network.Listen("tcp", "127.0.0.1:0")
 	if err == nil && slices.ContainsFunc(p.ports, func(o *port) bool { return o.addr == l.Addr().String() }) {
-		// The address is free only while connections are refused. Keep it in use, so that the next one is another.
+		// We got the address of another port of this proxy, which is free only because the proxy is refusing
+		// connections. Hold that address while asking again, so that we get a different address.
 		taken := l
 		l, err = p.network.Listen("tcp", "127.0.0.1:0")
 		_ = taken.Close()
@@ -73,16 +75,18 @@ func (p *proxy) open(at *port) error {
 	if err != nil {
 		return err
 	}
+
 	at.addr = l.Addr().String()
 	p.ports = append(p.ports, at)
 	if p.refusing || p.closed {
 		return l.Close()
 	}
+
 	p.use(at, l)
 	return nil
 }
 
-// use accepts the connections of a listener. The caller has the lock.
+// use starts accepting a port's connections from l. The caller must hold p.mu.
 func (p *proxy) use(at *port, l net.Listener) {
 	if at.identity != nil {
 		l = secure.Listen(l, at.identity.Server)
@@ -91,10 +95,11 @@ func (p *proxy) use(at *port, l net.Listener) {
 	p.start(at, l)
 }
 
-// listen listens again at each address where the proxy is not listening.
+// listen reopens the ports that were closed to refuse connections, at their old addresses.
 func (p *proxy) listen() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.refusing = false
 	for _, at := range p.ports {
 		if at.listener != nil || p.closed {
@@ -109,7 +114,7 @@ func (p *proxy) listen() error {
 	return nil
 }
 
-// refuse stops listening.
+// refuse closes all listeners, so that new connections are refused.
 func (p *proxy) refuse() {
 	var listeners []net.Listener
 	p.mu.Lock()
@@ -120,16 +125,18 @@ func (p *proxy) refuse() {
 		}
 	}
 	p.mu.Unlock()
+
 	for _, l := range listeners {
 		_ = l.Close()
 	}
 }
 
-// close resets all connections and waits until all goroutines have ended.
+// close stops listening, resets all connections and waits for the proxy's goroutines to exit.
 func (p *proxy) close() {
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()
+
 	p.stop()
 	p.refuse()
 	p.cut()
@@ -147,7 +154,9 @@ func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
 		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 			return
 		}
-		p.trace.noteFailure(0, "accept: "+err.Error()) // for example too many open files; later connections may work
+
+		// The error may be temporary, such as too many open files, so try again shortly.
+		p.trace.noteFailure(0, "accept: "+err.Error())
 		timer := time.NewTimer(pause)
 		select {
 		case <-timer.C:
@@ -158,9 +167,11 @@ func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
 	}
 }
 
-// serve connects to the server and starts a link. It returns false if the proxy is closed.
+// serve handles a new client connection: in the background, it dials the server and forwards the traffic. If the proxy
+// is closed, it resets the connection and returns false.
 func (p *proxy) serve(client net.Conn, raw bool, dial func() (net.Conn, error)) bool {
 	l := &link{proxy: p, raw: raw, client: client, severed: make(chan struct{})}
+
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
@@ -171,9 +182,11 @@ func (p *proxy) serve(client net.Conn, raw bool, dial func() (net.Conn, error)) 
 	l.number = p.count
 	p.links[l] = struct{}{}
 	p.mu.Unlock()
+
 	p.trace.note(l.number, "accepted")
 	p.running.Go(func() {
 		defer p.removeLink(l)
+
 		server, err := dial()
 		if err != nil {
 			p.trace.noteFailure(l.number, "connect to the server: "+err.Error())
@@ -191,6 +204,7 @@ func (p *proxy) removeLink(l *link) {
 	p.mu.Unlock()
 }
 
+// cut resets all open connections.
 func (p *proxy) cut() {
 	p.mu.Lock()
 	links := make([]*link, 0, len(p.links))
@@ -198,6 +212,7 @@ func (p *proxy) cut() {
 		links = append(links, l)
 	}
 	p.mu.Unlock()
+
 	for _, l := range links {
 		l.sever()
 	}
@@ -217,15 +232,19 @@ func (p *proxy) resume() {
 	}
 }
 
-// intercept replaces the list of interceptors, because the pumps read it without a lock.
+// intercept adds an interceptor and returns a function that removes it. Both steps copy the list of interceptors,
+// because the forwarding goroutines read it without a lock.
 func (p *proxy) intercept(decide func(*Frame) Fault) (remove func()) {
 	i := &interceptor{decide: decide}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	list := append(slices.Clone(*p.interceptors.Load()), i)
 	p.interceptors.Store(&list)
+
 	return func() {
-		i.removed.Store(true) // a pump may still use an older list
+		i.removed.Store(true) // a forwarding goroutine may still hold the old list
+
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		rest := slices.DeleteFunc(slices.Clone(*p.interceptors.Load()), func(o *interceptor) bool { return o == i })
@@ -233,47 +252,51 @@ func (p *proxy) intercept(decide func(*Frame) Fault) (remove func()) {
 	}
 }
 
-// link is a connection of a client and the connection to the server that belongs to it.
+// link is one proxied connection. It pairs a client's connection with the proxy's connection to the server.
 //
-// A link is connecting to the server, open or severed. An open link ends when both pumps have reached the end of
-// their stream. A severed link ends when both connections have ended. After the faults Cut and CutAfter, the receiver
-// of the frame closes its own connection.
+// A link is first connecting, then open, and is severed if a fault or an error interrupts it. An open link is done when
+// both directions have reached EOF. A severed link is done when both connections are closed. After the faults Cut and
+// CutAfter, it is the receiver of the frame that closes its own connection.
 type link struct {
 	proxy   *proxy
 	number  int
-	raw     bool // see port
+	raw     bool // forward bytes without looking for frames
 	client  net.Conn
-	severed chan struct{} // closed when no more frames are forwarded, by sever or by a pump for a fault
+	severed chan struct{} // closed when the link is interrupted and forwards no more frames
 
 	mu     sync.Mutex // guards the fields below
 	server net.Conn   // nil while connecting
-	cut    bool       // severed is closed
+	cut    bool       // the severed channel has been closed
 }
 
-// run forwards frames until both directions have ended.
+// run forwards traffic until both directions are done, and then closes both connections.
 func (l *link) run(server net.Conn) {
 	l.mu.Lock()
 	l.server = server
 	cut := l.cut
 	l.mu.Unlock()
+
 	if cut {
 		reset(server)
 		return
 	}
+
 	var pumps sync.WaitGroup
 	clientSide, serverSide := newSide(l.client), newSide(server)
 	pumps.Go(newPump(l, clientSide, serverSide, false).run)
 	pumps.Go(newPump(l, serverSide, clientSide, true).run)
 	pumps.Wait()
+
 	_ = l.client.Close()
 	_ = server.Close()
 	l.proxy.trace.note(l.number, "ended")
 }
 
-// markCut wakes the pumps that wait. It returns false if the link was severed before.
+// markCut marks the link as interrupted, which wakes its waiting goroutines. It returns true only the first time.
 func (l *link) markCut() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	first := !l.cut
 	if first {
 		l.cut = true
@@ -287,9 +310,11 @@ func (l *link) sever() {
 	if l.markCut() {
 		l.proxy.trace.note(l.number, "cut")
 	}
+
 	l.mu.Lock()
 	server := l.server
 	l.mu.Unlock()
+
 	reset(l.client)
 	if server != nil {
 		reset(server)
@@ -337,6 +362,7 @@ func reset(c net.Conn) {
 	if s, ok := c.(*secure.Conn); ok {
 		c = s.NetConn()
 	}
+
 	switch c := c.(type) {
 	case interface{ Reset() }:
 		c.Reset()
@@ -346,7 +372,7 @@ func reset(c net.Conn) {
 	_ = c.Close()
 }
 
-// closeWrite ends the stream to the peer. The peer first gets everything that was sent before.
+// closeWrite sends EOF to the peer, which first receives everything that was sent before.
 func closeWrite(c net.Conn) {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite()

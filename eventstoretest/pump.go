@@ -15,26 +15,25 @@ const (
 	maxKeptBuffer = 1 << 20 // a larger buffer is released after use
 )
 
-// side is one of the two connections of a link.
+// side is the proxy's connection to either the client or the server.
 type side struct {
 	net.Conn
-	// writeLock holds a value while a pump writes to the connection, or has written only a part of a frame. The pump
-	// that has put the value in takes it out again. This is a channel and not a mutex, because virtual time stops
-	// while a goroutine waits for a mutex.
+	// writeLock keeps two goroutines from interleaving their frames on the connection. A writer locks it by sending a
+	// value, and receives that value once it has written a whole frame. It is a channel, because the virtual time of
+	// synctest stops while a goroutine waits for a mutex.
 	writeLock chan struct{}
 }
 
 func newSide(c net.Conn) *side { return &side{Conn: c, writeLock: make(chan struct{}, 1)} }
 
-// pump forwards the frames of a link in one direction. Only its goroutine reads from `from`. Both pumps of the link
-// may write to both connections, because an interceptor can reply to a frame.
+// pump forwards one direction of a proxied connection. It is the only reader of its source. Both pumps of a connection
+// may write to either side, because an interceptor can reply to a frame.
 //
-// With interceptors, a frame is forwarded when it was received as a whole and the interceptors have decided. Without
-// interceptors, its bytes are forwarded as they arrive, so that the receiver of a large frame notices that the
-// connection is alive.
+// With interceptors, a frame is forwarded once it is complete and they have decided what to do with it. Without them,
+// bytes are forwarded as they arrive, so that the receiver of a large frame sees that the connection is alive.
 //
-// When a connection ends, the pump that reads it ends the other connection. A pump that cannot write any more reads
-// the rest of its stream and discards it. So everything that the other side had sent before it ended still arrives.
+// When the source closes, the pump closes the destination. If the pump can no longer write, it still reads and discards
+// the rest of its input. That way, everything that the destination sent before it closed still arrives.
 type pump struct {
 	link       *link
 	from, to   *side
@@ -42,11 +41,11 @@ type pump struct {
 
 	reader     *messages.Reader
 	buffer     []byte // bytes that were read and are still needed
-	parsed     int    // index in buffer: the end of the last frame that reader has returned
-	forwarded  int    // index in buffer: the end of the bytes that were forwarded; after parsed if a part of a frame was
-	number     int    // frames received
-	isMidFrame bool   // a part of a frame was written, and this pump holds to.writeLock
-	hasEnded   bool   // run has returned, and was not ended by runtime.Goexit in an interceptor
+	parsed     int    // offset in buffer where the last complete frame ends
+	forwarded  int    // offset in buffer where the unsent bytes start; exceeds parsed if a frame is partly sent
+	number     int    // how many frames have been received
+	isMidFrame bool   // a frame is partly written, so this pump still holds to.writeLock
+	hasEnded   bool   // run finished normally, rather than through runtime.Goexit in an interceptor
 }
 
 func newPump(l *link, from, to *side, fromServer bool) *pump {
@@ -55,16 +54,17 @@ func newPump(l *link, from, to *side, fromServer bool) *pump {
 	return p
 }
 
-// errNotForwarded is returned when the other connection accepts no more bytes.
+// errNotForwarded means that forwarding has stopped, because a write failed or the connection was interrupted.
 var errNotForwarded = errors.New("not passed")
 
-// forwardingReader is the source of pump.reader. It stores all bytes in pump.buffer, so that frames are forwarded
-// unchanged, and invalid frames too. Before it waits for more bytes, it forwards those that interceptors do not need
-// to see.
+// forwardingReader feeds the frame parser from the connection. It keeps a copy of every byte in the pump's buffer, so
+// that frames can be forwarded unchanged, even if they are invalid.
 type forwardingReader struct{ p *pump }
 
 func (k forwardingReader) Read(b []byte) (int, error) {
 	p := k.p
+
+	// The read below may block, so first forward all bytes that no interceptor needs to see.
 	upTo := p.parsed
 	if p.forwarded > p.parsed || len(p.interceptors()) == 0 {
 		upTo = len(p.buffer)
@@ -73,18 +73,20 @@ func (k forwardingReader) Read(b []byte) (int, error) {
 		return 0, errNotForwarded
 	}
 	p.compact()
+
 	n, err := p.read(b)
 	p.buffer = append(p.buffer, b[:n]...)
 	return n, err
 }
 
-// read reads from the connection, with the limit of SlowReads.
+// read reads from the source connection, no faster than the rate set with SlowReads.
 func (p *pump) read(b []byte) (int, error) {
-	const turns = 10 // per second
+	const turns = 10 // each read takes at most a tenth of the bytes allowed per second
 	rate := &p.link.proxy.rate
 	if most := rate.Load(); most > 0 {
 		b = b[:min(int64(len(b)), max(most/turns, 1))]
 	}
+
 	n, err := p.from.Read(b)
 	most := rate.Load() // the limit may have changed during Read
 	if err == nil && most > 0 && !p.link.sleep(time.Duration(n)*time.Second/time.Duration(most)) {
@@ -93,14 +95,17 @@ func (p *pump) read(b []byte) (int, error) {
 	return n, err
 }
 
+// compact removes the bytes from the buffer that have been both parsed and forwarded.
 func (p *pump) compact() {
 	drop := min(p.forwarded, p.parsed)
 	if drop == 0 {
 		return
 	}
+
 	p.buffer = p.buffer[:copy(p.buffer, p.buffer[drop:])]
 	p.forwarded -= drop
 	p.parsed -= drop
+
 	if len(p.buffer) == 0 && cap(p.buffer) > maxKeptBuffer {
 		p.buffer = nil
 	}
@@ -108,51 +113,58 @@ func (p *pump) compact() {
 
 func (p *pump) interceptors() []*interceptor { return *p.link.proxy.interceptors.Load() }
 
-// run forwards frames until the connection ends or the link is severed.
+// run forwards frames until the source closes or the connection is interrupted.
 func (p *pump) run() {
 	defer func() {
 		if !p.hasEnded { // an interceptor has called FailNow, which ends this goroutine
 			p.link.sever()
 		}
 	}()
+
 	isComplete := p.forwardFrames()
 	if p.isMidFrame {
 		<-p.to.writeLock
 	}
+
 	if !isComplete {
 		_, _ = io.Copy(io.Discard, p.from)
 	}
 	p.hasEnded = true
 }
 
-// forwardFrames returns false if the rest of the stream must be read and discarded.
+// forwardFrames reads frames, passes them to the interceptors and forwards them, until the input ends or forwarding
+// stops. It returns false if the caller must read and discard the remaining input.
 func (p *pump) forwardFrames() bool {
 	if p.link.raw {
 		return p.handleEnd(p.forwardBytes())
 	}
+
 	for {
 		f, err := p.reader.Next()
 		if err != nil {
 			return p.handleEnd(err)
 		}
+
 		start := p.parsed
 		p.parsed = len(p.buffer) - p.reader.Buffered()
 		p.number++
 		if !p.link.waitWhilePaused() {
 			return false
 		}
+
 		interceptors := p.interceptors()
 		if len(interceptors) == 0 || p.forwarded > start {
 			p.trace(&f, pass)
-			continue // forwardingReader forwards it, together with the next frames
+			continue // the frame is forwarded before the next read from the connection, with any that follow it
 		}
 		if !p.forward(start) {
 			return false
 		}
+
 		fault := p.decide(interceptors, &f)
 		p.trace(&f, fault.kind)
 		if fault.kind != pass {
-			p.forwarded = p.parsed // apply does what is left
+			p.forwarded = p.parsed // skip the original bytes, because the fault decides what is sent
 		}
 		if more, all := p.apply(&f, p.buffer[start:p.parsed], fault); !more {
 			return all
@@ -160,7 +172,7 @@ func (p *pump) forwardFrames() bool {
 	}
 }
 
-// forward writes the buffer up to an index. It returns false if it cannot.
+// forward sends the unsent bytes of p.buffer[:upTo] to the destination. It returns false if it cannot.
 func (p *pump) forward(upTo int) bool {
 	if upTo <= p.forwarded {
 		return true
@@ -168,6 +180,7 @@ func (p *pump) forward(upTo int) bool {
 	if !p.link.waitWhilePaused() || !p.isMidFrame && !p.lockSide(p.to) {
 		return false
 	}
+
 	_, err := p.to.Write(p.buffer[p.forwarded:upTo])
 	p.forwarded = upTo
 	p.isMidFrame = p.forwarded > p.parsed
@@ -185,12 +198,13 @@ func (p *pump) writeFrames(to *side, b []byte) bool {
 	if !p.link.waitWhilePaused() || !p.lockSide(to) {
 		return false
 	}
+
 	_, err := to.Write(b)
 	<-to.writeLock
 	return err == nil
 }
 
-// lockSide takes the writeLock of a connection. It returns false if the link is severed in the meantime.
+// lockSide waits for exclusive write access to a connection. It returns false if the connection is interrupted first.
 func (p *pump) lockSide(to *side) bool {
 	select {
 	case to.writeLock <- struct{}{}:
@@ -200,12 +214,13 @@ func (p *pump) lockSide(to *side) bool {
 	}
 }
 
-// decide calls the interceptors in order, each with its own copy of the frame.
+// decide calls the interceptors in order, each with its own copy of the frame, until one returns a fault.
 func (p *pump) decide(interceptors []*interceptor, f *messages.Frame) Fault {
 	for _, i := range interceptors {
 		if i.removed.Load() {
 			continue
 		}
+
 		fault := i.decide(&Frame{
 			Command:    f.Command,
 			ID:         f.ID,
@@ -223,8 +238,8 @@ func (p *pump) decide(interceptors []*interceptor, f *messages.Frame) Fault {
 	return Pass
 }
 
-// apply does what the interceptors have decided. more says whether to continue with the next frame. If not,
-// isComplete is the result of forwardFrames.
+// apply carries out the fault that an interceptor chose for a frame. The first result says whether to go on with the
+// next frame. If both results are false, the remaining input must be read and discarded.
 func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComplete bool) {
 	switch fault.kind {
 	case drop:
@@ -234,7 +249,7 @@ func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComple
 	case duplicate:
 		return p.writeFrames(p.to, append(bytes.Clone(raw), raw...)), false
 	case replace:
-		const header = 4 + 18
+		const header = 4 + 18 // the length prefix, then the command, flags and correlation ID
 		return p.writeFrames(p.to, p.makeFrame(f, raw[header:len(raw)-len(f.Body)], fault)), false
 	case answer:
 		return p.writeFrames(p.from, p.makeFrame(f, nil, fault)), false
@@ -247,18 +262,19 @@ func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComple
 	}
 }
 
-// cut ends the link, and first sends the last frame to the receiver if there is one. It returns the result of
-// forwardFrames. The receiver gets no reset, because it could then lose data that it has not read yet. The other pump
-// discards everything until the receiver closes its connection.
-//
-// The connection of the sender is reset first. Otherwise the receiver could reply to the last frame, and the other pump
-// could forward the reply before the link is severed.
+// cut interrupts the connection for the faults Cut and CutAfter, and delivers the final frame if one is given. It
+// returns false if the connection was interrupted while it waited.
 func (p *pump) cut(last []byte) bool {
 	if !p.link.waitWhilePaused() || !p.lockSide(p.to) {
 		return false
 	}
+
+	// Disconnect the sender first. Otherwise the receiver's reply to the final frame could still be forwarded to it.
 	p.link.markCut()
 	reset(p.from.Conn)
+
+	// The receiver gets EOF, because a reset could destroy data that it has not read yet. Whatever it sends is
+	// discarded until it closes its connection.
 	if len(last) > 0 {
 		_, _ = p.to.Write(last)
 	}
@@ -267,8 +283,8 @@ func (p *pump) cut(last []byte) bool {
 	return true
 }
 
-// makeFrame returns the frame of a Replace or an Answer. A frame that is too large for the protocol is dropped, with
-// a note in the trace.
+// makeFrame encodes the frame that a Replace or Answer fault sends. A frame that is too large for the protocol is
+// dropped, and the trace records the error.
 func (p *pump) makeFrame(f *messages.Frame, credentials []byte, fault Fault) []byte {
 	b := messages.AppendFrameStart(nil, fault.command, f.ID, credentials)
 	b, err := messages.EndFrame(append(b, fault.body...), 0)
@@ -278,17 +294,18 @@ func (p *pump) makeFrame(f *messages.Frame, credentials []byte, fault Fault) []b
 	return b
 }
 
-// handleEnd is called when the reader has returned an error. It returns the result of forwardFrames. It first
-// forwards the rest of the buffer, which is a part of a frame or not a valid frame.
+// handleEnd handles the error that stopped the pump from reading. It returns false if the remaining input must be read
+// and discarded.
 func (p *pump) handleEnd(err error) bool {
 	if !p.link.waitWhilePaused() {
-		return false // the caller of sever has reset the connections
+		return false // the connection has already been interrupted
 	}
+
 	switch {
 	case errors.Is(err, errNotForwarded):
 		return false
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		if !p.forward(len(p.buffer)) {
+		if !p.forward(len(p.buffer)) { // the buffer may still hold an incomplete frame
 			return false
 		}
 		p.note("end of stream")
@@ -303,16 +320,17 @@ func (p *pump) handleEnd(err error) bool {
 	return true
 }
 
-// forwardBytes forwards bytes without looking for frames. It returns the error that has ended it.
+// forwardBytes forwards bytes without looking for frames, and returns the error that stops it.
 func (p *pump) forwardBytes() error {
 	b := make([]byte, readSize)
 	for {
 		if !p.forward(len(p.buffer)) {
 			return errNotForwarded
 		}
+
 		n, err := p.read(b)
 		p.buffer = append(p.buffer[:0], b[:n]...)
-		p.forwarded, p.parsed = 0, -1 // always in the middle of a frame
+		p.forwarded, p.parsed = 0, -1 // treat the input as one endless frame, which keeps the write lock held
 		if err != nil {
 			return err
 		}

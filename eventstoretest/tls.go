@@ -24,7 +24,7 @@ func TLS() Option { return option(func(c *config) { c.useTLS = true }) }
 // upstream says how the proxy connects to the server.
 type upstream struct {
 	addr string
-	tls  *tls.Config // nil: without TLS
+	tls  *tls.Config // nil for a connection without TLS
 }
 
 func (u *upstream) dial(ctx context.Context, n Network) (net.Conn, error) {
@@ -32,6 +32,7 @@ func (u *upstream) dial(ctx context.Context, n Network) (net.Conn, error) {
 	if err != nil || u.tls == nil {
 		return c, err
 	}
+
 	s, err := secure.Client(ctx, c, u.tls)
 	if err != nil {
 		return nil, fmt.Errorf("TLS handshake: %w", err)
@@ -39,13 +40,13 @@ func (u *upstream) dial(ctx context.Context, n Network) (net.Conn, error) {
 	return s, nil
 }
 
-// useIdentity sets the certificate of the embedded server, if there is one.
+// useIdentity makes the embedded server offer TLS with the given certificate. It does nothing if id is nil.
 func (cfg *config) useIdentity(id *localcert.Identity) {
 	if id == nil {
 		return
 	}
 	cfg.server.TLS = id.Server
-	if !cfg.server.Dialect.TLS { // otherwise every port uses TLS
+	if !cfg.server.Dialect.TLS { // older server versions need a separate port for TLS
 		cfg.server.Secure = cmp.Or(cfg.server.Secure, "127.0.0.1:0")
 	}
 }

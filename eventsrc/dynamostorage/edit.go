@@ -18,7 +18,8 @@ func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int6
 		if len(items) == 0 {
 			return nil
 		}
-		for _, it := range items { // the oldest one first, so that readers never see a gap
+
+		for _, it := range items { // oldest first, so that readers never see a gap
 			if err := s.truncateItem(ctx, it, number); err != nil {
 				return err
 			}
@@ -28,6 +29,8 @@ func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int6
 	return nil
 }
 
+// truncateItem deletes an item's events before the given number. If another writer changes the item first, it rereads
+// the item and tries again.
 func (s *Storage) truncateItem(ctx context.Context, it item, number int64) error {
 	for it.deleteBefore(number) {
 		done, err := s.replace(ctx, "truncate", it)
@@ -47,6 +50,7 @@ func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next events
 	if err != nil {
 		return err
 	}
+
 	for attempt := 1; ; attempt++ {
 		it, err := s.itemOf(ctx, old.Stream, old.Number)
 		if err != nil {
@@ -56,14 +60,16 @@ func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next events
 		if stored == nil {
 			return eventsrc.ErrOtherEvent
 		}
+
 		isOld := eventsrc.IsSameEvent(stored, &old)
 		it.Events[old.Number-it.First] = changed
 		if attempt > 1 && eventsrc.IsSameEvent(stored, it.event(old.Number)) {
-			return nil // the attempt before has stored it, and its reply was lost
+			return nil // an earlier attempt stored the new event, but its reply was lost
 		}
 		if !isOld {
 			return eventsrc.ErrOtherEvent
 		}
+
 		if err := it.checkSize(); err != nil {
 			return err
 		}

@@ -11,23 +11,23 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// item has the events of one append. All releases must be able to read items of earlier ones. The names of the attributes
-// are not among the reserved words of DynamoDB, so that expressions can contain them.
+// item is a DynamoDB item, which holds the events of one append. Every release must be able to read the items of
+// earlier releases. The attribute names avoid DynamoDB's reserved words, so that expressions can contain them.
 type item struct {
 	Stream  string    `dynamodbav:"streamName"`
 	First   int64     `dynamodbav:"firstEvent"` // the number of the first event
 	Created time.Time `dynamodbav:"created"`
-	Edits   int64     `dynamodbav:"edits"` // how often events of the item were replaced or deleted
+	Edits   int64     `dynamodbav:"edits"` // counts the updates of this item, for optimistic locking
 	Events  []event   `dynamodbav:"events"`
 }
 
-// event is an event in an item. A deleted event has only its id.
+// event is the stored form of an event. A deleted event keeps only its ID.
 //
-// An item is never removed, also when all its events are deleted. Otherwise this could happen:
+// An item is never removed, even when all its events are deleted. Otherwise this could happen:
 //
-//  1. Writer A reads that the last event has the number 5, and then gets no processor time.
+//  1. Writer A reads that the last event has the number 5, and then stalls.
 //  2. Writer B stores the events 6 and 7 in one item each, and deletes all events before 7.
-//  3. Writer A stores another event 6. Nothing would stop it if the item with the old one were gone.
+//  3. Writer A stores another event 6. Nothing would stop it if the item with the first event 6 were gone.
 type event struct {
 	ID       uuid.UUID `dynamodbav:"id"`
 	Type     string    `dynamodbav:"type,omitempty"`
@@ -43,6 +43,7 @@ func newEvent(e eventstore.EventData) (event, error) {
 	if e.Type == "" || !utf8.ValidString(e.Type) {
 		return event{}, fmt.Errorf("%w: the event type must be a non-empty UTF-8 string, got %q", eventstore.ErrArgument, e.Type)
 	}
+
 	if e.ID == uuid.Nil {
 		e.ID = uuid.New()
 	}
@@ -54,7 +55,7 @@ func (e *event) deleted() bool { return e.Type == "" }
 // last returns the number of the last event. For the zero item, which stands for a stream without events, it is -1.
 func (it *item) last() int64 { return it.First + int64(len(it.Events)) - 1 }
 
-// event returns the event with a number, or nil if the item does not have it.
+// event returns the event with the given number, or nil if it is deleted or not in this item.
 func (it *item) event(number int64) *eventstore.Event {
 	if number < it.First || number > it.last() || it.Events[number-it.First].deleted() {
 		return nil
@@ -65,12 +66,12 @@ func (it *item) event(number int64) *eventstore.Event {
 	}
 }
 
-// isSameAppend reports whether two items have the same events at the same place.
+// isSameAppend reports whether two items hold the same event IDs at the same event numbers.
 func (it *item) isSameAppend(other *item) bool {
 	return it.First == other.First && slices.EqualFunc(it.Events, other.Events, func(a, b event) bool { return a.ID == b.ID })
 }
 
-// deleteBefore deletes the events before a number. It returns false if they were deleted already.
+// deleteBefore strips the events before the given number down to their IDs. It reports whether anything changed.
 func (it *item) deleteBefore(number int64) (changed bool) {
 	for i := range it.Events {
 		if e := &it.Events[i]; it.First+int64(i) < number && !e.deleted() {
@@ -83,9 +84,9 @@ func (it *item) deleteBefore(number int64) (changed bool) {
 // MaxItemSize is DynamoDB's maximum item size, in bytes.
 const MaxItemSize = 400 << 10
 
-// checkSize returns an error if DynamoDB would refuse the item. It counts like DynamoDB, or a few bytes more.
+// checkSize returns an error if the item is too large for DynamoDB. It may overestimate the size by a few bytes.
 func (it *item) checkSize() error {
-	size := len(it.Stream) + 120 // the names of the attributes, and their small values
+	size := len(it.Stream) + 120 // 120 bytes cover the attribute names and the small values
 	for _, e := range it.Events {
 		size += len(e.Type) + len(e.Data) + len(e.Metadata) + 50
 	}
@@ -99,7 +100,7 @@ func (it *item) checkSize() error {
 // matches [eventstore.ErrTooLarge].
 type TooLargeError struct {
 	Stream string
-	Size   int // of the item, in bytes
+	Size   int // the size of the item, in bytes
 }
 
 // Error returns the size, the limit, and what to do.

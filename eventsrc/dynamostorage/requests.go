@@ -26,15 +26,17 @@ func (it *item) key() map[string]types.AttributeValue {
 	return map[string]types.AttributeValue{"streamName": &types.AttributeValueMemberS{Value: it.Stream}, "firstEvent": numberValue(it.First)}
 }
 
-// allItems is a limit that no reply reaches.
+// allItems is a query limit so high that no reply reaches it.
 const allItems = 1 << 20
 
-// items returns the items of a stream whose first events have the numbers from first to last, up to a limit. There can be
-// more if it returns any: DynamoDB returns at most 1 MB at once.
+// items queries up to limit items of a stream whose first event number lies in [first, last]. DynamoDB returns at most
+// 1 MB at once, so only an empty result proves that there are no more items.
 func (s *Storage) items(ctx context.Context, stream string, first, last int64, limit int, newestFirst bool) ([]item, error) {
-	if !utf8.ValidString(stream) { // the client would replace the wrong bytes, and mix the events of such streams
+	// The AWS client would replace invalid bytes, so different streams could end up under the same name.
+	if !utf8.ValidString(stream) {
 		return nil, fmt.Errorf("%w: the stream name is not valid UTF-8", eventstore.ErrArgument)
 	}
+
 	reply, err := s.client.Query(ctx, &dynamodb.QueryInput{
 		TableName:              &s.table,
 		ConsistentRead:         aws.Bool(true),
@@ -48,6 +50,7 @@ func (s *Storage) items(ctx context.Context, stream string, first, last int64, l
 	if err != nil {
 		return nil, err
 	}
+
 	var items []item
 	if err := attributevalue.UnmarshalListOfMaps(reply.Items, &items); err != nil {
 		return nil, err
@@ -60,8 +63,8 @@ func (s *Storage) items(ctx context.Context, stream string, first, last int64, l
 	return items, nil
 }
 
-// itemOf returns the item with the event that has a number. If the stream has fewer events, it returns the last item, or
-// the zero item if there is none.
+// itemOf returns the item that holds the event with the given number. If the stream is shorter, it returns the last
+// item, or the zero item if there is none.
 func (s *Storage) itemOf(ctx context.Context, stream string, number int64) (item, error) {
 	items, err := s.items(ctx, stream, 0, max(number, 0), 1, true)
 	if err != nil || len(items) == 0 {
@@ -74,13 +77,14 @@ func (s *Storage) lastItem(ctx context.Context, stream string) (item, error) {
 	return s.itemOf(ctx, stream, math.MaxInt64)
 }
 
-// insert stores a new item. It returns false if there is one with the same key. That can be this one, if the reply to an
-// earlier attempt was lost.
+// insert stores a new item, and returns false if its key is taken. The existing item may be our own, if the AWS client
+// retried after a lost reply.
 func (s *Storage) insert(ctx context.Context, it item) (bool, error) {
 	values, err := attributevalue.MarshalMap(it)
 	if err != nil {
 		return false, err
 	}
+
 	var a attempts
 	_, err = s.client.PutItem(ctx, &dynamodb.PutItemInput{
 		TableName: &s.table, Item: values, ConditionExpression: aws.String("attribute_not_exists(firstEvent)"),
@@ -88,13 +92,14 @@ func (s *Storage) insert(ctx context.Context, it item) (bool, error) {
 	return s.written("append", it.Stream, a, err)
 }
 
-// replace stores the events of an item that was read. It returns false if the item was changed since. That can be this
-// change, if the reply to an earlier attempt was lost.
+// replace writes back the events of an item, and returns false if the item has changed since it was read. That change
+// may be our own, if the AWS client retried after a lost reply.
 func (s *Storage) replace(ctx context.Context, op string, it item) (bool, error) {
 	events, err := attributevalue.Marshal(it.Events)
 	if err != nil {
 		return false, err
 	}
+
 	var a attempts
 	_, err = s.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 		TableName: &s.table, Key: it.key(),
@@ -107,7 +112,7 @@ func (s *Storage) replace(ctx context.Context, op string, it item) (bool, error)
 	return s.written(op, it.Stream, a, err)
 }
 
-// written returns the result of a write with a condition: false if the condition was not met.
+// written interprets the error of a conditional write. It returns false and no error if the condition was not met.
 func (s *Storage) written(op, stream string, a attempts, err error) (bool, error) {
 	var notMet *types.ConditionalCheckFailedException
 	switch {
@@ -119,17 +124,17 @@ func (s *Storage) written(op, stream string, a attempts, err error) (bool, error
 	return true, nil
 }
 
-// failed returns the error of an operation. unknown says that it may have been applied.
+// failed wraps an error with the operation, stream and table. Set unknown if the operation may have been applied.
 func (s *Storage) failed(op, stream string, unknown bool, err error) error {
 	return &eventstore.OpError{Op: op, Stream: stream, Unknown: unknown, Err: fmt.Errorf("DynamoDB table %q: %w", s.table, err)}
 }
 
-// attempts are the attempts that the client makes for a request.
+// attempts tracks whether a failed request may have taken effect, across all retries of the AWS client.
 type attempts struct {
-	unknown bool // one of them may have been applied. Only a reply with a status 4xx says that it was not
+	unknown bool // some attempt may have been applied; only a 4xx reply proves that an attempt was not
 }
 
-// watch is an option of a request. It adds a step that the client runs for each attempt.
+// watch is a request option for the AWS client. It adds middleware that inspects the reply to each attempt.
 func (a *attempts) watch(o *dynamodb.Options) {
 	step := func(
 		ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler,
@@ -139,6 +144,7 @@ func (a *attempts) watch(o *dynamodb.Options) {
 		a.unknown = a.unknown || !ok || reply.StatusCode/100 != 4
 		return out, metadata, err
 	}
+
 	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
 		return stack.Deserialize.Add(middleware.DeserializeMiddlewareFunc("WatchAttempts", step), middleware.After)
 	})

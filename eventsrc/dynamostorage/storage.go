@@ -41,6 +41,7 @@ func New(client *dynamodb.Client, table string, opts ...Option) *Storage {
 	if client == nil || table == "" {
 		panic("dynamostorage: New needs a client and a table name")
 	}
+
 	s := &Storage{client: client, table: table, pollInterval: time.Second}
 	for _, o := range opts {
 		o(s)
@@ -66,11 +67,13 @@ func (s *Storage) Append(
 	if err := it.checkSize(); err != nil {
 		return eventstore.WriteResult{}, err
 	}
+
 	for {
 		last, err := s.lastItem(ctx, stream)
 		if err != nil {
 			return eventstore.WriteResult{}, s.failed("append", stream, false, err)
 		}
+
 		it.First = last.last() + 1
 		asExpected := expected == eventstore.Any || int64(expected) == last.last()
 		switch {
@@ -85,7 +88,8 @@ func (s *Storage) Append(
 				return it.result(), nil
 			}
 		}
-		// The events may be there from an earlier call, or from an attempt of this one whose reply was lost.
+
+		// Our events may already be stored, by an earlier call or by an attempt whose reply was lost.
 		other, err := s.itemOf(ctx, stream, it.First)
 		switch {
 		case err != nil:
@@ -110,6 +114,7 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 	if err == nil && from < last.First {
 		it, err = s.itemOf(ctx, stream, from)
 	}
+
 	page := eventstore.Page{Stream: stream, Last: last.last()}
 	next := addEvents(&page, it, max(from, 0), count)
 	for limit := min(count, allItems); err == nil && len(page.Events) < count && next <= page.Last; limit = min(2*limit, allItems) {
@@ -118,25 +123,28 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 		for _, it := range items {
 			next = addEvents(&page, it, next, count)
 		}
+		// Query again only if all the events so far were deleted.
 		if len(page.Events) > 0 || len(items) == 0 {
-			break // otherwise all these events are deleted
+			break
 		}
 	}
 	if err != nil {
 		return eventstore.Page{Stream: stream, Last: -1}, s.failed("read", stream, false, err)
 	}
+
 	page.Next, page.End = eventstore.At(min(next, page.Last+1)), next > page.Last
 	return page, nil
 }
 
-// addEvents adds the events of an item from the number next on, until the page has count events. It returns the number
-// after them.
+// addEvents copies an item's events into a page, starting at the given event number, until the page has count events.
+// It returns the event number to continue with.
 func addEvents(page *eventstore.Page, it item, next int64, count int) int64 {
 	for ; next <= it.last() && len(page.Events) < count; next++ {
 		if e := it.event(next); e != nil {
 			page.Events = append(page.Events, eventstore.ResolvedEvent{Event: e})
 		} else {
-			page.Events = nil // the events before a deleted one are deleted too, also if they were read just before
+			// Streams are deleted from the front, so the events that we have just collected are gone by now too.
+			page.Events = nil
 		}
 	}
 	page.Last = max(page.Last, it.last())
@@ -156,9 +164,10 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 			TableName:                 &s.table,
 			ConsistentRead:            aws.Bool(true),
 			ProjectionExpression:      aws.String("streamName"),
-			FilterExpression:          aws.String("firstEvent = :first"), // each stream has one such item
+			FilterExpression:          aws.String("firstEvent = :first"), // matches one item per stream
 			ExpressionAttributeValues: map[string]types.AttributeValue{":first": numberValue(0)},
 		})
+
 		for pages.HasMorePages() {
 			page, err := pages.NextPage(ctx)
 			var items []item
@@ -169,6 +178,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 				yield("", s.failed("list the streams", "", false, err))
 				return
 			}
+
 			for _, it := range items {
 				if strings.HasPrefix(it.Stream, prefix) && !yield(it.Stream, nil) {
 					return

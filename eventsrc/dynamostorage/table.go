@@ -26,6 +26,7 @@ func CreateTable(ctx context.Context, client *dynamodb.Client, table string) err
 			{AttributeName: aws.String("firstEvent"), KeyType: types.KeyTypeRange},
 		},
 	})
+
 	var exists *types.ResourceInUseException
 	if err == nil || errors.As(err, &exists) {
 		waiter := dynamodb.NewTableExistsWaiter(client, func(o *dynamodb.TableExistsWaiterOptions) {

@@ -25,14 +25,17 @@ func (s *Storage) Append(
 	if err != nil {
 		return eventstore.WriteResult{}, err
 	}
+
 	var first int64
 	err = s.do(ctx, stream, func(tx *sql.Tx) error {
 		last, err := s.lock(ctx, tx, stream)
 		if err != nil {
 			return err
 		}
+
 		first = last + 1
 		if after := int64(expected) + 1; expected != eventstore.Any && after != first {
+			// The version is wrong, unless this call repeats an append that is already stored.
 			first = after
 			if ids, err := s.ids(ctx, tx, stream, after, events); err != nil || areSame(ids, events) {
 				return err
@@ -41,6 +44,7 @@ func (s *Storage) Append(
 		}
 		return s.insert(ctx, tx, stream, first, events)
 	})
+
 	if errors.Is(err, sqltx.ErrCommitLost) {
 		err = s.find(ctx, stream, first, events, err)
 	}
@@ -55,6 +59,7 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 	if appends, err = dbstorage.PrepareStreams(appends, prepare); err != nil || len(appends) == 0 {
 		return nil, err
 	}
+
 	names := make([]string, len(appends))
 	for i, a := range appends {
 		if err := checkName(a.Stream); err != nil {
@@ -63,6 +68,7 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 		names[i] = a.Stream
 	}
 	slices.Sort(names) // all transactions lock in this order, so they cannot deadlock
+
 	err = s.do(ctx, names[0], func(tx *sql.Tx) (err error) {
 		last := make(map[string]int64, len(names))
 		for _, name := range names {
@@ -70,6 +76,7 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 				return err
 			}
 		}
+
 		results, err = engine.CheckVersions(appends, func(stream string) int64 { return last[stream] })
 		for _, a := range appends {
 			if err == nil && len(a.Events) > 0 {
@@ -78,7 +85,8 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 		}
 		return err
 	})
-	// One stream shows what has become of the transaction.
+
+	// If the reply to COMMIT was lost, checking one stream is enough, because the transaction is atomic.
 	if i := slices.IndexFunc(appends, func(a eventstore.StreamAppend) bool { return len(a.Events) > 0 }); i >= 0 && errors.Is(err, sqltx.ErrCommitLost) {
 		err = s.find(ctx, appends[i].Stream, int64(appends[i].Expected)+1, appends[i].Events, err)
 	}
@@ -88,7 +96,7 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 	return results, nil
 }
 
-// insert stores events in a locked stream, from the number first on.
+// insert stores events with consecutive numbers, starting at the given number. The stream must be locked.
 func (s *Storage) insert(ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData) error {
 	now := time.Now().UnixMicro()
 	for i, e := range events {
@@ -97,31 +105,35 @@ func (s *Storage) insert(ctx context.Context, tx *sql.Tx, stream string, first i
 			return err
 		}
 	}
+
 	_, err := tx.ExecContext(ctx, s.sql.setLast, first+int64(len(events))-1, stream)
 	return err
 }
 
-// findLimit is how long Append tries at most to find out whether events are stored.
+// findLimit is how long an append keeps trying to learn its outcome after the reply to its COMMIT was lost.
 const findLimit = time.Minute
 
-// find returns nil if events are stored from the number first on, after lost was the error of their COMMIT.
+// find checks whether an append was stored after the reply to its COMMIT was lost. It returns nil if the events are
+// there. Otherwise it wraps the COMMIT's error to say that nothing was stored, or that the outcome is unknown.
 func (s *Storage) find(ctx context.Context, stream string, first int64, events []eventstore.EventData, lost error) error {
 	ctx, cancel := context.WithTimeout(ctx, findLimit)
 	defer cancel()
+
 	for waits := pause.Doubling(10*time.Millisecond, time.Second); ; {
 		var last int64
 		var ids []string
 		err := s.do(ctx, stream, func(tx *sql.Tx) (err error) {
-			// PostgreSQL may still execute the COMMIT. The transaction has locked the stream until then.
+			// PostgreSQL may still be executing the COMMIT. Taking the stream's lock waits for that transaction.
 			if last, err = s.lock(ctx, tx, stream); err == nil {
 				ids, err = s.ids(ctx, tx, stream, first, events)
 			}
 			return err
 		})
+
 		switch {
 		case err == nil && areSame(ids, events):
 			return nil
-		case err == nil && (last < first || len(ids) > 0): // there are no events, or other ones
+		case err == nil && (last < first || len(ids) > 0): // these numbers are unused, or belong to other events
 			return fmt.Errorf("nothing was stored: %w", lost)
 		case err == nil:
 			err = errors.New("the events with these numbers were deleted")
@@ -132,7 +144,7 @@ func (s *Storage) find(ctx context.Context, stream string, first int64, events [
 	}
 }
 
-// maybeApplied returns err. If it is about a lost COMMIT, eventstore.MaybeApplied is true for the result.
+// maybeApplied marks the error of a lost COMMIT as having an unknown outcome. It returns other errors unchanged.
 func maybeApplied(op, stream string, err error) error {
 	if errors.Is(err, sqltx.ErrCommitLost) {
 		return &eventstore.OpError{Op: op, Stream: stream, Unknown: true, Err: err}
@@ -140,20 +152,21 @@ func maybeApplied(op, stream string, err error) error {
 	return err
 }
 
-// lock locks a stream until the end of the transaction, and returns the number of its last event. It must be the first
-// statement: SQLite needs a write there.
+// lock locks a stream until the transaction ends, and returns the number of its last event. Call it first, because in
+// SQLite the transaction must start with a write.
 func (s *Storage) lock(ctx context.Context, tx *sql.Tx, stream string) (last int64, err error) {
 	err = tx.QueryRowContext(ctx, s.sql.lock, stream).Scan(&last)
 	return last, err
 }
 
-// ids returns the ids of stored events that have the numbers of these events, of which the first has the number first.
+// ids returns the IDs of the stored events in the range of len(events) numbers that starts at the given number.
 func (s *Storage) ids(ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData) (ids []string, err error) {
 	rows, err := tx.QueryContext(ctx, s.sql.ids, stream, first, first+int64(len(events))-1)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, rows.Close()) }()
+
 	for rows.Next() {
 		var id string
 		if err := rows.Scan(&id); err != nil {
@@ -164,6 +177,7 @@ func (s *Storage) ids(ctx context.Context, tx *sql.Tx, stream string, first int6
 	return ids, rows.Err()
 }
 
+// areSame reports whether the events have exactly these IDs, in order. It is false for an empty list.
 func areSame(ids []string, events []eventstore.EventData) bool {
 	if len(ids) != len(events) || len(ids) == 0 {
 		return false

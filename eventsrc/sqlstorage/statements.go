@@ -6,14 +6,14 @@ import (
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
-// statements are the SQL statements of a storage. They are the same for both databases. SQLite numbers the arguments in the
-// order of their first use, so each statement begins with $1 and leaves out none.
+// statements holds the SQL of a storage. PostgreSQL and SQLite use the same queries. SQLite numbers placeholders in the
+// order of their first use, so each statement must start with $1 and skip no number.
 type statements struct {
 	create              []table
-	lock, last, setLast string // of a stream
+	lock, last, setLast string // lock a stream's row, and read or set its last event number
 	insert, ids, events string
 	truncate, rewrite   string
-	names               string // of the streams
+	names               string // lists one page of stream names
 }
 
 // table is the quoted name of a table, and the statement that creates it.
@@ -25,6 +25,7 @@ func newStatements(d sqlstore.Dialect, name string) statements {
 		bytes = "BLOB"
 	}
 	in := strings.NewReplacer("{streams}", `"`+name+`_streams"`, "{events}", `"`+name+`_events"`, "{bytes}", bytes).Replace
+
 	return statements{
 		create: []table{
 			{in(`{streams}`), in(`CREATE TABLE IF NOT EXISTS {streams} (name TEXT NOT NULL PRIMARY KEY, last BIGINT NOT NULL)`)},

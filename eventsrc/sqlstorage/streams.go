@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
-// namesAtOnce is how many names one query returns.
+// namesAtOnce is the page size for listing stream names.
 const namesAtOnce = 1000
 
 // Streams implements eventsrc.Lister. It reads the names of all streams.
@@ -25,6 +25,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 				yield("", err)
 				return
 			}
+
 			for _, last = range names {
 				if strings.HasPrefix(last, prefix) && !yield(last, nil) {
 					return
@@ -35,13 +36,14 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 	}
 }
 
-// names returns the names that follow the name last.
+// names returns the next page of stream names, which sort after the given name.
 func (s *Storage) names(ctx context.Context, tx sqltx.Querier, last string) (names []string, err error) {
 	rows, err := tx.QueryContext(ctx, s.sql.names, last, namesAtOnce)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, rows.Close()) }()
+
 	for rows.Next() {
 		var name string
 		if err := rows.Scan(&name); err != nil {

@@ -13,15 +13,18 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// testOnce checks that the storage gives back the ID of an old call, and shows when it may have been deleted.
+// testOnce checks that a call with eventsrc.Once is recognized as a duplicate even after many later events. If the
+// first call's events may have been deleted, the duplicate must fail instead.
 func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	t.Helper()
 	storage, key := open(t), uuid.NewString()
 	stream := "storagetest-" + key
-	react := func(storage eventsrc.Storage, id string) (eventsrc.Result, error) { // in a process that has just started
+	// Each call builds a new Stream, like a process that has just started and remembers nothing.
+	react := func(storage eventsrc.Storage, id string) (eventsrc.Result, error) {
 		s := eventsrc.NewStream(storage, "storagetest", typed.NewRegistry[any](typed.JSON[int]("posted")))
 		return s.Save(t.Context(), key, s.Insert(1, 2).With(eventsrc.Once(id)))
 	}
+
 	var rivals sync.WaitGroup
 	for _, rival := range []eventsrc.Storage{storage, open(t)} {
 		rivals.Go(func() {
@@ -32,7 +35,8 @@ func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		})
 	}
 	rivals.Wait()
-	for range 110 { // more events than a RequestID outlasts
+
+	for range 110 { // too many events for deduplication by RequestID to find the first call
 		_, err := storage.Append(t.Context(), stream, eventstore.Any, newEvents(10))
 		require.NoError(t, err)
 	}

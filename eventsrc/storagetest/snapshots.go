@@ -34,9 +34,11 @@ func RunSnapshots(t *testing.T, open func(t *testing.T) eventsrc.SnapshotStorage
 			},
 		}
 	}
+
 	t.Run("the last ones are kept", func(t *testing.T) {
 		name := newStream()
 		require.Empty(t, all(open(t), name))
+
 		var stored []eventsrc.Snapshot
 		for i := range int64(7) {
 			s := snapshot(i * 10)
@@ -46,12 +48,14 @@ func RunSnapshots(t *testing.T, open func(t *testing.T) eventsrc.SnapshotStorage
 			require.GreaterOrEqual(t, len(found), min(len(stored), 3))
 			require.Equal(t, stored[:len(found)], found, "the one that was stored last comes first")
 		}
+
 		for s, err := range open(t).Snapshots(t.Context(), name) { // the caller may stop
 			require.NoError(t, err)
 			require.Equal(t, stored[0], s)
 			break
 		}
 	})
+
 	t.Run("any name", func(t *testing.T) {
 		prefix := newStream()
 		for i, name := range []string{"-", "a/b?c#d", "é€😀", `"'`, "%41", "A", "a", "a:b", "a*", strings.Repeat("x", 300)} {
@@ -60,12 +64,14 @@ func RunSnapshots(t *testing.T, open func(t *testing.T) eventsrc.SnapshotStorage
 			require.Equal(t, s, all(open(t), prefix+name)[0], "%q", name)
 		}
 	})
+
 	t.Run("a large one", func(t *testing.T) {
 		name, s := newStream(), snapshot(5)
 		s.Values["large"] = eventsrc.SnapshotValue{Value: json.RawMessage(`"` + strings.Repeat("x", 300_000) + `"`), Time: s.Time}
 		require.NoError(t, open(t).Store(t.Context(), name, s, 1))
 		require.Equal(t, s, all(open(t), name)[0])
 	})
+
 	t.Run("contexts that have ended", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -67,7 +67,7 @@ func newEvents(count int) []eventstore.EventData {
 	return events
 }
 
-// Read reads a stream in pages. It checks the laws of all reads.
+// read returns a stream's events from the given number on. It checks the rules that every page must satisfy.
 func read(t *testing.T, storage eventsrc.Storage, stream string, from int64, count int) []eventstore.EventData {
 	t.Helper()
 	events := []eventstore.EventData{}
@@ -75,6 +75,7 @@ func read(t *testing.T, storage eventsrc.Storage, stream string, from int64, cou
 		page, err := storage.ReadPage(t.Context(), stream, next, count)
 		require.NoError(t, err)
 		require.LessOrEqual(t, len(page.Events), count)
+
 		for _, e := range page.Events {
 			require.Equal(t, stream, e.Event.Stream)
 			require.Equal(t, next, e.Event.Number, "the events are ascending, without gaps and duplicates")
@@ -84,10 +85,12 @@ func read(t *testing.T, storage eventsrc.Storage, stream string, from int64, cou
 				ID: e.Event.ID, Type: e.Event.Type, JSON: e.Event.JSON, Data: e.Event.Data, Metadata: e.Event.Metadata,
 			})
 		}
+
 		if page.End {
 			require.Less(t, page.Last, next)
 			return events
 		}
+
 		require.NotEmpty(t, page.Events)
 		n, ok := page.Next.Number()
 		require.True(t, ok)
@@ -122,10 +125,12 @@ func testAppend(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 			require.False(t, eventstore.MaybeApplied(err), step.name)
 			continue
 		}
+
 		require.NoError(t, err, step.name)
 		require.Equal(t, eventstore.ExpectedVersion(step.first), written.First, step.name)
 		require.Equal(t, eventstore.ExpectedVersion(step.first+int64(len(step.events))-1), written.Last, step.name)
 	}
+
 	require.Equal(t, events, read(t, other, stream, 0, 4))
 	require.Empty(t, read(t, storage, newStream(), 0, 4))
 }
@@ -140,6 +145,7 @@ func testPages(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		require.True(t, page.End)
 		require.Equal(t, int64(-1), page.Last)
 	}
+
 	events := newEvents(23)
 	last := eventstore.NoStream
 	for _, part := range [][]eventstore.EventData{events[:1], events[1:12], events[12:]} {
@@ -147,6 +153,7 @@ func testPages(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		require.NoError(t, err)
 		last = written.Last
 	}
+
 	for _, count := range []int{1, 5, 22, 23, 24, 1000} {
 		for _, from := range []int64{0, 1, 11, 12, 22, 23, 30} {
 			require.Equal(t, events[min(from, 23):], read(t, storage, stream, from, count))
@@ -158,11 +165,13 @@ func testTruncate(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	t.Helper()
 	storage, stream := open(t), newStream()
 	require.NoError(t, storage.TruncateBefore(t.Context(), newStream(), 5), "a stream without events")
+
 	events := newEvents(10)
 	_, err := storage.Append(t.Context(), stream, eventstore.NoStream, events[:6])
 	require.NoError(t, err)
 	_, err = storage.Append(t.Context(), stream, 5, events[6:])
 	require.NoError(t, err)
+
 	for _, number := range []int64{4, 7, 7} {
 		require.NoError(t, storage.TruncateBefore(t.Context(), stream, number))
 		require.Equal(t, events[number:], read(t, open(t), stream, number, 3))
@@ -170,6 +179,7 @@ func testTruncate(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		require.NoError(t, err)
 		require.Equal(t, number, page.Events[0].Event.Number, "a read from a deleted event begins with the next one")
 	}
+
 	written, err := storage.Append(t.Context(), stream, 9, newEvents(1))
 	require.NoError(t, err)
 	require.Equal(t, eventstore.ExpectedVersion(10), written.First, "numbering continues after a truncation")
@@ -183,6 +193,7 @@ func testLargeEvents(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		events[i].Data = bytes.Repeat([]byte{byte(i)}, 30_000)
 		events[i].JSON = false
 	}
+
 	for i := 0; i < len(events); i += 10 {
 		written, err := storage.Append(t.Context(), stream, last, events[i:i+10])
 		require.NoError(t, err)
@@ -200,12 +211,13 @@ func testNames(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		_, err := storage.Append(t.Context(), prefix+name, eventstore.NoStream, events[i:i+1])
 		require.NoError(t, err, "%q", name)
 	}
+
 	for i, name := range names {
 		require.Equal(t, events[i:i+1], read(t, storage, prefix+name, 0, 10), "%q", name)
 	}
 }
 
-// Several processes append to one stream, each after the last event that it has seen.
+// testWriters has several writers append to one stream at once, each expecting the last version that it has seen.
 func testWriters(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	t.Helper()
 	const writers, appends = 4, 15
@@ -213,6 +225,7 @@ func testWriters(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	var running sync.WaitGroup
 	errs, stored := make([]error, writers), make([][]eventstore.EventData, writers)
 	firsts := make([][]int64, writers)
+
 	for i := range writers {
 		storage := open(t)
 		running.Go(func() {
@@ -231,6 +244,7 @@ func testWriters(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 					errs[i] = err
 					return
 				}
+
 				last = written.Last
 				firsts[i], stored[i] = append(firsts[i], int64(written.First)), append(stored[i], events...)
 			}
@@ -238,6 +252,7 @@ func testWriters(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	}
 	running.Wait()
 	require.NoError(t, errors.Join(errs...))
+
 	all := read(t, open(t), stream, 0, 100)
 	require.Len(t, all, 2*writers*appends)
 	for i := range writers {
@@ -247,13 +262,14 @@ func testWriters(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	}
 }
 
-// The storage does the same as the one in memory.
+// testRandom checks that random appends have the same results in the storage as in the in-memory implementation.
 func testRandom(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	t.Helper()
 	seed := rand.Uint64()
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	storage, model, stream := open(t), eventsrc.Memory(), newStream()
 	old := newEvents(1)
+
 	for i := range 100 {
 		expected := eventstore.ExpectedVersion(rnd.IntN(i+3) - 2)
 		page, err := model.ReadPage(t.Context(), stream, 0, 1)
@@ -261,11 +277,13 @@ func testRandom(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		if rnd.IntN(2) == 0 {
 			expected = page.Version()
 		}
+
 		events := newEvents(1 + rnd.IntN(4))
 		if rnd.IntN(4) == 0 && expected != eventstore.Any {
 			events = old
 		}
 		old = events
+
 		want, wantErr := model.Append(t.Context(), stream, expected, events)
 		have, err := storage.Append(t.Context(), stream, expected, events)
 		require.Equal(t, errors.Is(wantErr, eventstore.ErrWrongExpectedVersion), errors.Is(err, eventstore.ErrWrongExpectedVersion), "%d: %v, seed %d", i, err, seed)
@@ -274,6 +292,7 @@ func testRandom(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 			require.Equal(t, []eventstore.ExpectedVersion{want.First, want.Last}, []eventstore.ExpectedVersion{have.First, have.Last}, "%d, seed %d", i, seed)
 		}
 	}
+
 	require.Equal(t, read(t, model, stream, 0, 1000), read(t, storage, stream, 0, 7))
 }
 
@@ -282,6 +301,7 @@ func testFollow(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	stream, events := newStream(), newEvents(30)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	writer := open(t)
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -297,6 +317,7 @@ func testFollow(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		}
 	})
 	defer running.Wait()
+
 	for _, from := range []int64{0, 4, 29} {
 		next := from
 		for e, err := range open(t).Follow(ctx, stream, from) {
@@ -309,6 +330,7 @@ func testFollow(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		}
 		require.Equal(t, int64(len(events)), next)
 	}
+
 	running.Wait() // the last event can arrive before the reply to its append, which cancel would interrupt
 	for e, err := range open(t).Follow(ctx, stream, 0) {
 		if err != nil {
@@ -327,6 +349,7 @@ func testContexts(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	storage, stream := open(t), newStream()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
+
 	_, err := storage.Append(ctx, stream, eventstore.NoStream, newEvents(1))
 	require.ErrorIs(t, err, context.Canceled)
 	_, err = storage.ReadPage(ctx, stream, 0, 10)
@@ -365,6 +388,7 @@ func testList(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	if !ok {
 		return
 	}
+
 	prefix := newStream()
 	var want []string
 	for _, name := range []string{"-a", "-b%", "-b_", "-c"} {
@@ -372,6 +396,7 @@ func testList(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		require.NoError(t, err)
 		want = append(want, prefix+name)
 	}
+
 	all := func(prefix string) (names []string) {
 		for name, err := range storage.Streams(t.Context(), prefix) {
 			require.NoError(t, err)
@@ -382,9 +407,11 @@ func testList(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.ElementsMatch(t, want, all(prefix))
 	require.Equal(t, want[1:2], all(prefix+"-b%"), "the prefix must not be treated as a pattern")
 	require.Empty(t, all(prefix+"-d"))
+
 	for range storage.Streams(t.Context(), prefix) {
 		break // the caller may stop
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, err := range storage.Streams(ctx, prefix) {
@@ -399,6 +426,7 @@ func testRewrite(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.NoError(t, err)
 	page, err := storage.ReadPage(t.Context(), stream, 0, 10)
 	require.NoError(t, err)
+
 	old, next := *page.Events[2].Event, newEvents(1)[0]
 	err = eventsrc.UnsafeRewrite(t.Context(), storage, old, next)
 	if _, ok := storage.(eventsrc.Rewriter); !ok {
@@ -406,6 +434,7 @@ func testRewrite(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		require.Equal(t, events, read(t, storage, stream, 0, 10))
 		return
 	}
+
 	require.NoError(t, err)
 	events[2] = next
 	require.Equal(t, events, read(t, open(t), stream, 0, 10), "only one event changes")
@@ -414,9 +443,11 @@ func testRewrite(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.Equal(t, old.Created, after.Events[0].Event.Created)
 
 	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, old, newEvents(1)[0]), eventsrc.ErrOtherEvent, "the stored event has changed")
+
 	changed := *after.Events[0].Event
 	changed.Data = []byte(`{"number":99}`)
 	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, changed, newEvents(1)[0]), eventsrc.ErrOtherEvent, "the content must match too")
+
 	changed = *after.Events[0].Event
 	changed.Number = 17
 	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, changed, newEvents(1)[0]), eventsrc.ErrOtherEvent, "there is no such event")

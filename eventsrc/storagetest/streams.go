@@ -18,6 +18,7 @@ func openMulti(t *testing.T, open func(t *testing.T) eventsrc.Storage) eventsrc.
 	if !ok {
 		t.Skip("NOT TESTED: appends to several streams, because the storage is not an eventsrc.MultiAppender")
 	}
+
 	_, err := storage.AppendStreams(t.Context(), nil)
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skipf("NOT TESTED: appends to several streams, because the storage reports: %v", err)
@@ -45,6 +46,7 @@ func testAppendStreams(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 			{Stream: b, Expected: versions[2], Events: plainEvents(1)},
 		}
 	}
+
 	first := appends(-1, -1, -1)
 	results, err := storage.AppendStreams(t.Context(), first)
 	require.NoError(t, err)
@@ -62,6 +64,7 @@ func testAppendStreams(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		require.Equal(t, stream, wrong.Stream)
 		require.False(t, eventstore.MaybeApplied(err))
 	}
+
 	invalid := appends(1, 0, 0)
 	invalid[2].Events[0] = invalid[2].Events[0].WithError(eventstore.ErrArgument)
 	_, err = storage.AppendStreams(t.Context(), invalid)
@@ -80,7 +83,7 @@ func testAppendStreams(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	}
 }
 
-// Each of two writers stores an event if the stream of the other is empty. Only one may succeed.
+// testWriteSkew runs two writers, each of which appends only if the other's stream is empty. Exactly one must succeed.
 func testWriteSkew(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	t.Helper()
 	storages := []eventsrc.MultiAppender{openMulti(t, open), openMulti(t, open)}
@@ -96,6 +99,7 @@ func testWriteSkew(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 			})
 		}
 		group.Wait()
+
 		require.NotEqual(t, errs[0] == nil, errs[1] == nil, "exactly one must succeed: %v", errs)
 		require.ErrorIs(t, errors.Join(errs...), eventstore.ErrWrongExpectedVersion)
 	}

@@ -10,16 +10,16 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 )
 
-// ErrNoTable means that a name leads to no table.
+// ErrNoTable means that no table has the given name.
 var ErrNoTable = errors.New("no such table")
 
 // QueryRow scans the first row of a query, or returns sql.ErrNoRows.
 type QueryRow func(query string, args []any, into ...any) error
 
-// FindTable returns the name of the table that a quoted name leads to, in PostgreSQL with its schema, or ErrNoTable.
+// FindTable resolves a quoted table name, or returns ErrNoTable. In PostgreSQL, the result includes the schema.
 //
-// Call it before you create a table. CREATE TABLE IF NOT EXISTS looks only at the first schema of the search path, or at
-// the main database of SQLite, where a new empty table would hide the one that other programs use.
+// Call it before you create a table. CREATE TABLE IF NOT EXISTS looks only at the first schema of the search path, or
+// at the main database of SQLite. A new empty table there would hide the table that other programs use.
 func FindTable(quoted string, isSQLite bool, queryRow QueryRow) (string, error) {
 	if isSQLite {
 		err := queryRow(`SELECT 1 FROM `+quoted+` LIMIT 0`, nil)
@@ -31,6 +31,7 @@ func FindTable(quoted string, isSQLite bool, queryRow QueryRow) (string, error) 
 		}
 		return "", err
 	}
+
 	var qualified string
 	err := queryRow(`SELECT relnamespace::regnamespace || '.' || quote_ident(relname) FROM pg_class WHERE oid = to_regclass($1::text)`,
 		[]any{quoted}, &qualified)
@@ -40,7 +41,7 @@ func FindTable(quoted string, isSQLite bool, queryRow QueryRow) (string, error) 
 	return qualified, err
 }
 
-// CreateTable executes the statements create unless FindTable finds the quoted name.
+// CreateTable executes the given statements, unless a table with the quoted name already exists.
 func (db DB) CreateTable(ctx context.Context, tx *sql.Tx, quoted string, create ...string) error {
 	_, err := FindTable(quoted, db.SQLite, func(query string, args []any, into ...any) error {
 		return tx.QueryRowContext(ctx, query, args...).Scan(into...)
@@ -48,6 +49,7 @@ func (db DB) CreateTable(ctx context.Context, tx *sql.Tx, quoted string, create 
 	if !errors.Is(err, ErrNoTable) {
 		return err
 	}
+
 	for _, statement := range create {
 		_, err = tx.ExecContext(ctx, statement)
 		if err != nil {
