@@ -24,8 +24,8 @@ type ClusterServer struct {
 	gossipTLS bool // the HTTP ports, where clients discover the nodes, use TLS too
 }
 
-// readyTime limits how long a test waits for the cluster to elect a leader or become ready.
-const readyTime = time.Minute
+// readyTimeout limits how long a test waits for the cluster to elect a leader or become ready.
+const readyTimeout = time.Minute
 
 // Cluster starts an embedded cluster and returns once a leader is elected and the other nodes follow it. This takes a
 // second or two, or no real time in a synctest bubble with [InMemory]. Cluster never uses a real server, and clients
@@ -72,7 +72,7 @@ func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 // Ready waits until there is a leader, and all running nodes follow it and know about each other.
 func (s *ClusterServer) Ready() {
 	s.tb.Helper()
-	ctx, cancel := context.WithTimeout(s.tb.Context(), readyTime)
+	ctx, cancel := context.WithTimeout(s.tb.Context(), readyTimeout)
 	defer cancel()
 	if err := s.WaitReady(ctx); err != nil {
 		s.tb.Fatalf("eventstoretest: the cluster is not ready: %v", err)
@@ -85,12 +85,12 @@ func (s *ClusterServer) Leader() int {
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
 
-	for end := time.Now().Add(readyTime); ; <-ticker.C {
+	for end := time.Now().Add(readyTimeout); ; <-ticker.C {
 		if leader, ok := s.Cluster.Leader(); ok {
 			return leader
 		}
 		if time.Now().After(end) {
-			s.tb.Fatalf("eventstoretest: the cluster has no leader after %v", readyTime)
+			s.tb.Fatalf("eventstoretest: the cluster has no leader after %v", readyTimeout)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func (s *ClusterServer) Partition(ids ...int) { s.reportError(s.Cluster.Partitio
 // and no acknowledged write is lost. See [server.Cluster.Elect].
 func (s *ClusterServer) Elect(id int) {
 	s.tb.Helper()
-	ctx, cancel := context.WithTimeout(s.tb.Context(), readyTime)
+	ctx, cancel := context.WithTimeout(s.tb.Context(), readyTimeout)
 	defer cancel()
 	s.reportError(s.Cluster.Elect(ctx, id))
 }

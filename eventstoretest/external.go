@@ -126,7 +126,7 @@ func parseExternal(source, text string) (*external, error) {
 	e := &external{source: source, shown: parsed.String(), to: upstream{addr: parsed.Addr}}
 	switch parsed.Scheme {
 	case grpcScheme: // the proxy forwards gRPC without decrypting it, so it needs no TLS settings
-		e.direct = realOverGRPC(&parsed)
+		e.direct = externalOverGRPC(&parsed)
 		e.http = httpOfGRPC(e.direct)
 	case "tcp":
 		err = e.setTCP(&parsed)

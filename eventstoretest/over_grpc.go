@@ -24,8 +24,8 @@ func embeddedOverGRPC(scheme, hosts string, id *localcert.Identity) *url.URL {
 	return &url.URL{Scheme: scheme, User: url.UserPassword("admin", "changeit"), Host: hosts, RawQuery: encodeQuery(query)}
 }
 
-// realOverGRPC builds the gRPC connection string of an external server.
-func realOverGRPC(t *target.Target) *url.URL {
+// externalOverGRPC builds the gRPC connection string of an external server.
+func externalOverGRPC(t *target.Target) *url.URL {
 	query := url.Values{"tls": {"false"}}
 	if t.TLS {
 		// Clients will dial the proxy's address, but must verify the certificate against the server's host name.

@@ -82,12 +82,12 @@ func (p *proxy) open(at *port) error {
 		return l.Close()
 	}
 
-	p.use(at, l)
+	p.startAccepting(at, l)
 	return nil
 }
 
-// use starts accepting a port's connections from l. The caller must hold p.mu.
-func (p *proxy) use(at *port, l net.Listener) {
+// startAccepting starts accepting a port's connections from l. The caller must hold p.mu.
+func (p *proxy) startAccepting(at *port, l net.Listener) {
 	if at.identity != nil {
 		l = secure.Listen(l, at.identity.Server)
 	}
@@ -109,7 +109,7 @@ func (p *proxy) listen() error {
 		if err != nil {
 			return err
 		}
-		p.use(at, l)
+		p.startAccepting(at, l)
 	}
 	return nil
 }
@@ -156,7 +156,7 @@ func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
 		}
 
 		// The error may be temporary, such as too many open files, so try again shortly.
-		p.trace.noteFailure(0, "accept: "+err.Error())
+		p.trace.recordFailure(0, "accept: "+err.Error())
 		timer := time.NewTimer(pause)
 		select {
 		case <-timer.C:
@@ -183,13 +183,13 @@ func (p *proxy) serve(client net.Conn, raw bool, dial func() (net.Conn, error)) 
 	p.links[l] = struct{}{}
 	p.mu.Unlock()
 
-	p.trace.note(l.number, "accepted")
+	p.trace.record(l.number, "accepted")
 	p.running.Go(func() {
 		defer p.removeLink(l)
 
 		server, err := dial()
 		if err != nil {
-			p.trace.noteFailure(l.number, "connect to the server: "+err.Error())
+			p.trace.recordFailure(l.number, "connect to the server: "+err.Error())
 			l.sever()
 			return
 		}
@@ -221,13 +221,13 @@ func (p *proxy) cut() {
 func (p *proxy) pause() {
 	resumed := make(chan struct{})
 	if p.paused.CompareAndSwap(nil, &resumed) {
-		p.trace.note(0, "paused")
+		p.trace.record(0, "paused")
 	}
 }
 
 func (p *proxy) resume() {
 	if resumed := p.paused.Swap(nil); resumed != nil {
-		p.trace.note(0, "resumed")
+		p.trace.record(0, "resumed")
 		close(*resumed)
 	}
 }
@@ -264,16 +264,16 @@ type link struct {
 	client  net.Conn
 	severed chan struct{} // closed when the link is interrupted and forwards no more frames
 
-	mu     sync.Mutex // guards the fields below
-	server net.Conn   // nil while connecting
-	cut    bool       // the severed channel has been closed
+	mu            sync.Mutex // guards the fields below
+	server        net.Conn   // nil while connecting
+	isInterrupted bool       // the severed channel has been closed
 }
 
 // run forwards traffic until both directions are done, and then closes both connections.
 func (l *link) run(server net.Conn) {
 	l.mu.Lock()
 	l.server = server
-	cut := l.cut
+	cut := l.isInterrupted
 	l.mu.Unlock()
 
 	if cut {
@@ -289,17 +289,18 @@ func (l *link) run(server net.Conn) {
 
 	_ = l.client.Close()
 	_ = server.Close()
-	l.proxy.trace.note(l.number, "ended")
+	l.proxy.trace.record(l.number, "ended")
 }
 
-// markCut marks the link as interrupted, which wakes its waiting goroutines. It returns true only the first time.
-func (l *link) markCut() bool {
+// markInterrupted marks the link as interrupted, which wakes its waiting goroutines. It returns true only the first
+// time.
+func (l *link) markInterrupted() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	first := !l.cut
+	first := !l.isInterrupted
 	if first {
-		l.cut = true
+		l.isInterrupted = true
 		close(l.severed)
 	}
 	return first
@@ -307,8 +308,8 @@ func (l *link) markCut() bool {
 
 // sever resets both connections.
 func (l *link) sever() {
-	if l.markCut() {
-		l.proxy.trace.note(l.number, "cut")
+	if l.markInterrupted() {
+		l.proxy.trace.record(l.number, "cut")
 	}
 
 	l.mu.Lock()

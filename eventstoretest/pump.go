@@ -39,13 +39,13 @@ type pump struct {
 	from, to   *side
 	fromServer bool
 
-	reader     *messages.Reader
-	buffer     []byte // bytes that were read and are still needed
-	parsed     int    // offset in buffer where the last complete frame ends
-	forwarded  int    // offset in buffer where the unsent bytes start; exceeds parsed if a frame is partly sent
-	number     int    // how many frames have been received
-	isMidFrame bool   // a frame is partly written, so this pump still holds to.writeLock
-	hasEnded   bool   // run finished normally, rather than through runtime.Goexit in an interceptor
+	reader      *messages.Reader
+	buffer      []byte // bytes that were read and are still needed
+	parsed      int    // offset in buffer where the last complete frame ends
+	forwarded   int    // offset in buffer where the unsent bytes start; exceeds parsed if a frame is partly sent
+	number      int    // how many frames have been received
+	isMidFrame  bool   // a frame is partly written, so this pump still holds to.writeLock
+	hasReturned bool   // run finished normally, rather than through runtime.Goexit in an interceptor
 }
 
 func newPump(l *link, from, to *side, fromServer bool) *pump {
@@ -81,15 +81,15 @@ func (k forwardingReader) Read(b []byte) (int, error) {
 
 // read reads from the source connection, no faster than the rate set with SlowReads.
 func (p *pump) read(b []byte) (int, error) {
-	const turns = 10 // each read takes at most a tenth of the bytes allowed per second
+	const readsPerSecond = 10 // small reads spread the allowed bytes over each second
 	rate := &p.link.proxy.rate
-	if most := rate.Load(); most > 0 {
-		b = b[:min(int64(len(b)), max(most/turns, 1))]
+	if limit := rate.Load(); limit > 0 {
+		b = b[:min(int64(len(b)), max(limit/readsPerSecond, 1))]
 	}
 
 	n, err := p.from.Read(b)
-	most := rate.Load() // the limit may have changed during Read
-	if err == nil && most > 0 && !p.link.sleep(time.Duration(n)*time.Second/time.Duration(most)) {
+	limit := rate.Load() // the limit may have changed during Read
+	if err == nil && limit > 0 && !p.link.sleep(time.Duration(n)*time.Second/time.Duration(limit)) {
 		err = errNotForwarded
 	}
 	return n, err
@@ -116,7 +116,7 @@ func (p *pump) interceptors() []*interceptor { return *p.link.proxy.interceptors
 // run forwards frames until the source closes or the connection is interrupted.
 func (p *pump) run() {
 	defer func() {
-		if !p.hasEnded { // an interceptor has called FailNow, which ends this goroutine
+		if !p.hasReturned { // an interceptor has called FailNow, which ends this goroutine
 			p.link.sever()
 		}
 	}()
@@ -129,20 +129,20 @@ func (p *pump) run() {
 	if !isComplete {
 		_, _ = io.Copy(io.Discard, p.from)
 	}
-	p.hasEnded = true
+	p.hasReturned = true
 }
 
 // forwardFrames reads frames, passes them to the interceptors and forwards them, until the input ends or forwarding
 // stops. It returns false if the caller must read and discard the remaining input.
 func (p *pump) forwardFrames() bool {
 	if p.link.raw {
-		return p.handleEnd(p.forwardBytes())
+		return p.handleReadError(p.forwardBytes())
 	}
 
 	for {
 		f, err := p.reader.Next()
 		if err != nil {
-			return p.handleEnd(err)
+			return p.handleReadError(err)
 		}
 
 		start := p.parsed
@@ -270,7 +270,7 @@ func (p *pump) cut(last []byte) bool {
 	}
 
 	// Disconnect the sender first. Otherwise the receiver's reply to the final frame could still be forwarded to it.
-	p.link.markCut()
+	p.link.markInterrupted()
 	reset(p.from.Conn)
 
 	// The receiver gets EOF, because a reset could destroy data that it has not read yet. Whatever it sends is
@@ -289,14 +289,14 @@ func (p *pump) makeFrame(f *messages.Frame, credentials []byte, fault Fault) []b
 	b := messages.AppendFrameStart(nil, fault.command, f.ID, credentials)
 	b, err := messages.EndFrame(append(b, fault.body...), 0)
 	if err != nil {
-		p.note(err.Error())
+		p.record(err.Error())
 	}
 	return b
 }
 
-// handleEnd handles the error that stopped the pump from reading. It returns false if the remaining input must be read
-// and discarded.
-func (p *pump) handleEnd(err error) bool {
+// handleReadError handles the error that stopped the pump from reading. It returns false if the remaining input must be
+// read and discarded.
+func (p *pump) handleReadError(err error) bool {
 	if !p.link.waitWhilePaused() {
 		return false // the connection has already been interrupted
 	}
@@ -308,13 +308,13 @@ func (p *pump) handleEnd(err error) bool {
 		if !p.forward(len(p.buffer)) { // the buffer may still hold an incomplete frame
 			return false
 		}
-		p.note("end of stream")
+		p.record("end of stream")
 		closeWrite(p.to.Conn)
 	case errors.Is(err, messages.ErrMalformed), errors.Is(err, messages.ErrFrameTooLarge):
-		p.note("not a valid frame, forwarding bytes: " + err.Error())
-		return p.handleEnd(p.forwardBytes())
+		p.record("not a valid frame, forwarding bytes: " + err.Error())
+		return p.handleReadError(p.forwardBytes())
 	default:
-		p.note(err.Error())
+		p.record(err.Error())
 		p.link.sever()
 	}
 	return true
@@ -337,8 +337,8 @@ func (p *pump) forwardBytes() error {
 	}
 }
 
-func (p *pump) note(what string) {
-	p.link.proxy.trace.note(p.link.number, sides[p.fromServer]+": "+what)
+func (p *pump) record(what string) {
+	p.link.proxy.trace.record(p.link.number, sides[p.fromServer]+": "+what)
 }
 
 func (p *pump) trace(f *messages.Frame, k kind) {

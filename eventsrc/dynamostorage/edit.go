@@ -13,7 +13,7 @@ func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int6
 	for next := int64(0); next < number; {
 		items, err := s.items(ctx, stream, next, number-1, allItems, false)
 		if err != nil {
-			return s.failed("truncate", stream, next > 0, err)
+			return s.opError("truncate", stream, next > 0, err)
 		}
 		if len(items) == 0 {
 			return nil
@@ -38,7 +38,7 @@ func (s *Storage) truncateItem(ctx context.Context, it item, number int64) error
 			return err
 		}
 		if it, err = s.itemOf(ctx, it.Stream, it.First); err != nil {
-			return s.failed("truncate", it.Stream, true, err)
+			return s.opError("truncate", it.Stream, true, err)
 		}
 	}
 	return nil
@@ -54,7 +54,7 @@ func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next events
 	for attempt := 1; ; attempt++ {
 		it, err := s.itemOf(ctx, old.Stream, old.Number)
 		if err != nil {
-			return s.failed("rewrite", old.Stream, attempt > 1, err)
+			return s.opError("rewrite", old.Stream, attempt > 1, err)
 		}
 		stored := it.event(old.Number)
 		if stored == nil {

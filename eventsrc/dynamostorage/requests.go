@@ -89,7 +89,7 @@ func (s *Storage) insert(ctx context.Context, it item) (bool, error) {
 	_, err = s.client.PutItem(ctx, &dynamodb.PutItemInput{
 		TableName: &s.table, Item: values, ConditionExpression: aws.String("attribute_not_exists(firstEvent)"),
 	}, a.watch)
-	return s.written("append", it.Stream, a, err)
+	return s.writeResult("append", it.Stream, a, err)
 }
 
 // replace writes back the events of an item, and returns false if the item has changed since it was read. That change
@@ -109,23 +109,23 @@ func (s *Storage) replace(ctx context.Context, op string, it item) (bool, error)
 			":events": events, ":edits": numberValue(it.Edits), ":next": numberValue(it.Edits + 1),
 		},
 	}, a.watch)
-	return s.written(op, it.Stream, a, err)
+	return s.writeResult(op, it.Stream, a, err)
 }
 
-// written interprets the error of a conditional write. It returns false and no error if the condition was not met.
-func (s *Storage) written(op, stream string, a attempts, err error) (bool, error) {
+// writeResult interprets the error of a conditional write. It returns false and no error if the condition was not met.
+func (s *Storage) writeResult(op, stream string, a attempts, err error) (bool, error) {
 	var notMet *types.ConditionalCheckFailedException
 	switch {
 	case errors.As(err, &notMet):
 		return false, nil
 	case err != nil:
-		return false, s.failed(op, stream, a.unknown, err)
+		return false, s.opError(op, stream, a.unknown, err)
 	}
 	return true, nil
 }
 
-// failed wraps an error with the operation, stream and table. Set unknown if the operation may have been applied.
-func (s *Storage) failed(op, stream string, unknown bool, err error) error {
+// opError wraps an error with the operation, stream and table. Set unknown if the operation may have been applied.
+func (s *Storage) opError(op, stream string, unknown bool, err error) error {
 	return &eventstore.OpError{Op: op, Stream: stream, Unknown: unknown, Err: fmt.Errorf("DynamoDB table %q: %w", s.table, err)}
 }
 

@@ -71,7 +71,7 @@ func (s *Storage) Append(
 	for {
 		last, err := s.lastItem(ctx, stream)
 		if err != nil {
-			return eventstore.WriteResult{}, s.failed("append", stream, false, err)
+			return eventstore.WriteResult{}, s.opError("append", stream, false, err)
 		}
 
 		it.First = last.last() + 1
@@ -93,7 +93,7 @@ func (s *Storage) Append(
 		other, err := s.itemOf(ctx, stream, it.First)
 		switch {
 		case err != nil:
-			return eventstore.WriteResult{}, s.failed("append", stream, asExpected, err)
+			return eventstore.WriteResult{}, s.opError("append", stream, asExpected, err)
 		case len(events) > 0 && other.isSameAppend(&it):
 			return it.result(), nil
 		case expected != eventstore.Any:
@@ -129,7 +129,7 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 		}
 	}
 	if err != nil {
-		return eventstore.Page{Stream: stream, Last: -1}, s.failed("read", stream, false, err)
+		return eventstore.Page{Stream: stream, Last: -1}, s.opError("read", stream, false, err)
 	}
 
 	page.Next, page.End = eventstore.At(min(next, page.Last+1)), next > page.Last
@@ -175,7 +175,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 				err = attributevalue.UnmarshalListOfMaps(page.Items, &items)
 			}
 			if err != nil {
-				yield("", s.failed("list the streams", "", false, err))
+				yield("", s.opError("list the streams", "", false, err))
 				return
 			}
 

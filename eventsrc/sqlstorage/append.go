@@ -37,7 +37,7 @@ func (s *Storage) Append(
 		if after := int64(expected) + 1; expected != eventstore.Any && after != first {
 			// The version is wrong, unless this call repeats an append that is already stored.
 			first = after
-			if ids, err := s.ids(ctx, tx, stream, after, events); err != nil || areSame(ids, events) {
+			if ids, err := s.ids(ctx, tx, stream, after, events); err != nil || haveSameIDs(ids, events) {
 				return err
 			}
 			return &eventstore.WrongExpectedVersionError{Stream: stream, Expected: expected, Actual: eventstore.ExpectedVersion(last)}
@@ -46,7 +46,7 @@ func (s *Storage) Append(
 	})
 
 	if errors.Is(err, sqltx.ErrCommitLost) {
-		err = s.find(ctx, stream, first, events, err)
+		err = s.verifyCommit(ctx, stream, first, events, err)
 	}
 	if err != nil {
 		return eventstore.WriteResult{}, err
@@ -88,7 +88,7 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 
 	// If the reply to COMMIT was lost, checking one stream is enough, because the transaction is atomic.
 	if i := slices.IndexFunc(appends, func(a eventstore.StreamAppend) bool { return len(a.Events) > 0 }); i >= 0 && errors.Is(err, sqltx.ErrCommitLost) {
-		err = s.find(ctx, appends[i].Stream, int64(appends[i].Expected)+1, appends[i].Events, err)
+		err = s.verifyCommit(ctx, appends[i].Stream, int64(appends[i].Expected)+1, appends[i].Events, err)
 	}
 	if err != nil {
 		return nil, err
@@ -110,16 +110,16 @@ func (s *Storage) insert(ctx context.Context, tx *sql.Tx, stream string, first i
 	return err
 }
 
-// findLimit is how long an append keeps trying to learn its outcome after the reply to its COMMIT was lost.
-const findLimit = time.Minute
+// verifyTimeout is how long an append keeps trying to learn its outcome after the reply to its COMMIT was lost.
+const verifyTimeout = time.Minute
 
-// find checks whether an append was stored after the reply to its COMMIT was lost. It returns nil if the events are
-// there. Otherwise it wraps the COMMIT's error to say that nothing was stored, or that the outcome is unknown.
-func (s *Storage) find(ctx context.Context, stream string, first int64, events []eventstore.EventData, lost error) error {
-	ctx, cancel := context.WithTimeout(ctx, findLimit)
+// verifyCommit checks whether an append was stored after the reply to its COMMIT was lost. It returns nil if the events
+// are there. Otherwise it wraps the COMMIT's error to say that nothing was stored, or that the outcome is unknown.
+func (s *Storage) verifyCommit(ctx context.Context, stream string, first int64, events []eventstore.EventData, lost error) error {
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 
-	for waits := pause.Doubling(10*time.Millisecond, time.Second); ; {
+	for backoff := pause.Doubling(10*time.Millisecond, time.Second); ; {
 		var last int64
 		var ids []string
 		err := s.do(ctx, stream, func(tx *sql.Tx) (err error) {
@@ -131,13 +131,13 @@ func (s *Storage) find(ctx context.Context, stream string, first int64, events [
 		})
 
 		switch {
-		case err == nil && areSame(ids, events):
+		case err == nil && haveSameIDs(ids, events):
 			return nil
 		case err == nil && (last < first || len(ids) > 0): // these numbers are unused, or belong to other events
 			return fmt.Errorf("nothing was stored: %w", lost)
 		case err == nil:
 			err = errors.New("the events with these numbers were deleted")
-		case pause.For(ctx, waits.NextBackOff()) == nil:
+		case pause.For(ctx, backoff.NextBackOff()) == nil:
 			continue
 		}
 		return maybeApplied("append", stream, fmt.Errorf("%w (then: %w)", lost, err))
@@ -177,8 +177,8 @@ func (s *Storage) ids(ctx context.Context, tx *sql.Tx, stream string, first int6
 	return ids, rows.Err()
 }
 
-// areSame reports whether the events have exactly these IDs, in order. It is false for an empty list.
-func areSame(ids []string, events []eventstore.EventData) bool {
+// haveSameIDs reports whether the events have exactly these IDs, in order. It is false for an empty list.
+func haveSameIDs(ids []string, events []eventstore.EventData) bool {
 	if len(ids) != len(events) || len(ids) == 0 {
 		return false
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
-// namesAtOnce is the page size for listing stream names.
-const namesAtOnce = 1000
+// namesPerPage is the page size for listing stream names.
+const namesPerPage = 1000
 
 // Streams implements eventsrc.Lister. It reads the names of all streams.
 func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, error] {
@@ -31,14 +31,14 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 					return
 				}
 			}
-			more = len(names) == namesAtOnce
+			more = len(names) == namesPerPage
 		}
 	}
 }
 
 // names returns the next page of stream names, which sort after the given name.
 func (s *Storage) names(ctx context.Context, tx sqltx.Querier, last string) (names []string, err error) {
-	rows, err := tx.QueryContext(ctx, s.sql.names, last, namesAtOnce)
+	rows, err := tx.QueryContext(ctx, s.sql.names, last, namesPerPage)
 	if err != nil {
 		return nil, err
 	}

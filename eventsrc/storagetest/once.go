@@ -25,16 +25,16 @@ func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		return s.Save(t.Context(), key, s.Insert(1, 2).With(eventsrc.Once(id)))
 	}
 
-	var rivals sync.WaitGroup
-	for _, rival := range []eventsrc.Storage{storage, open(t)} {
-		rivals.Go(func() {
-			result, err := react(rival, "post/é")
+	var writers sync.WaitGroup
+	for _, writer := range []eventsrc.Storage{storage, open(t)} {
+		writers.Go(func() {
+			result, err := react(writer, "post/é")
 			if assert.NoError(t, err) {
 				assert.Equal(t, int64(1), result.Sequence)
 			}
 		})
 	}
-	rivals.Wait()
+	writers.Wait()
 
 	for range 110 { // too many events for deduplication by RequestID to find the first call
 		_, err := storage.Append(t.Context(), stream, eventstore.Any, newEvents(10))

@@ -57,8 +57,8 @@ func testAppendStreams(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	_, err = storage.Append(t.Context(), checked, eventstore.NoStream, newEvents(1))
 	require.NoError(t, err, "a check does not create its stream")
 
-	for stream, refused := range map[string][]eventstore.StreamAppend{a: appends(0, 0, 0), checked: appends(1, -1, 0), b: appends(1, 0, 1)} {
-		_, err := storage.AppendStreams(t.Context(), refused)
+	for stream, rejected := range map[string][]eventstore.StreamAppend{a: appends(0, 0, 0), checked: appends(1, -1, 0), b: appends(1, 0, 1)} {
+		_, err := storage.AppendStreams(t.Context(), rejected)
 		var wrong *eventstore.WrongExpectedVersionError
 		require.ErrorAs(t, err, &wrong)
 		require.Equal(t, stream, wrong.Stream)
