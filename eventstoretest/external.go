@@ -97,7 +97,8 @@ func (cfg *config) serverOfOption() (*external, error) {
 	}
 
 	if len(cfg.embeddedOnly) > 0 {
-		return nil, fmt.Errorf("%s: only the embedded server can obey %s; remove that, or External", e, strings.Join(cfg.embeddedOnly, " and "))
+		return nil, fmt.Errorf("%s: only the embedded server can obey %s; remove that, or External",
+			e, strings.Join(cfg.embeddedOnly, " and "))
 	}
 	if cfg.useTLS && strings.HasPrefix(e.http, "http://") {
 		return nil, fmt.Errorf("%s: the option TLS cannot add TLS to gRPC; remove it, or name a server with TLS", e)

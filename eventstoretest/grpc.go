@@ -73,10 +73,12 @@ func (s *Server) tlsOfGRPC() (target.TLS, error) {
 	// Settings in the HTTP address take precedence. The server's connection string fills in the missing settings.
 	settings, named := tlsOf(&web), tlsOf(&direct)
 	if settings.CA == "" && !settings.SkipVerify {
-		settings.CA, settings.SkipVerify = named.CA, named.SkipVerify
+		settings.CA = named.CA
+		settings.SkipVerify = named.SkipVerify
 	}
 	if settings.UserCert == "" {
-		settings.UserCert, settings.UserKey = named.UserCert, named.UserKey
+		settings.UserCert = named.UserCert
+		settings.UserKey = named.UserKey
 	}
 	host, _, _ := net.SplitHostPort(web.Addr)
 	settings.ServerName = cmp.Or(settings.ServerName, named.ServerName, host)

@@ -14,7 +14,8 @@ func (s *Server) HoldIndexes() (release func()) {
 // see [server.Server.HoldIndexes].
 func (s *ClusterServer) HoldIndexes(id int) (release func()) {
 	release, err := s.Cluster.HoldIndexes(id)
-	if s.reportError(err); err != nil {
+	s.reportError(err)
+	if err != nil {
 		return func() {}
 	}
 	return release
@@ -34,7 +35,8 @@ func (s *Server) HoldProjections() (release func()) {
 // stops; see [server.Cluster.HoldProjections].
 func (s *ClusterServer) HoldProjections(id int) (release func()) {
 	release, err := s.Cluster.HoldProjections(id)
-	if s.reportError(err); err != nil {
+	s.reportError(err)
+	if err != nil {
 		return func() {}
 	}
 	return release

@@ -121,7 +121,8 @@ func (p *proxy) refuse() {
 	p.refusing = true
 	for _, at := range p.ports {
 		if at.listener != nil {
-			listeners, at.listener = append(listeners, at.listener), nil
+			listeners = append(listeners, at.listener)
+			at.listener = nil
 		}
 	}
 	p.mu.Unlock()
@@ -273,10 +274,10 @@ type link struct {
 func (l *link) run(server net.Conn) {
 	l.mu.Lock()
 	l.server = server
-	cut := l.isInterrupted
+	isInterrupted := l.isInterrupted
 	l.mu.Unlock()
 
-	if cut {
+	if isInterrupted {
 		reset(server)
 		return
 	}
@@ -308,7 +309,8 @@ func (l *link) markInterrupted() bool {
 
 // sever resets both connections.
 func (l *link) sever() {
-	if l.markInterrupted() {
+	isFirst := l.markInterrupted()
+	if isFirst {
 		l.proxy.trace.record(l.number, "cut")
 	}
 

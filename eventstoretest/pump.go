@@ -166,8 +166,9 @@ func (p *pump) forwardFrames() bool {
 		if fault.kind != pass {
 			p.forwarded = p.parsed // skip the original bytes, because the fault decides what is sent
 		}
-		if more, all := p.apply(&f, p.buffer[start:p.parsed], fault); !more {
-			return all
+		more, isComplete := p.apply(&f, p.buffer[start:p.parsed], fault)
+		if !more {
+			return isComplete
 		}
 	}
 }
@@ -177,7 +178,10 @@ func (p *pump) forward(upTo int) bool {
 	if upTo <= p.forwarded {
 		return true
 	}
-	if !p.link.waitWhilePaused() || !p.isMidFrame && !p.lockSide(p.to) {
+	if !p.link.waitWhilePaused() {
+		return false
+	}
+	if !p.isMidFrame && !p.lockSide(p.to) {
 		return false
 	}
 
@@ -304,13 +308,13 @@ func (p *pump) handleReadError(err error) bool {
 	switch {
 	case errors.Is(err, errNotForwarded):
 		return false
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		if !p.forward(len(p.buffer)) { // the buffer may still hold an incomplete frame
 			return false
 		}
 		p.record("end of stream")
 		closeWrite(p.to.Conn)
-	case errors.Is(err, messages.ErrMalformed), errors.Is(err, messages.ErrFrameTooLarge):
+	case errors.Is(err, messages.ErrMalformed) || errors.Is(err, messages.ErrFrameTooLarge):
 		p.record("not a valid frame, forwarding bytes: " + err.Error())
 		return p.handleReadError(p.forwardBytes())
 	default:
@@ -330,7 +334,8 @@ func (p *pump) forwardBytes() error {
 
 		n, err := p.read(b)
 		p.buffer = append(p.buffer[:0], b[:n]...)
-		p.forwarded, p.parsed = 0, -1 // treat the input as one endless frame, which keeps the write lock held
+		p.forwarded = 0
+		p.parsed = -1 // treat the input as one endless frame, which keeps the write lock held
 		if err != nil {
 			return err
 		}
@@ -346,7 +351,12 @@ func (p *pump) trace(f *messages.Frame, k kind) {
 		return // heartbeats would push all other frames out of the trace
 	}
 	p.link.proxy.trace.add(entry{
-		conn: p.link.number, fromServer: p.fromServer, number: p.number,
-		command: f.Command, id: f.ID, size: len(f.Body), fault: k,
+		conn:       p.link.number,
+		fromServer: p.fromServer,
+		number:     p.number,
+		command:    f.Command,
+		id:         f.ID,
+		size:       len(f.Body),
+		fault:      k,
 	})
 }

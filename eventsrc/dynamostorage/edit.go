@@ -73,7 +73,8 @@ func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next events
 		if err := it.checkSize(); err != nil {
 			return err
 		}
-		if done, err := s.replace(ctx, "rewrite", it); done || err != nil {
+		done, err := s.replace(ctx, "rewrite", it)
+		if done || err != nil {
 			return err
 		}
 	}

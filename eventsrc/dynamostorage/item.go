@@ -62,7 +62,14 @@ func (it *item) event(number int64) *eventstore.Event {
 	}
 	e := it.Events[number-it.First]
 	return &eventstore.Event{
-		Stream: it.Stream, Number: number, ID: e.ID, Type: e.Type, JSON: e.JSON, Data: e.Data, Metadata: e.Metadata, Created: it.Created,
+		Stream:   it.Stream,
+		Number:   number,
+		ID:       e.ID,
+		Type:     e.Type,
+		JSON:     e.JSON,
+		Data:     e.Data,
+		Metadata: e.Metadata,
+		Created:  it.Created,
 	}
 }
 
@@ -75,7 +82,8 @@ func (it *item) isSameAppend(other *item) bool {
 func (it *item) deleteBefore(number int64) (changed bool) {
 	for i := range it.Events {
 		if e := &it.Events[i]; it.First+int64(i) < number && !e.deleted() {
-			*e, changed = event{ID: e.ID}, true
+			*e = event{ID: e.ID}
+			changed = true
 		}
 	}
 	return changed

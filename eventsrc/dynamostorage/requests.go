@@ -23,7 +23,10 @@ func numberValue(n int64) types.AttributeValue {
 }
 
 func (it *item) key() map[string]types.AttributeValue {
-	return map[string]types.AttributeValue{"streamName": &types.AttributeValueMemberS{Value: it.Stream}, "firstEvent": numberValue(it.First)}
+	return map[string]types.AttributeValue{
+		"streamName": &types.AttributeValueMemberS{Value: it.Stream},
+		"firstEvent": numberValue(it.First),
+	}
 }
 
 // allItems is a query limit so high that no reply reaches it.
@@ -42,7 +45,9 @@ func (s *Storage) items(ctx context.Context, stream string, first, last int64, l
 		ConsistentRead:         aws.Bool(true),
 		KeyConditionExpression: aws.String("streamName = :stream AND firstEvent BETWEEN :first AND :last"),
 		ExpressionAttributeValues: map[string]types.AttributeValue{
-			":stream": &types.AttributeValueMemberS{Value: stream}, ":first": numberValue(first), ":last": numberValue(last),
+			":stream": &types.AttributeValueMemberS{Value: stream},
+			":first":  numberValue(first),
+			":last":   numberValue(last),
 		},
 		Limit:            aws.Int32(int32(limit)),
 		ScanIndexForward: aws.Bool(!newestFirst),
@@ -87,7 +92,9 @@ func (s *Storage) insert(ctx context.Context, it item) (bool, error) {
 
 	var a attempts
 	_, err = s.client.PutItem(ctx, &dynamodb.PutItemInput{
-		TableName: &s.table, Item: values, ConditionExpression: aws.String("attribute_not_exists(firstEvent)"),
+		TableName:           &s.table,
+		Item:                values,
+		ConditionExpression: aws.String("attribute_not_exists(firstEvent)"),
 	}, a.watch)
 	return s.writeResult("append", it.Stream, a, err)
 }
@@ -102,11 +109,14 @@ func (s *Storage) replace(ctx context.Context, op string, it item) (bool, error)
 
 	var a attempts
 	_, err = s.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
-		TableName: &s.table, Key: it.key(),
+		TableName:           &s.table,
+		Key:                 it.key(),
 		UpdateExpression:    aws.String("SET events = :events, edits = :next"),
 		ConditionExpression: aws.String("edits = :edits"),
 		ExpressionAttributeValues: map[string]types.AttributeValue{
-			":events": events, ":edits": numberValue(it.Edits), ":next": numberValue(it.Edits + 1),
+			":events": events,
+			":edits":  numberValue(it.Edits),
+			":next":   numberValue(it.Edits + 1),
 		},
 	}, a.watch)
 	return s.writeResult(op, it.Stream, a, err)

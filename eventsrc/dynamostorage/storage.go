@@ -82,9 +82,11 @@ func (s *Storage) Append(
 		case len(events) == 0:
 			return it.result(), nil
 		default:
-			if stored, err := s.insert(ctx, it); err != nil {
+			stored, err := s.insert(ctx, it)
+			if err != nil {
 				return eventstore.WriteResult{}, err
-			} else if stored {
+			}
+			if stored {
 				return it.result(), nil
 			}
 		}
@@ -117,7 +119,8 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 
 	page := eventstore.Page{Stream: stream, Last: last.last()}
 	next := addEvents(&page, it, max(from, 0), count)
-	for limit := min(count, allItems); err == nil && len(page.Events) < count && next <= page.Last; limit = min(2*limit, allItems) {
+	limit := min(count, allItems)
+	for ; err == nil && len(page.Events) < count && next <= page.Last; limit = min(2*limit, allItems) {
 		var items []item
 		items, err = s.items(ctx, stream, next, math.MaxInt64, limit, false)
 		for _, it := range items {
@@ -132,7 +135,8 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 		return eventstore.Page{Stream: stream, Last: -1}, s.opError("read", stream, false, err)
 	}
 
-	page.Next, page.End = eventstore.At(min(next, page.Last+1)), next > page.Last
+	page.Next = eventstore.At(min(next, page.Last+1))
+	page.End = next > page.Last
 	return page, nil
 }
 

@@ -30,7 +30,8 @@ func CreateTable(ctx context.Context, client *dynamodb.Client, table string) err
 	var exists *types.ResourceInUseException
 	if err == nil || errors.As(err, &exists) {
 		waiter := dynamodb.NewTableExistsWaiter(client, func(o *dynamodb.TableExistsWaiterOptions) {
-			o.MinDelay, o.MaxDelay = 100*time.Millisecond, 2*time.Second
+			o.MinDelay = 100 * time.Millisecond
+			o.MaxDelay = 2 * time.Second
 		})
 		err = waiter.Wait(ctx, &dynamodb.DescribeTableInput{TableName: &table}, 5*time.Minute)
 	}

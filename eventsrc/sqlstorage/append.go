@@ -37,7 +37,8 @@ func (s *Storage) Append(
 		if after := int64(expected) + 1; expected != eventstore.Any && after != first {
 			// The version is wrong, unless this call repeats an append that is already stored.
 			first = after
-			if ids, err := s.ids(ctx, tx, stream, after, events); err != nil || haveSameIDs(ids, events) {
+			ids, err := s.ids(ctx, tx, stream, after, events)
+			if err != nil || haveSameIDs(ids, events) {
 				return err
 			}
 			return &eventstore.WrongExpectedVersionError{Stream: stream, Expected: expected, Actual: eventstore.ExpectedVersion(last)}
@@ -55,7 +56,9 @@ func (s *Storage) Append(
 }
 
 // AppendStreams implements [eventsrc.MultiAppender]. It handles a lost connection like [Storage.Append].
-func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) (results []eventstore.WriteResult, err error) {
+func (s *Storage) AppendStreams(
+	ctx context.Context, appends []eventstore.StreamAppend,
+) (results []eventstore.WriteResult, err error) {
 	if appends, err = dbstorage.PrepareStreams(appends, prepare); err != nil || len(appends) == 0 {
 		return nil, err
 	}
@@ -78,16 +81,23 @@ func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.Stream
 		}
 
 		results, err = engine.CheckVersions(appends, func(stream string) int64 { return last[stream] })
+		if err != nil {
+			return err
+		}
 		for _, a := range appends {
-			if err == nil && len(a.Events) > 0 {
-				err = s.insert(ctx, tx, a.Stream, last[a.Stream]+1, a.Events)
+			if len(a.Events) == 0 {
+				continue
+			}
+			if err := s.insert(ctx, tx, a.Stream, last[a.Stream]+1, a.Events); err != nil {
+				return err
 			}
 		}
-		return err
+		return nil
 	})
 
 	// If the reply to COMMIT was lost, checking one stream is enough, because the transaction is atomic.
-	if i := slices.IndexFunc(appends, func(a eventstore.StreamAppend) bool { return len(a.Events) > 0 }); i >= 0 && errors.Is(err, sqltx.ErrCommitLost) {
+	i := slices.IndexFunc(appends, func(a eventstore.StreamAppend) bool { return len(a.Events) > 0 })
+	if i >= 0 && errors.Is(err, sqltx.ErrCommitLost) {
 		err = s.verifyCommit(ctx, appends[i].Stream, int64(appends[i].Expected)+1, appends[i].Events, err)
 	}
 	if err != nil {
@@ -124,9 +134,10 @@ func (s *Storage) verifyCommit(ctx context.Context, stream string, first int64, 
 		var ids []string
 		err := s.do(ctx, stream, func(tx *sql.Tx) (err error) {
 			// PostgreSQL may still be executing the COMMIT. Taking the stream's lock waits for that transaction.
-			if last, err = s.lock(ctx, tx, stream); err == nil {
-				ids, err = s.ids(ctx, tx, stream, first, events)
+			if last, err = s.lock(ctx, tx, stream); err != nil {
+				return err
 			}
+			ids, err = s.ids(ctx, tx, stream, first, events)
 			return err
 		})
 
@@ -160,7 +171,9 @@ func (s *Storage) lock(ctx context.Context, tx *sql.Tx, stream string) (last int
 }
 
 // ids returns the IDs of the stored events in the range of len(events) numbers that starts at the given number.
-func (s *Storage) ids(ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData) (ids []string, err error) {
+func (s *Storage) ids(
+	ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData,
+) (ids []string, err error) {
 	rows, err := tx.QueryContext(ctx, s.sql.ids, stream, first, first+int64(len(events))-1)
 	if err != nil {
 		return nil, err

@@ -61,7 +61,11 @@ func newEvents(count int) []eventstore.EventData {
 	events := make([]eventstore.EventData, count)
 	for i := range events {
 		events[i] = eventstore.EventData{
-			ID: uuid.New(), Type: fmt.Sprint("type ", i%3), JSON: i%2 == 0, Data: fmt.Appendf(nil, `{"number":%d}`, i), Metadata: []byte(`{"by":"Eve"}`),
+			ID:       uuid.New(),
+			Type:     fmt.Sprint("type ", i%3),
+			JSON:     i%2 == 0,
+			Data:     fmt.Appendf(nil, `{"number":%d}`, i),
+			Metadata: []byte(`{"by":"Eve"}`),
 		}
 	}
 	return events
@@ -82,7 +86,11 @@ func read(t *testing.T, storage eventsrc.Storage, stream string, from int64, cou
 			require.Equal(t, "UTC", e.Event.Created.Location().String())
 			next++
 			events = append(events, eventstore.EventData{
-				ID: e.Event.ID, Type: e.Event.Type, JSON: e.Event.JSON, Data: e.Event.Data, Metadata: e.Event.Metadata,
+				ID:       e.Event.ID,
+				Type:     e.Event.Type,
+				JSON:     e.Event.JSON,
+				Data:     e.Event.Data,
+				Metadata: e.Event.Metadata,
 			})
 		}
 
@@ -246,7 +254,8 @@ func testWriters(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 				}
 
 				last = written.Last
-				firsts[i], stored[i] = append(firsts[i], int64(written.First)), append(stored[i], events...)
+				firsts[i] = append(firsts[i], int64(written.First))
+				stored[i] = append(stored[i], events...)
 			}
 		})
 	}
@@ -286,10 +295,12 @@ func testRandom(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 
 		want, wantErr := model.Append(t.Context(), stream, expected, events)
 		have, err := storage.Append(t.Context(), stream, expected, events)
-		require.Equal(t, errors.Is(wantErr, eventstore.ErrWrongExpectedVersion), errors.Is(err, eventstore.ErrWrongExpectedVersion), "%d: %v, seed %d", i, err, seed)
+		require.Equal(t, errors.Is(wantErr, eventstore.ErrWrongExpectedVersion), errors.Is(err, eventstore.ErrWrongExpectedVersion),
+			"%d: %v, seed %d", i, err, seed)
 		if wantErr == nil {
 			require.NoError(t, err)
-			require.Equal(t, []eventstore.ExpectedVersion{want.First, want.Last}, []eventstore.ExpectedVersion{have.First, have.Last}, "%d, seed %d", i, seed)
+			require.Equal(t, []eventstore.ExpectedVersion{want.First, want.Last},
+				[]eventstore.ExpectedVersion{have.First, have.Last}, "%d, seed %d", i, seed)
 		}
 	}
 
@@ -324,7 +335,8 @@ func testFollow(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 			require.NoError(t, err)
 			require.Equal(t, next, e.Event.Number)
 			require.Equal(t, events[next].ID, e.Event.ID)
-			if next++; next == int64(len(events)) {
+			next++
+			if next == int64(len(events)) {
 				break
 			}
 		}
@@ -371,8 +383,11 @@ func testInvalidEvents(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.Empty(t, read(t, storage, stream, 0, 10))
 
 	events = newEvents(2)
-	events[0].ID, events[1].ID = uuid.Nil, uuid.Nil
-	events[0].Data, events[0].Metadata, events[0].JSON = nil, nil, false
+	events[0].ID = uuid.Nil
+	events[1].ID = uuid.Nil
+	events[0].Data = nil
+	events[0].Metadata = nil
+	events[0].JSON = false
 	_, err = storage.Append(t.Context(), stream, eventstore.NoStream, events)
 	require.NoError(t, err)
 	stored := read(t, storage, stream, 0, 10)
@@ -442,14 +457,17 @@ func testRewrite(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.NoError(t, err)
 	require.Equal(t, old.Created, after.Events[0].Event.Created)
 
-	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, old, newEvents(1)[0]), eventsrc.ErrOtherEvent, "the stored event has changed")
+	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, old, newEvents(1)[0]), eventsrc.ErrOtherEvent,
+		"the stored event has changed")
 
 	changed := *after.Events[0].Event
 	changed.Data = []byte(`{"number":99}`)
-	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, changed, newEvents(1)[0]), eventsrc.ErrOtherEvent, "the content must match too")
+	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, changed, newEvents(1)[0]), eventsrc.ErrOtherEvent,
+		"the content must match too")
 
 	changed = *after.Events[0].Event
 	changed.Number = 17
-	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, changed, newEvents(1)[0]), eventsrc.ErrOtherEvent, "there is no such event")
+	require.ErrorIs(t, eventsrc.UnsafeRewrite(t.Context(), storage, changed, newEvents(1)[0]), eventsrc.ErrOtherEvent,
+		"there is no such event")
 	require.Equal(t, events, read(t, storage, stream, 0, 10))
 }
