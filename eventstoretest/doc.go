@@ -12,10 +12,10 @@
 // GOEVENTSTORE_TEST_TCP does that for all tests without an option of the embedded server, such as [Dev]. With a
 // kurrentdb:// connection string, the clients use gRPC.
 //
-// Two more variables apply to every embedded server, regardless of its options. GOEVENTSTORE_TEST_DISK=1 stores events
-// in a temporary directory instead of in memory. GOEVENTSTORE_TEST_GRPC=26.1, 26.0 or 23.10 makes [Server.URL] and
-// [Server.Client] use gRPC, and sets the dialect of servers that do not choose one, but without TLS and with anonymous
-// access.
+// Two more variables apply to embedded servers, regardless of their options. GOEVENTSTORE_TEST_DISK=1 makes [Run], but
+// not [Cluster], store events in a temporary directory instead of in memory. GOEVENTSTORE_TEST_GRPC=26.1, 26.0 or 23.10
+// makes [Server.URL] and [Server.Client] use gRPC, and sets the dialect of servers that do not choose one, but without
+// TLS and with anonymous access.
 //
 // # Faults
 //
