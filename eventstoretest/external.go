@@ -104,7 +104,8 @@ func (cfg *config) serverOfOption() (*external, error) {
 		return nil, fmt.Errorf("%s: the option TLS cannot add TLS to gRPC; remove it, or name a server with TLS", e)
 	}
 
-	// Use the HTTP address from the environment, unless the environment describes a different server.
+	// If the connection string implies no HTTP address, take it from the environment, unless the environment describes
+	// a different server.
 	named := strings.TrimSpace(testenv.TCP.Get())
 	isOfThisServer := named == "" || named == *cfg.external
 	if e.http == "" && isOfThisServer {

@@ -54,7 +54,7 @@ func httpOfGRPC(direct *url.URL) string {
 // encodeQuery encodes URL parameters with %20 for a space, because gRPC connection strings take + literally.
 func encodeQuery(query url.Values) string { return strings.ReplaceAll(query.Encode(), "+", "%20") }
 
-// relay lets interceptors see the requests of a gRPC client. Such a client writes TCP protocol frames to an in-process
+// relay lets interceptors see the traffic of a gRPC client. Such a client writes TCP protocol frames to an in-process
 // bridge, which translates them to gRPC calls. relay puts the proxy between the two, and returns the connection that
 // the bridge must use from then on.
 func (p *proxy) relay(client net.Conn) net.Conn {

@@ -255,9 +255,9 @@ func (p *proxy) intercept(decide func(*Frame) Fault) (remove func()) {
 
 // link is one proxied connection. It pairs a client's connection with the proxy's connection to the server.
 //
-// A link is first connecting, then open, and is severed if a fault or an error interrupts it. An open link is done when
-// both directions have reached EOF. A severed link is done when both connections are closed. After the faults Cut and
-// CutAfter, it is the receiver of the frame that closes its own connection.
+// A link is first connecting and then open. In either state, a fault, an error or closing the proxy can sever it. An
+// open link is done when both directions have reached EOF. A severed link is done when both connections are closed.
+// After the faults Cut and CutAfter, it is the receiver of the frame that closes its own connection.
 type link struct {
 	proxy   *proxy
 	number  int

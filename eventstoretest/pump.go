@@ -32,8 +32,9 @@ func newSide(c net.Conn) *side { return &side{Conn: c, writeLock: make(chan stru
 // With interceptors, a frame is forwarded once it is complete and they have decided what to do with it. Without them,
 // bytes are forwarded as they arrive, so that the receiver of a large frame sees that the connection is alive.
 //
-// When the source closes, the pump closes the destination. If the pump can no longer write, it still reads and discards
-// the rest of its input. That way, everything that the destination sent before it closed still arrives.
+// When the source closes or fails, the pump passes that on to the destination, as EOF or as a reset. If the pump can no
+// longer write, it still reads and discards the rest of its input. That way, everything that the destination sent
+// before it closed still arrives.
 type pump struct {
 	link       *link
 	from, to   *side
@@ -208,7 +209,8 @@ func (p *pump) writeFrames(to *side, b []byte) bool {
 	return err == nil
 }
 
-// lockSide waits for exclusive write access to a connection. It returns false if the connection is interrupted first.
+// lockSide waits for exclusive write access to one side. It returns false if the proxied connection is interrupted
+// first.
 func (p *pump) lockSide(to *side) bool {
 	select {
 	case to.writeLock <- struct{}{}:

@@ -147,7 +147,7 @@ func addEvents(page *eventstore.Page, it item, next int64, count int) int64 {
 		if e := it.event(next); e != nil {
 			page.Events = append(page.Events, eventstore.ResolvedEvent{Event: e})
 		} else {
-			// Streams are deleted from the front, so the events that we have just collected are gone by now too.
+			// Events are deleted oldest first, so the earlier events that we have just collected are gone by now too.
 			page.Events = nil
 		}
 	}

@@ -120,7 +120,7 @@ func (s *Storage) insert(ctx context.Context, tx *sql.Tx, stream string, first i
 	return err
 }
 
-// verifyTimeout is how long an append keeps trying to learn its outcome after the reply to its COMMIT was lost.
+// verifyTimeout limits how long an append tries to learn its outcome after the reply to its COMMIT was lost.
 const verifyTimeout = time.Minute
 
 // verifyCommit checks whether an append was stored after the reply to its COMMIT was lost. It returns nil if the events
