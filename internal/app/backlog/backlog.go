@@ -16,23 +16,24 @@ import (
 // DefaultLimit is the Limit of a Query that has none.
 const DefaultLimit = 20_000
 
-// firstPage is small, because most consumers are near the end, and events can be large.
+// firstPage is how many events a scan asks for at first. It is small, because most consumers are near the end of their
+// stream, and events can be large.
 const firstPage = 64
 
-// lastPage is how long after Query.Until a server may still search for events over gRPC.
+// lastPage is how long a filtered read over gRPC may continue after the deadline of a scan.
 const lastPage = time.Second
 
 // Query selects the events to count.
 type Query struct {
 	Stream string                // or eventstore.AllStreams
 	From   eventstore.Checkpoint // where the consumer continues. Nothing waits at End
-	// To ends a scan before the first event that is after this checkpoint. Zero means the end.
+	// To stops a scan before the first event that is after this checkpoint. Zero means the end.
 	To eventstore.Checkpoint
-	// Backward makes a scan begin at the end, so that it finds the newest events if it reaches a limit. To must be zero, and
+	// Backward starts a scan at the end, so that it finds the newest events if it reaches a limit. To must be zero, and
 	// Backlog.Next is of no use.
 	Backward bool
-	// Where selects events as in a subscription: in $all by the event itself, and in a stream by the target of a link, unless
-	// Options has RawLinks. Zero selects all.
+	// Where selects events as in a subscription: in $all by the event itself, and in a stream by the target of a link,
+	// unless Options has RawLinks. Zero selects all.
 	Where eventstore.Filter
 	// Keep selects among the events that Where has selected. nil keeps all.
 	Keep func(*eventstore.Event) bool
@@ -48,7 +49,7 @@ type Query struct {
 // Backlog is the result of a count.
 type Backlog struct {
 	Events       int64
-	IsLowerBound bool      // the count has ended before the end of the stream
+	IsLowerBound bool      // the count stopped before the end of the stream
 	Oldest       time.Time // when the first event was written; zero if Events is 0
 	// First is the checkpoint after the first event. It changes when the consumer gets past that event, and only then.
 	First eventstore.Checkpoint
@@ -66,6 +67,7 @@ func Count(ctx context.Context, c *eventstore.Client, q Query) (Backlog, error) 
 	case q.Stream != eventstore.AllStreams && q.Where.IsZero() && q.Keep == nil:
 		count = subtract
 	}
+
 	b, err := count(ctx, c, &q)
 	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrStreamDeleted) {
 		return Backlog{Next: q.From}, nil
@@ -73,15 +75,17 @@ func Count(ctx context.Context, c *eventstore.Client, q Query) (Backlog, error) 
 	return b, err
 }
 
-// subtract counts by event numbers. A stream loses events only at its start, so there are no gaps after the first one.
+// subtract counts events from the numbers of the first and the last, without reading the rest. A stream loses events
+// only at its start, so there are no gaps in between.
 func subtract(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) {
 	opts := append(slices.Clip(q.Options), eventstore.RawLinks())
 	for first, err := range c.ReadStream(ctx, q.Stream, q.From, append(opts, eventstore.Limit(1))...) {
 		if err != nil {
 			return Backlog{}, err
 		}
+
 		last, err := c.ReadEvent(ctx, q.Stream, eventstore.End, opts...)
-		if errors.Is(err, eventstore.ErrEventNotFound) { // all have just expired
+		if errors.Is(err, eventstore.ErrEventNotFound) { // all events have expired since the first read
 			break
 		}
 		if err != nil {
@@ -109,14 +113,17 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 			return Backlog{}, err
 		}
 	}
+
 	size, reading := firstPage, ctx
 	if isAll && !q.Where.IsZero() && c.Transport().Protocol().FillsFilteredPages && !q.Until.IsZero() {
-		// The server searches until the page is full, however far that is. A page of one event at least finds the oldest.
+		// The server searches until the page is full, however long that takes. So set a timeout, and start with a page
+		// of one event, which at least finds the oldest match.
 		var cancel context.CancelFunc
 		reading, cancel = context.WithTimeout(ctx, max(time.Until(q.Until), 0)+lastPage)
 		defer cancel()
 		size = 1
 	}
+
 	b := Backlog{Next: q.From}
 	if q.Backward {
 		b.Next, opts = eventstore.End, append(opts, eventstore.Backward())
@@ -131,6 +138,7 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 		}
 		return c.ReadPage(reading, q.Stream, b.Next, size, opts...)
 	}
+
 	for left := cmp.Or(q.Limit, DefaultLimit); ; {
 		size = min(size, left)
 		page, err := readPage()
@@ -141,6 +149,7 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 		if err != nil {
 			return Backlog{}, err
 		}
+
 		for i := range page.Events {
 			e := &page.Events[i]
 			if order, _ := e.Checkpoint().Compare(q.To); order > 0 && !q.To.IsStart() {
@@ -158,6 +167,7 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 				}
 			}
 		}
+
 		switch n := len(page.Events); {
 		case !page.End:
 			b.Next = page.Next

@@ -15,18 +15,20 @@ const (
 	ReportCategory = "listener_report"
 	// ReportPrefix is followed by the name of the listener.
 	ReportPrefix = ReportCategory + "-"
-	// CalmReportInterval is how long a listener that has caught up and has no problem waits before it reports further progress.
+	// CalmReportInterval is how long a caught-up listener without problems waits before it reports further progress.
 	CalmReportInterval = 30 * time.Second
 )
 
 // HeldType is the type of the records that list the events which a listener holds.
 const HeldType = "listener-held"
 
-// RemovedType is the type of a failure record whose event the server has removed. It has the data of a link, but must not be one:
-// the system projections of real servers up to 5.0 fault on a link to a deleted stream when they restart.
+// RemovedType is the type of a failure record whose event the server has removed. It has the data of a link, but must
+// not be a link: on real servers up to 5.0, a link to a deleted stream makes system projections fault when they
+// restart.
 const RemovedType = "$listener-removed"
 
-// Waiting selects the events after a checkpoint that a monitor counts as waiting for the listener. With Picks, some of them are not.
+// Waiting selects the events after a checkpoint that a monitor counts as the listener's backlog. If Picks is set, this
+// includes events that the listener will skip.
 func (l *Listener) Waiting(from eventstore.Checkpoint) backlog.Query {
 	q := backlog.Query{Stream: l.Stream, From: from, Where: l.Filter.Where()}
 	if l.Stream == eventstore.AllStreams {
@@ -35,8 +37,8 @@ func (l *Listener) Waiting(from eventstore.Checkpoint) backlog.Query {
 	return q
 }
 
-// IsBookkeeping reports whether an event of $all belongs to a report, a list of held events or such a record. No listener receives
-// those.
+// IsBookkeeping reports whether an event of $all belongs to a report, a list of held events or a failure record of
+// RemovedType. No listener receives these events.
 func IsBookkeeping(e *eventstore.Event) bool {
 	return e.Type == HeldType || e.Type == RemovedType || isReport(e)
 }
@@ -45,10 +47,10 @@ func IsBookkeeping(e *eventstore.Event) bool {
 func isReport(e *eventstore.Event) bool {
 	stream := e.Stream
 	switch e.Type {
-	case "$>":
+	case "$>": // a link to an event
 		_, target, _ := bytes.Cut(e.Data, []byte("@"))
 		stream = string(target)
-	case "$@":
+	case "$@": // a link to a stream
 		stream = string(e.Data)
 	}
 	return strings.HasPrefix(strings.TrimPrefix(stream, "$$"), ReportPrefix)

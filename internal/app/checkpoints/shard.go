@@ -1,7 +1,7 @@
 package checkpoints
 
-// Shard marks the store of a listener that has only a part of the events under its name, and whose lease its program
-// manages. Such a listener never offers its lease to a standby, and never makes failure records void.
+// Shard is embedded in the store of a listener that handles only a part of the events under its name, and whose lease
+// its program manages. Such a listener never offers its lease to a standby, and never invalidates failure records.
 type Shard struct{}
 
 func (Shard) isShard() {}

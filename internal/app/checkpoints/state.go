@@ -8,29 +8,29 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// ErrInvalid means that a store has something else in the place of a checkpoint. Its text follows the name of that thing.
+// ErrInvalid means that a stored value is not a checkpoint. Put a description of the value before the error's text.
 var ErrInvalid = errors.New("is not a valid checkpoint")
 
-// State is what a listener stores under one name. It is encoded as one checkpoint with a suffix, because a store commits only
-// one value together with the handler's rows:
+// State is what a listener stores under one name. It is encoded as one checkpoint with a suffix, because a store
+// commits only one value together with the handler's rows:
 //
 //	after 5
 //	after 5 held 17-3-40
 //	after 5 held 17 with epoch 2
 //	after 5 with partitions 8 epochs 2-3 (in use: do not clear), reset 1, own key
 //
-// Release 2c300d75 ignores text after "with" that it does not know, and trusts the position. So never put anything there that it
-// must not overlook.
+// Release 2c300d75 ignores text after "with" that it does not know, and trusts the position. So never put anything
+// there that it must not overlook.
 type State struct {
 	At     eventstore.Checkpoint // without a suffix
 	Held   HeldRef
-	Epoch  int     // of a partition; 0 for any other state
-	Layout Layout  // of a listener that is split into partitions
-	Round  int     // of a reset that has not finished; only with a Layout
-	Key    KeyKind // with which the listener was split; only with a Layout
+	Epoch  int     // the partition's epoch; 0 if this is not the state of a partition
+	Layout Layout  // set if the listener is split into partitions
+	Round  int     // identifies a reset that has not finished; only with a Layout
+	Key    KeyKind // the kind of key by which the listener was split; only with a Layout
 
-	// IsPartial comes with the error of Decode. The state then equals none that a listener expects, and stays invalid if a reset
-	// stores it with another epoch or round.
+	// IsPartial is set if Decode understood only a part of the checkpoint. The state then equals none that a listener
+	// expects, and stays invalid if a reset stores it with another epoch or round.
 	IsPartial bool
 }
 
@@ -47,7 +47,8 @@ const (
 type HeldRef struct {
 	IsSet  bool
 	Record int64 // the number of the record that lists them
-	// Count events of that record are no longer held: the one at Index, and the next ones of its key. Both are 0 if all still are.
+	// Count events of that record are no longer held: the event at Index, and the next events with the same key. Both
+	// fields are 0 if all events are still held.
 	Index, Count int
 }
 
@@ -60,7 +61,7 @@ const (
 	tagSeparator = ", "
 
 	epochTag = "epoch %d"
-	// Releases without partitions quote the checkpoint in an error that advises to clear it.
+	// This tag has a warning, because releases without partitions quote it in an error that advises clearing it.
 	layoutTag  = "partitions %d epochs %d-%d (in use: do not clear)"
 	roundTag   = "reset %d" // follows layoutTag
 	partialTag = "partly unknown"
@@ -72,6 +73,7 @@ func (s State) Encode() eventstore.Checkpoint {
 	if s.Held.IsSet {
 		suffix = heldWord + s.Held.String()
 	}
+
 	var tags []string
 	switch {
 	case s.Layout.IsSplit():
@@ -88,19 +90,21 @@ func (s State) Encode() eventstore.Checkpoint {
 	if s.IsPartial {
 		tags = append(tags, partialTag)
 	}
+
 	if len(tags) > 0 {
 		suffix += tagWord + strings.Join(tags, tagSeparator)
 	}
 	return withSuffix(s.At, suffix)
 }
 
-// Decode accepts only what Encode writes for a state that is not partial. Its error matches ErrInvalid, and comes with the parts
-// that it has understood, so that a reset can replace the state.
+// Decode accepts only what Encode writes for a state that is not partial. Its error matches ErrInvalid, and comes with
+// the parts that it has understood, so that a reset can replace the state.
 func Decode(stored eventstore.Checkpoint) (State, error) {
 	at, held, tag := cutSuffix(stored)
 	if at == stored {
 		return State{At: at}, nil
 	}
+
 	s := State{At: at, Held: parseHeld(held), Epoch: parseEpoch(tag)}
 	s.Layout, s.Round = parseLayout(tag)
 	for _, kind := range []KeyKind{DefaultKey, OwnKey} {
@@ -108,6 +112,7 @@ func Decode(stored eventstore.Checkpoint) (State, error) {
 			s.Key = kind
 		}
 	}
+
 	if s.Encode() != stored {
 		s.IsPartial = true
 		return s, fmt.Errorf("%q %w for this release; if a later one has written it, run that one, and otherwise rebuild the read model",
@@ -122,7 +127,7 @@ func WithoutSuffix(stored eventstore.Checkpoint) eventstore.Checkpoint {
 	return at
 }
 
-// IsPartitioned reports whether the state is that of a partition, or of a listener that has partitions.
+// IsPartitioned reports whether the state belongs to a partition, or to a listener that has partitions.
 func (s State) IsPartitioned() bool { return s.Epoch != 0 || s.Layout.IsSplit() }
 
 // String returns the text after "held", such as "17-3-40", or "" if nothing is held.
@@ -149,8 +154,8 @@ func (in Layout) Admits(stored State) bool {
 	return in.First <= stored.Epoch && stored.Epoch <= in.Last
 }
 
-// The next three functions ignore what follows the text that they expect, and return zero for any other. Decode notices both,
-// because the result is then encoded differently.
+// The three parsers below ignore trailing text, and return zero for malformed input. Decode detects both cases, because
+// encoding the result does not reproduce the input.
 
 func parseHeld(text string) HeldRef {
 	r := HeldRef{IsSet: true}
@@ -158,6 +163,7 @@ func parseHeld(text string) HeldRef {
 	if numbers == 2 {
 		r.Count = 1
 	}
+
 	lacksCount := numbers == 3 && r.Count < 1
 	if numbers == 0 || lacksCount || r.Record < 0 || r.Index < 0 {
 		return HeldRef{}
@@ -187,7 +193,7 @@ func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, ta
 	return at, held, tag
 }
 
-// withSuffix requires a suffix that Checkpoint.UnmarshalText accepts.
+// withSuffix appends text to a checkpoint. The suffix must be one that Checkpoint.UnmarshalText accepts.
 func withSuffix(at eventstore.Checkpoint, suffix string) eventstore.Checkpoint {
 	if suffix != "" {
 		_ = at.UnmarshalText([]byte(at.String() + suffix))

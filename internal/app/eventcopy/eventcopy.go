@@ -6,7 +6,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The most that a Cloner allocates at a time.
+// These constants limit the size of the blocks from which a Cloner takes its copies.
 const (
 	sharedEvents = 30 // they take 4 KiB
 	sharedBytes  = 64 << 10
@@ -16,8 +16,8 @@ const (
 // that arrived together share memory, which the Cloner releases after the last of them. The zero value is ready to use.
 // A Cloner is not safe for concurrent use, but any goroutine may read the copies.
 type Cloner struct {
-	events []eventstore.Event // not used yet
-	bytes  []byte             // not used yet
+	events []eventstore.Event // the unused rest of the current block of events
+	bytes  []byte             // the unused rest of the current block for data and metadata
 }
 
 // Clone replaces the event and the link of e by copies. waiting is how many further events have arrived.
@@ -28,13 +28,15 @@ func (c *Cloner) Clone(e *eventstore.ResolvedEvent, waiting int) {
 			records, size = records+1, size+len(r.Data)+len(r.Metadata)
 		}
 	}
-	// The events that wait are probably like this one.
+
+	// Allocate for the waiting events too, assuming that they are about as large as e.
 	if len(c.events) < records {
 		c.events = make([]eventstore.Event, records*min(1+waiting, sharedEvents/records))
 	}
 	if len(c.bytes) < size {
 		c.bytes = make([]byte, size*min(1+waiting, max(sharedBytes/size, 1)))
 	}
+
 	e.Event, e.Link = c.cloneRecord(e.Event), c.cloneRecord(e.Link)
 	if waiting == 0 {
 		*c = Cloner{}

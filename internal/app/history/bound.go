@@ -10,29 +10,32 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/paging"
 )
 
-// Bound ends a loop over the pages of $all while others keep writing, when no page may have Page.End. Each loop needs a new one.
+// Bound stops a loop over the pages of $all. While other clients keep writing, Page.End may never be set, so the loop
+// needs a fixed end. Use a new Bound for each loop.
 type Bound struct {
 	Client  *eventstore.Client
 	Options []eventstore.ReadOption // such as a login, but no filter
 
-	pages int
-	end   eventstore.Checkpoint // after the event that was the last one during the loop; Start until that is known
+	pages int                   // how often IsReached has been called
+	end   eventstore.Checkpoint // where to stop: after the log's last event, looked up once; Start until then
 }
 
-// quietPages is how many pages a short read of a quiet log takes: one with its events, and an empty one.
+// quietPages is how many pages are read before the end of the log is looked up. A short read of an idle log needs no
+// more: one page with its events, and an empty page.
 const quietPages = 2
 
-// IsReached is called before each page with the checkpoint at which it begins. It reports whether the loop has had every event that
-// was stored before it began.
+// IsReached reports whether the loop has read every event that was stored before it started. Call it before each page,
+// with the checkpoint at which that page starts.
 func (b *Bound) IsReached(ctx context.Context, next eventstore.Checkpoint) (bool, error) {
 	b.pages++
 	if b.pages <= quietPages {
 		return false, nil
 	}
+
 	if b.end.IsStart() {
 		last, err := b.Client.LastEvent(ctx, eventstore.AllStreams, append(slices.Clip(b.Options), eventstore.RawLinks())...)
 		if errors.Is(err, eventstore.ErrEventNotFound) {
-			return false, nil // 21.6 says that if it hides the last record, so ask again after the next page
+			return false, nil // server 21.6 says this if it hides the last record, so retry after the next page
 		}
 		if err != nil {
 			return false, err

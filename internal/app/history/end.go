@@ -12,26 +12,28 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// End returns the last valid checkpoint, against which a reader checks the checkpoint that it doubts. Unlike the last
-// event of a read, it accounts for deleted events and for the records that $all hides.
+// End returns the last valid checkpoint, with which a reader compares a checkpoint that it has not verified yet. Unlike
+// the last event of a read, it accounts for deleted events and for the records that $all hides.
 func (s Stream) End(ctx context.Context, doubted eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 	if s.isAll() {
 		return endOfLog(ctx, s.Client, doubted, s.Options)
 	}
+
 	page, err := s.Client.ReadPage(ctx, s.Name, eventstore.End, 1, s.options(eventstore.RawLinks(), eventstore.Backward())...)
-	if errors.Is(err, eventstore.ErrStreamNotFound) { // Last is valid all the same
+	if errors.Is(err, eventstore.ErrStreamNotFound) { // page.Last is valid even then
 		err = nil
 	}
 	return eventstore.At(page.Last + 1), err
 }
 
-// IsBeyond reports whether a checkpoint is after an event that does not exist, for a subscription that the server has
-// confirmed with this end. The checkpoint At(n) of a stream is valid before event n exists.
+// IsBeyond reports whether a checkpoint is after an event that does not exist. confirmed is the end that the server
+// named when it confirmed the subscription. The checkpoint At(n) of a stream is valid before event n exists.
 func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoint) (bool, error) {
 	switch {
 	case !ordering.Before(confirmed, at):
 		return false, nil
-	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions): // over gRPC the confirmation misses records that $all hides
+	// Over gRPC, the confirmation omits the records that $all hides, so it proves nothing there.
+	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
 		return true, nil
 	case !s.isAll():
 		return false, nil
@@ -40,12 +42,10 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	return err == nil && ordering.Before(end, at), err
 }
 
-// endOfLog returns the last valid checkpoint of $all, or End if the server does not say it. It can be after the last event
-// that a read returns. A forward read from (-1, -1) returns it, which ReadPage does not send.
-//
-// gRPC reports only the last event that a read returns. So there the result is doubted, if that is later and the log
-// reaches it: a server refuses to read backward from beyond its log.
+// endOfLog returns the last valid checkpoint of $all, or End if the server does not report it. The checkpoint can be
+// after the last event that a read returns.
 func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Checkpoint, opts []eventstore.CallOption) (eventstore.Checkpoint, error) {
+	// A forward read from (-1, -1) returns the end of the log. ReadPage cannot send that request.
 	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
 		return eventstore.End, err
@@ -54,6 +54,9 @@ func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Chec
 	if c.Transport().Protocol().RecordPositions {
 		return eventstore.AtPosition(next), nil // the next event gets this position
 	}
+
+	// gRPC reports only the last visible event. The caller's checkpoint may be later and still inside the log. To find
+	// out, read backward from there: a server rejects such a read from beyond its log.
 	at, _ := doubted.Position()
 	if at.Commit <= next.Commit {
 		return eventstore.AfterPosition(next), nil
@@ -62,7 +65,10 @@ func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Chec
 	if err != nil || page.Result != messages.ReadAllSuccess {
 		return eventstore.AfterPosition(next), err
 	}
-	if doubted.Exclusive() { // A record must begin there. Newer servers name the end of their log when they refuse a read.
+
+	// A checkpoint after a record is valid only if a record starts there, so it must not be the very end of the log.
+	// Newer servers name that end when they reject a read.
+	if doubted.Exclusive() {
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)
 		if err != nil || servertext.NamesLogEnd(page.Error, at.Commit) {
 			return eventstore.AtPosition(at), err

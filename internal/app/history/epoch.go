@@ -10,9 +10,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// A projection that is reset or created anew truncates each of its streams, and then writes it again with higher event numbers.
-// The metadata of all that it writes begins with {"$v":"PROJECTION:EPOCH:. So a stream has started over if the mark is gone
-// and the next event has another projection or epoch.
+// When a server-side projection is reset or recreated, it truncates its output streams and writes them again with
+// higher event numbers. The metadata of each event that it writes starts with {"$v":"PROJECTION:EPOCH:. So a stream has
+// started over if the last event that a reader saw is gone, and the next event has another projection or epoch.
 
 // ErrStartedOver comes with eventstore.ErrHistoryChanged if a projection writes its stream again.
 var ErrStartedOver = errors.New("a projection was reset and writes its stream again")
@@ -20,7 +20,7 @@ var ErrStartedOver = errors.New("a projection was reset and writes its stream ag
 // firstEpoch is the epoch of a projection that was never reset.
 const firstEpoch = -1
 
-// epochOf returns the projection that has written an event, which is 0 if none has, and its epoch.
+// epochOf returns the ID and the epoch of the projection that wrote an event. The ID is 0 if no projection wrote it.
 func epochOf(e *eventstore.ResolvedEvent) (projection, epoch int) {
 	version, isStamped := bytes.CutPrefix(e.Original().Metadata, []byte(`{"$v":"`))
 	if !isStamped || e.All {
@@ -40,19 +40,19 @@ func parseEpoch(text []byte) (projection, epoch int) {
 	return projection, epoch
 }
 
-// MayStartOver reports whether CheckEpoch needs a request before a reader continues with this event after the mark.
+// MayStartOver reports whether CheckEpoch needs a request before a reader can continue from fingerprint m to next.
 func MayStartOver(m *Mark, next *eventstore.ResolvedEvent) bool {
 	switch projection, epoch := epochOf(next); {
 	case projection == 0, m.IsZero():
 		return false
-	case m.Projection == 0: // an earlier release may have stored the mark
+	case m.Projection == 0: // an earlier release may have stored the fingerprint without an epoch
 		return epoch != firstEpoch
 	default:
 		return projection != m.Projection || epoch != m.Epoch
 	}
 }
 
-// CheckEpoch returns ErrStartedOver if the stream starts over between the mark and the next event. Otherwise the mark
+// CheckEpoch returns ErrStartedOver if the stream starts over between fingerprint m and the next event. Otherwise m
 // gets the epoch of that event.
 func (s Stream) CheckEpoch(ctx context.Context, m *Mark, next *eventstore.ResolvedEvent) error {
 	if MayStartOver(m, next) {

@@ -1,9 +1,9 @@
 // Package history detects whether a server still has the events that a reader has passed. It loses them when a backup
 // is restored, or when a leader steps down after delivering events that were not replicated. New events then reuse the
-// numbers and positions of the lost ones, so a checkpoint alone cannot reveal the change.
+// numbers and positions of the lost events, so a checkpoint alone cannot reveal the change.
 //
-// A reader keeps a Mark, which identifies a record at or just before its checkpoint, and compares it with the server on
-// each new connection. That is sufficient, because a server closes its connections before it truncates its log.
+// A reader keeps the fingerprint of a record at or just before its checkpoint, and compares it with the server on each
+// new connection. That is sufficient, because a server closes its connections before it truncates its log.
 package history
 
 import (
@@ -21,7 +21,7 @@ import (
 // Mark identifies a record of a stream or of $all. The zero value identifies none.
 type Mark = mark.Mark[eventstore.Checkpoint]
 
-// Point is a checkpoint with the mark of the history before it, if that is known.
+// Point is a checkpoint together with the fingerprint of a record before it, if that is known.
 type Point struct {
 	Checkpoint eventstore.Checkpoint
 	Mark       Mark
@@ -46,13 +46,14 @@ func After(e *eventstore.ResolvedEvent) Point {
 //
 //	after 41,at 41,<id>[,<id of the target>][,large][,<projection>:<epoch>][,ms=<time of a record of $all>]
 //
-// The text begins with the checkpoint, so that it has no effect after a person or an earlier release has changed only the
-// checkpoint.
+// The text begins with the checkpoint, so that it has no effect after a person or an earlier release has changed only
+// the checkpoint.
 func (p Point) ID() string {
 	m := &p.Mark
 	if m.IsZero() {
 		return ""
 	}
+
 	fields := []string{p.Checkpoint.String(), m.At.String(), m.ID.String()}
 	if m.Target != uuid.Nil {
 		fields = append(fields, m.Target.String())
@@ -71,8 +72,8 @@ func (p Point) ID() string {
 
 const timeField = "ms="
 
-// Parse is the opposite of Point.ID. The point has no mark if id is malformed or belongs to another checkpoint. Unknown
-// fields at the end are ignored.
+// Parse decodes the text that Point.ID returns. The point has no fingerprint if id is malformed or belongs to another
+// checkpoint. Unknown fields at the end are ignored.
 func Parse(at eventstore.Checkpoint, id string) Point {
 	fields := strings.Split(id, ",")
 	var m Mark
@@ -80,6 +81,7 @@ func Parse(at eventstore.Checkpoint, id string) Point {
 		m.ID.UnmarshalText([]byte(fields[2])) != nil || m.At.IsStart() || m.At.Exclusive() || !ordering.Before(m.At, at) {
 		return Point{Checkpoint: at}
 	}
+
 	for _, field := range fields[3:] {
 		if target, err := uuid.Parse(field); err == nil {
 			m.Target = target

@@ -18,7 +18,7 @@ import (
 // ErrMoreReadable means that users could read something in the copy that they cannot read in the source.
 var ErrMoreReadable = errors.New("the copy would expose protected data")
 
-// readers returns the roles that may read a stream, or its metadata, on a server with these default access lists.
+// readers returns the roles that have a right on a stream: from the stream's own ACL, or else from the server defaults.
 func readers(defaults *access.Settings, stream string, own *access.List, right access.Right) []string {
 	if own[right] != nil {
 		return own[right]
@@ -26,7 +26,7 @@ func readers(defaults *access.Settings, stream string, own *access.List, right a
 	return defaults.Of(stream)[right]
 }
 
-// gained returns a role that has a permission after a move, but not before. It returns "" if there is none.
+// gained returns a role that has a permission after the copy but not before, or "" if there is none.
 func gained(before, after []string) string {
 	for _, role := range after {
 		if role != eventstore.RoleAdmins && !slices.Contains(before, eventstore.RoleAll) && !slices.Contains(before, role) {
@@ -40,7 +40,7 @@ func (o Others) defaults() *access.Settings {
 	return access.ParseSettings([]byte(o[access.SettingsStream].Data))
 }
 
-// readTarget reads the streams of the server that decide who may read the copy.
+// readTarget reads the sink's system streams that determine who may read the copy.
 func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 	names := []string{access.SettingsStream, "$$" + eventstore.AllStreams, policySettings, "$policies"}
 	names = append(names, systemProjections...)
@@ -49,14 +49,16 @@ func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 		last[i], err = t.Last(ctx, names[i])
 		return err
 	})
+
 	p.target = make(Others)
 	for i := range last {
 		if last[i].Event != nil {
 			p.target.add(last[i].Event)
 		}
 	}
-	// If only administrators may read the streams of the server, the user is one.
+
 	t.unknown = errors.Is(err, eventstore.ErrAccessDenied)
+	// If only administrators may read the system streams, and the read succeeded, the user is an administrator.
 	t.IsAdmin = err == nil && gained(nil, p.target.defaults().Of(access.SettingsStream)[access.Read]) == ""
 	if t.unknown {
 		return nil
@@ -64,12 +66,13 @@ func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 	return err
 }
 
-// checkAccess refuses a round that would let a user read more than before.
+// checkAccess blocks the run if a user could read more in the sink than in the source.
 func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 	streams := p.Round
 	if rules := fmt.Sprint(p.Others[access.SettingsStream], p.target); rules != t.checkedRules {
 		t.checkedRules, streams = rules, p.streams
 	}
+
 	reasons, protected := p.OpenedByDefaults(streams)
 	if t.unknown && reasons != nil {
 		reasons = []string{"the source has default ACLs, and this user is not allowed to read those of the target; connect as an admin"}
@@ -77,6 +80,7 @@ func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 	if policies := p.Others[policySettings]; policies.Data != "" && !p.target.has(policies) {
 		reasons = append(reasons, "the source has authorization policies that are missing or different on the target; set them there first")
 	}
+
 	t.protected = cmp.Or(t.protected, protected)
 	if t.protected != "" && len(streams) > 0 {
 		found, err := t.openedByServer(ctx, p, t.protected)
@@ -85,6 +89,7 @@ func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 		}
 		reasons = append(reasons, found...)
 	}
+
 	for _, o := range p.protections() {
 		if p.CategoriesDiffer() && strings.HasPrefix(o.Stream, scope.CategoryPrefix) {
 			reasons = append(reasons, fmt.Sprintf("%s has its own ACL, but $by_category has a different rule on the target; "+
@@ -92,6 +97,7 @@ func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 			break
 		}
 	}
+
 	for _, reason := range reasons {
 		if p.AcceptAccess {
 			p.NoteText(fmt.Sprintf("%v: %s", ErrMoreReadable, reason))
@@ -114,6 +120,7 @@ func (p *Plan) OpenedByDefaults(streams []*Stream) (reasons []string, protected 
 		reasons = append(reasons, fmt.Sprintf("role %q can read $all, and therefore every event, on the target but not in the source; "+
 			"remove that permission", role))
 	}
+
 	for _, s := range streams {
 		if s.Err != nil || s.From.Hard {
 			continue
@@ -132,8 +139,8 @@ func (p *Plan) OpenedByDefaults(streams []*Stream) (reasons []string, protected 
 	return reasons, protected
 }
 
-// checksLinks reports whether the server checks the access list of an event that is read through a link. Servers from 20.6
-// on do not.
+// checksLinks reports whether the server checks the ACL of an event that is read through a link. Servers from 20.6 on
+// do not.
 func (s Server) checksLinks(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
@@ -141,11 +148,12 @@ func (s Server) checksLinks(ctx context.Context) (bool, error) {
 	return !since20, err
 }
 
-// openedByLinks finds the links through which everybody could read a protected stream, but only in the sink.
+// openedByLinks describes how links would expose a protected stream in the sink, although they do not in the source.
 func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	if checks, err := t.checksLinks(ctx); checks || err != nil {
 		return nil, err
 	}
+
 	var running, added []string
 	for _, definition := range linkingProjections {
 		if name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.RunsProjection(ctx, p, definition) == Running {
@@ -155,6 +163,7 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 			}
 		}
 	}
+
 	const unchecked = "unlike the source, the target does not check the ACL of an event that is read through a link"
 	switch {
 	case p.ChecksLinks && len(running) > 0:
@@ -165,6 +174,7 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 			"disable these projections on the target",
 			strings.Join(added, ", "), protected))
 	}
+
 	defaults := p.Others.defaults()
 	for _, s := range p.linked {
 		own, other := RulesOf(s.From.Metadata).ACL, RulesOf(s.linkedBy.From.Metadata).ACL
@@ -176,12 +186,13 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 	return reasons, nil
 }
 
-// openedByServer finds the features of the target that bypass the access list of a stream.
+// openedByServer describes how the sink would bypass a stream's ACL: through links, or by not authenticating users.
 func (t *ServerSink) openedByServer(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	reasons, err = t.openedByLinks(ctx, p, protected)
 	if err != nil {
 		return nil, err
 	}
+
 	if t.checkedLogins {
 		return reasons, nil
 	}

@@ -12,7 +12,7 @@ func (p *Plan) Moved(s *Stream) bool {
 	return p.InUse && s.To.Last >= max(s.From.Last, 0) && s.To.Last != s.To.filler
 }
 
-// deletes reports whether the sink lacks the delete of a stream.
+// deletes reports whether the source's delete of a stream still has to be applied to the sink.
 func (p *Plan) deletes(s *Stream) bool {
 	from, to := &s.From, &s.To
 	switch {
@@ -24,10 +24,11 @@ func (p *Plan) deletes(s *Stream) bool {
 	return from.Soft || from.Hard
 }
 
-// check decides whether the copy of a stream can continue with what the sink has.
+// check fails a stream if the sink has events or metadata that conflict with the source.
 func (p *Plan) check(s *Stream) {
 	from, to := &s.From, &s.To
 	s.truncation = p.truncation(s)
+
 	known := to.Last <= s.agreed || s.same || to.Last == to.filler || to.first() > to.Last
 	switch {
 	case to.Hard && (from.Hard || p.Moved(s)):
@@ -50,14 +51,15 @@ func (p *Plan) check(s *Stream) {
 	case !p.InUse && !SameRules(to.Metadata, nil) && !SameRules(to.Metadata, from.Metadata):
 		s.fail("the copy would overwrite the stream's metadata on the target; set the same metadata on both sides, or remove it from the target")
 	}
+
 	p.checkErasure(s)
 	if s.Err == nil {
 		p.noteDifferences(s)
 	}
 }
 
-// checkErasure fails for a key of package typed that one side has erased, and that stays readable on the other. A run
-// never changes the source, nor a stream that has moved.
+// checkErasure fails a stream of encryption keys if a key is erased on one side and would stay readable on the other. A
+// run cannot erase it there, because it never changes the source, nor a copied stream that applications may be using.
 func (p *Plan) checkErasure(s *Stream) {
 	from, to := &s.From, &s.To
 	switch {
@@ -71,6 +73,7 @@ func (p *Plan) checkErasure(s *Stream) {
 	}
 }
 
+// noteDifferences tells the user how the copy of a stream will differ from the original.
 func (p *Plan) noteDifferences(s *Stream) {
 	from, to := &s.From, &s.To
 	if p.Moved(s) && s.First <= from.Last && to.first() > s.First {
@@ -79,6 +82,7 @@ func (p *Plan) noteDifferences(s *Stream) {
 	if from.Hard && !p.Moved(s) {
 		return
 	}
+
 	if from.Ignored {
 		p.NoteEach(noteIgnored, s.Name)
 	}

@@ -11,14 +11,15 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// compare finds the streams of the round whose events in the sink are not the first events of the source.
+// compare fails each stream of the round whose events in the sink are not a prefix of its events in the source.
 func (p *Plan) compare(ctx context.Context) error {
-	var lacks, skips bool // the sink lacks an event, and has a later one
+	var lacks, skips bool // lacks: the sink is missing an event; skips: it also has a later event
 	if slices.ContainsFunc(p.Round, func(s *Stream) bool { return s.To.Last > s.agreed }) {
 		step := p.Progress.Begin("comparing")
 		for _, s := range p.Round {
 			step.Total.Add(max(s.From.Last+1-s.start, 0))
 		}
+
 		err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
 			if e == nil {
 				return nil
@@ -41,7 +42,7 @@ func (p *Plan) compare(ctx context.Context) error {
 		}
 	}
 	for _, s := range p.Round {
-		if s.From.Last >= 0 && s.From.LastID != uuid.Nil { // a file has this id also if it does not have the event
+		if s.From.Last >= 0 && s.From.LastID != uuid.Nil { // an export file has this ID even if it lacks the event
 			s.compareLast(s.From.Last, s.From.LastID)
 		}
 		p.check(s)
@@ -50,8 +51,8 @@ func (p *Plan) compare(ctx context.Context) error {
 	return p.checkOrder(ctx, skips, nil)
 }
 
-// compareLast compares an event of the source with the last one of the sink, if they have the same number. So a stream
-// is recognized also by an event that is deleted.
+// compareLast compares the ID of a source event with the ID of the sink's last event, if their numbers are equal. This
+// recognizes an earlier copy even if that event has since been deleted.
 func (s *Stream) compareLast(number int64, id uuid.UUID) {
 	if number != s.To.Last || number == s.To.filler || s.To.LastID == uuid.Nil {
 		return
@@ -62,11 +63,13 @@ func (s *Stream) compareLast(number int64, id uuid.UUID) {
 	}
 }
 
-// found records an event of the sink.
+// found updates the state of a stream with an event that was read from the sink.
 func (p *Plan) found(s *Stream, e *eventstore.Event, isMetadata bool) {
-	if !isMetadata && e.Number <= s.To.Last && !IsTombstone(e) { // a cluster has cut the append, and has got it again
+	// A number appears twice if a cluster stored only a part of an append, and the append was then repeated.
+	if !isMetadata && e.Number <= s.To.Last && !IsTombstone(e) {
 		return
 	}
+
 	if !isMetadata && s.compares(e.Number) {
 		if p.InUse && s.To.Last < 0 { // programs may have removed the events before it
 			s.start = e.Number
@@ -92,6 +95,7 @@ func (p *Plan) Hash(e *eventstore.Event) uint64 {
 	if e.JSON {
 		head[len(head)-1] = 1
 	}
+
 	_, _ = h.Write(head)
 	_, _ = h.WriteString(e.Type)
 	_, _ = h.Write(e.Data)

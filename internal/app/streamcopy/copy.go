@@ -7,11 +7,12 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// copy writes what the sink lacks of the round, and reads it back.
+// copy writes this round's missing events and deletes to the sink, and then reads them back to verify them.
 func (p *Plan) copy(ctx context.Context) error {
 	if p.stopped() {
 		return ErrIncomplete
 	}
+
 	step := p.Progress.Begin("copying")
 	var lacks bool
 	had := make([]int64, len(p.Round))
@@ -24,6 +25,7 @@ func (p *Plan) copy(ctx context.Context) error {
 			step.Total.Add(p.written(fillers) + events)
 		}
 	}
+
 	err := p.To.Store(ctx, p, func() error {
 		if !lacks {
 			return nil
@@ -33,6 +35,7 @@ func (p *Plan) copy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := p.To.Verify(ctx, p); err != nil {
 		return fmt.Errorf("verify the copy: %w", err)
 	}
@@ -48,7 +51,7 @@ func (p *Plan) copy(ctx context.Context) error {
 	return nil
 }
 
-// pass gives the sink an event or a delete of the source, if it is the next one that the sink lacks of its stream.
+// pass forwards an event to the sink if it is the next event that its stream lacks there. A nil event is a delete.
 func (p *Plan) pass(ctx context.Context, s *Stream, e *eventstore.Event) error {
 	switch {
 	case s.failed():
@@ -63,7 +66,7 @@ func (p *Plan) pass(ctx context.Context, s *Stream, e *eventstore.Event) error {
 	return nil
 }
 
-// written returns how many of some fillers the sink writes. A file needs none.
+// written returns how many of the given placeholder events the sink writes: all for a server, and none for a file.
 func (p *Plan) written(fillers int64) int64 {
 	if p.toServer == nil {
 		return 0

@@ -7,7 +7,8 @@
 //
 //  1. Read the source's log up to its current end, then query each changed stream for its first and last readable
 //     event, its metadata, and whether it is deleted (server_source*.go).
-//  2. Read the sink, and compare the events that both sides have, including their order (compare.go, check.go, order.go).
+//  2. Read the sink, and compare the events that both sides have, including their order (compare.go, check.go,
+//     order.go).
 //  3. Find out what the sink would reject or expose (server_sink_check.go, access.go). Nothing has been
 //     written at this point, and a dry run ends here.
 //  4. Write each stream's metadata, and a filler for each event that is no longer readable. Then read the source again,

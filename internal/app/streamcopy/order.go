@@ -9,21 +9,21 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// The events that the sink has of a round must be the first ones of the source, in the same order. A round checks that
-// before and after it writes. Each side has a hash of its sequence, and only if they differ are both read again.
+// In each round, the sink's events must be a prefix of the source's events, in the same order. This is checked before
+// and after writing, by comparing a hash of each sequence. Both sides are read again only if they may differ.
 //
-// Only events that the source shows count. Metadata, fillers and deletes do not: a stream can have many, and the copy has
-// only the last.
+// Only events that are readable in the source count. Metadata, fillers and deletes do not, because a stream can have
+// many, and the copy has only the last.
 
 // ErrOrder means that the sink has events in a different order than the source.
 var ErrOrder = errors.New("the order of $all differs")
 
 const noteOrder = "the target has some events in a different order than the source"
 
-// sequences has the hashes of the events of both sides since the last check.
+// sequences holds a hash of the order of events for the source and for the sink, since the last comparison.
 type sequences struct{ inSource, inSink uint64 }
 
-// follow adds an event of a stream to the hash of a sequence.
+// follow adds an event's stream and number to a running hash that depends on the order of the events.
 func (p *Plan) follow(hash *uint64, s *Stream, number int64) {
 	if p.checksOrder() {
 		const odd = 0x9e3779b97f4a7c15
@@ -42,7 +42,7 @@ func eventName(s *Stream, number int64) string {
 	return fmt.Sprintf("%q", fmt.Sprint(number, "@", s.Name))
 }
 
-// outOfOrder records that the sink has an event of a stream in the wrong place. It returns an error if the run must stop.
+// outOfOrder records that the sink has an event in the wrong order. It returns an error if the run must stop.
 func (p *Plan) outOfOrder(s *Stream, what string) error {
 	if p.AcceptOrder || p.InUse {
 		p.Note(noteOrder, s.Name)
@@ -52,21 +52,23 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 	return ErrIncomplete
 }
 
-// checkOrder compares the events that the sink was last seen to get with those of the source. suspect says that they may
-// differ although the hashes do not. had has the last event of each stream of the round before them, or is nil.
+// checkOrder verifies that the events last read from the sink are in the same order as in the source. If suspect is
+// set, it compares them even though their hashes match. If had is not nil, it has an event number for each stream of
+// the round, and only later events are compared.
 func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
 	suspect = suspect || p.inSource != p.inSink
 	p.sequences = sequences{}
 	if !suspect || !p.checksOrder() {
 		return nil
 	}
+
 	counts := func(s *Stream, number int64) bool {
 		return s != nil && s.Err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
 	t := p.toServer
 	var failed error
 	next, stop := iter.Pull2(func(yield func(*Stream, int64) bool) {
-		seen := make([]int64, len(p.Round)) // the number after the last event
+		seen := make([]int64, len(p.Round)) // for each stream, the number after the last event seen
 		failed = t.scan(ctx, t.part, &p.Select, p.Progress.Begin("comparing the order"), func(r *eventstore.ResolvedEvent) error {
 			if s, number := p.ByName[r.Event.Stream], r.Event.Number; counts(s, number) && number >= seen[s.index] {
 				seen[s.index] = number + 1
@@ -78,6 +80,7 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		})
 	})
 	defer stop()
+
 	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
 		if e == nil || !counts(s, e.Number) {
 			return nil

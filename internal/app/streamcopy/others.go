@@ -16,11 +16,11 @@ import (
 // a user, it holds only the stream's name.
 type Other struct {
 	Stream   string `json:"stream"`
-	Data     string `json:"data,omitempty"`     // of its last event, for the default ACLs, policies and system projections
+	Data     string `json:"data,omitempty"`     // the last event of default ACLs, policies and system projections
 	Metadata string `json:"metadata,omitempty"` // for $all and the streams of system projections
 }
 
-// Others has what a server has of such streams, by their names.
+// Others holds such system streams of one server, by name.
 type Others map[string]Other
 
 // Sorted returns the streams in the order of their names.
@@ -34,18 +34,18 @@ const (
 	ByCategory     = scope.ProjectionPrefix + "$by_category"
 	ByEventType    = scope.ProjectionPrefix + "$by_event_type"
 
-	// projectedMetadata is what a system projection writes when it creates a stream, whatever the stream had before.
+	// projectedMetadata is the metadata that a system projection writes when it creates a stream, replacing any other.
 	projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 )
 
-// The streams with the definitions of the system projections that write links to events, and of all of them.
+// These streams hold the definitions of system projections. The linking projections write links to events.
 var (
 	linkingProjections = []string{ByCategory, ByEventType, scope.ProjectionPrefix + "$by_correlation_id", scope.ProjectionPrefix + "$streams"}
 	systemProjections  = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
 )
 
-// assumeEnabled records that the system projections run, unless the server has their definitions. The embedded server stores
-// none, and starts all of them together.
+// assumeEnabled records all system projections as running, unless the server stores their definitions. The embedded
+// server stores no definitions, and starts all of its projections together.
 func (o Others) assumeEnabled() {
 	if o[ByCategory].Data != "" {
 		return
@@ -62,6 +62,7 @@ func (o Others) add(e *eventstore.Event) {
 	if kind.Fate == scope.Projected && (!isMetadata || string(e.Data) == projectedMetadata) {
 		o.assumeEnabled()
 	}
+
 	switch {
 	case isMetadata && (kind.Fate == scope.Projected || name == eventstore.AllStreams):
 		metadata, _ := Harmless(e.Data, e.JSON)
@@ -79,6 +80,7 @@ func (o Others) add(e *eventstore.Event) {
 		e.Number == 0 && (name == scope.UserPrefix+"admin" || name == scope.UserPrefix+"ops"): // each server creates them
 		return
 	}
+
 	other.Stream = strings.Clone(name)
 	o[other.Stream] = other
 }
@@ -102,7 +104,7 @@ func (o Others) CategoryRule() string {
 	return "first -"
 }
 
-// account names what the source has, and the sink will not have.
+// account tells the user what the copy leaves behind, such as users, projections and server settings.
 func (p *Plan) account() {
 	for _, o := range p.Others.Sorted() {
 		switch kind := scope.KindOf(o.Stream); {
@@ -116,13 +118,14 @@ func (p *Plan) account() {
 			p.NoteEach(kind.Note, o.Stream)
 		}
 	}
+
 	if p.CategoriesDiffer() {
 		p.NoteEach("the rule of $by_category is not copied, so $ce- streams will have different events on the target; "+
 			"set the source's rule on the target and reset the projection", p.Others.CategoryRule())
 	}
 }
 
-// has reports whether a server has the same of a stream as another one.
+// has reports whether o contains the given system stream with the same content, which must not be empty.
 func (o Others) has(other Other) bool {
 	own, found := o[other.Stream]
 	return found && own.Data+own.Metadata != "" &&
@@ -134,7 +137,7 @@ func (p *Plan) CategoriesDiffer() bool {
 	return p.Others[ByCategory].Data != "" && p.Others.CategoryRule() != p.target.CategoryRule()
 }
 
-// SawName records which excluded names the source has.
+// SawName records that the source has a stream, so that exclusion patterns that match it are not reported as unused.
 func (p *Plan) SawName(name string) {
 	p.unmatched = slices.DeleteFunc(p.unmatched, func(pattern string) bool { return scope.Matches([]string{pattern}, name) })
 }

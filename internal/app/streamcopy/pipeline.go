@@ -13,38 +13,41 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// An ordered run has many appends in flight on one connection, so a kill or a lost connection cuts off only the last ones.
+// To keep the global order and still be fast, a run has many appends in flight on one connection. If the process is
+// killed or the connection is lost, only the last appends are missing.
 //
-//   - Each of them has one event. So a server can neither cut it, nor refuse it because it has a part of it from a killed run.
-//   - The first one goes alone, as an ordinary call, and so does the first one that has failed. That call finds the leader,
-//     waits until it is ready, makes it cache the credentials, and gets the error. Then the others are sent again.
-//   - A leader of an old version that steps down can confirm appends that are then lost. So after a failure, the last
-//     confirmed ones are sent again too. A server that has them stores nothing.
-//   - The positions in the replies show at once if an append has overtaken another one.
+//   - Each append has one event. So a server can neither store just a part of it, nor reject it because a killed run
+//     has already stored a part.
+//   - The first append is sent alone, as an ordinary call, and so is the first that has failed. That call finds the
+//     leader, waits until it is ready, makes it cache the credentials, and gets the error. Then the rest are resent.
+//   - An old server that steps down as leader can confirm appends that are then lost. So after a failure, the last
+//     confirmed appends are resent too. A server that already has them stores nothing.
+//   - The log positions in the replies show at once if one append has overtaken another.
 
 const (
 	// pipelineAppends and pipelineBytes limit what is in flight. A server must store it within its timeout of 2 s.
 	pipelineAppends, pipelineBytes = 1024, 2 << 20
-	// longRun is the number of events of one stream from which one append is faster, although it is alone in flight.
+	// longRun is how many consecutive events of one stream are faster to write as one batch than to pipeline, although
+	// nothing else may be in flight during a batch.
 	longRun = 256
-	// worthProbing is the number of writes from which a run finds out whether it can use the pipeline.
+	// worthProbing is how many writes a copy needs before it is worth testing whether the server supports pipelining.
 	worthProbing = 32
 )
 
 const noteNoPipeline = "the target can reorder pipelined appends, so each switch between streams costs a round trip; for a faster copy, " +
 	"write over gRPC, connect as an admin to server 20.6 or later, or use --unordered"
 
-// pipeline has the appends that are in flight.
+// pipeline tracks the appends that are sent without waiting for earlier replies.
 type pipeline struct {
-	probed, keepsOrder bool // the server keeps the order of a chain
+	probed, keepsOrder bool // whether the server was tested, and whether it keeps pipelined appends in order
 
-	chain     *transport.Chain // nil before the first append of a round
+	chain     *transport.Chain // sends appends in order; nil before the first append of a round
 	inFlight  queue
-	confirmed queue  // the last ones, as many as can be in flight
+	confirmed queue  // the most recently confirmed appends, kept to resend them after a failure
 	latest    *piped // the confirmed append with the highest position
 }
 
-// queue has appends in their order.
+// queue is a FIFO queue of appends that tracks their total size.
 type queue struct {
 	appends []*piped
 	bytes   int
@@ -64,15 +67,15 @@ func (q *queue) pop() *piped {
 
 func (q *queue) isFull() bool { return len(q.appends) >= pipelineAppends || q.bytes >= pipelineBytes }
 
-// piped is an append of the pipeline.
+// piped is an append of one event that goes through the pipeline.
 type piped struct {
 	s        *Stream
-	stream   string // that of s, or of its metadata for a soft delete
+	stream   string // the stream to append to; for a soft delete, the metadata stream
 	number   int64
 	event    eventstore.EventData
-	link     *transport.Link // nil if it is not sent
-	position int64           // not positive if it is not known
-	repeated bool            // it has been confirmed before
+	link     *transport.Link // the pending request; nil if the append has not been sent
+	position int64           // where the server stored it in the log; not positive if unknown
+	repeated bool            // it was confirmed before, and is being resent after a failure
 }
 
 func (a *piped) isDelete() bool { return a.stream != a.s.Name }
@@ -91,6 +94,7 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	if t.probed || p.Unordered {
 		return nil
 	}
+
 	var streams, writes int64
 	for _, s := range p.Round {
 		if _, events := s.missing(); events > 0 || s.deletes {
@@ -100,6 +104,7 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	if p.Stop == nil && (streams < 2 || writes < worthProbing) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	t.probed = true
@@ -110,9 +115,10 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	return err
 }
 
-// pipeAll stores events with the numbers from first on, after all appends in flight.
+// pipeAll writes consecutive events of one stream, behind all appends in flight. first is the first event's number.
 func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int64, events []eventstore.EventData) (err error) {
-	whole := len(events) >= longRun && t.Client.Transport().Batches() // otherwise a cluster could cut the append
+	// Send many events at once only if the transport supports batches. Otherwise a cluster could store just a part.
+	whole := len(events) >= longRun && t.Client.Transport().Batches()
 	for len(events) > 0 && err == nil && s.Err == nil {
 		part := batch(events, t.appendSize)
 		if whole && len(part) >= longRun {
@@ -142,13 +148,15 @@ func (t *ServerSink) pipe(ctx context.Context, p *Plan, a *piped) error {
 	return nil
 }
 
-// send adds an append to the chain. One that a server may refuse for its form stays unsent, and pipe waits for it.
+// send sends an append without waiting for the reply.
 func (t *ServerSink) send(a *piped) {
 	e := &a.event
 	a.link = nil
+	// An event that the server may reject as invalid or too large stays unsent here, and is later written alone.
 	if t.chain == nil || e.ID == uuid.Nil || e.Type == "" || weight(e) > t.appendSize {
 		return
 	}
+
 	event := messages.NewEvent{ID: e.ID, Type: e.Type, Data: e.Data, Metadata: e.Metadata}
 	if e.JSON {
 		event.ContentType = 1
@@ -166,7 +174,7 @@ func (t *ServerSink) drain(ctx context.Context, p *Plan) error {
 	return nil
 }
 
-// confirm waits until the first append in flight is stored, or until its stream has failed.
+// confirm waits until the oldest append in flight is stored, or until its stream has failed.
 func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 	if err := wait(ctx, t.inFlight.appends[0]); err != nil {
 		return err
@@ -174,6 +182,7 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 	if first := t.inFlight.appends[0]; first.link != nil && !first.isStored() && first.s.Err == nil {
 		t.rewind()
 	}
+
 	a := t.inFlight.pop()
 	if a.isStored() {
 		a.position = a.link.Position
@@ -182,16 +191,20 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 			return err
 		}
 	}
+
 	if step := p.Progress.Step(); !a.isDelete() && !a.repeated {
 		step.Events.Add(1)
 		step.Done.Add(1)
 	}
-	if a.isStored() && !a.repeated { // each goes back only once, so the run gets further
+
+	// Keep the append to resend it after a failure, but only once, so that the run always makes progress.
+	if a.isStored() && !a.repeated {
 		for t.confirmed.isFull() {
 			t.confirmed.pop()
 		}
 		t.confirmed.push(a)
 	}
+
 	switch {
 	case a.position <= 0:
 	case t.latest == nil || a.position > t.latest.position:
@@ -202,12 +215,13 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 	return nil
 }
 
-// rewind puts the last confirmed appends before those in flight.
+// rewind queues the recently confirmed appends to be sent again, because a leader that stepped down may have lost them.
 func (t *ServerSink) rewind() {
 	again := t.confirmed
 	if len(again.appends) == 0 {
 		return
 	}
+
 	for _, a := range again.appends {
 		a.link, a.repeated = nil, true
 	}
@@ -226,12 +240,14 @@ func wait(ctx context.Context, appends ...*piped) error {
 	return nil
 }
 
-// restart stores an append alone, and then sends those behind it on a new chain.
+// restart starts or repairs the pipeline. It writes one append with an ordinary call, and then resends the later ones.
 func (t *ServerSink) restart(ctx context.Context, p *Plan, a *piped) error {
 	if err := wait(ctx, t.inFlight.appends...); err != nil {
 		return err
 	}
-	t.chain = t.Client.Transport(t.CallOptions()).Chain() // first, so that it breaks if the call needs another connection
+
+	// Create the chain before the call, so that the chain breaks if the call needs another connection.
+	t.chain = t.Client.Transport(t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*piped).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
 			_ = p.outOfOrder(a.s, fmt.Sprintf("the target rejected %v but stored %s", a, storedOf(t.inFlight.appends[i:])))
@@ -240,6 +256,7 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *piped) error {
 			return err
 		}
 	}
+
 	for _, later := range t.inFlight.appends {
 		if !later.isStored() && later.s.Err == nil {
 			t.send(later)
@@ -248,7 +265,7 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *piped) error {
 	return nil
 }
 
-// storedOf describes the appends that are stored. The first one is.
+// storedOf describes, for an error message, which of the appends the server has stored. The first must be stored.
 func storedOf(appends []*piped) string {
 	stored := slices.DeleteFunc(slices.Clone(appends), func(a *piped) bool { return !a.isStored() })
 	if len(stored) == 1 {

@@ -13,19 +13,20 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// A soft delete is an append of metadata with a special $tb. So it can be in the pipeline, and can keep the other keys.
+// A stream is soft-deleted by setting $tb, "truncate before", in its metadata to a special number. Writing that as an
+// ordinary append lets the delete be pipelined, and keeps the other keys of the metadata.
 
-// deletion says how the server marks a stream as soft-deleted.
+// deletion holds the special "truncate before" number by which this server marks a stream as soft-deleted.
 type deletion struct {
 	deletedTB int64 // 0 if no stream of the run needs it
-	seenTB    bool  // the server itself has written it in this run
+	seenTB    bool  // the number was read back from a delete that the server did in this run
 }
 
-// isPlainDelete reports whether a call of Delete copies the soft delete of a stream. It would remove the other keys of the
-// metadata, and newer servers do not delete a stream without events.
+// isPlainDelete reports whether Client.Delete can reproduce the stream's soft delete. It cannot if the stream has other
+// metadata, which Delete would remove, or has no events, because newer servers do not delete an empty stream.
 func (s *Stream) isPlainDelete() bool { return s.From.Last >= 0 && SameRules(s.From.Metadata, nil) }
 
-// findDeletedTB sets deletedTB by the version of the server, if the round needs it.
+// findDeletedTB finds out which number marks a soft delete on this server version, if the round has to write it.
 func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	i := slices.IndexFunc(p.Round, func(s *Stream) bool {
 		return s.Err == nil && s.deletes && s.From.Soft && !s.isPlainDelete()
@@ -33,12 +34,14 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	if i < 0 || t.deletedTB != 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	t.deletedTB = streammeta.Deleted
 	if since20, err := t.Client.Transport().KnowsFilters(ctx); since20 || err != nil {
 		return err
 	}
+
 	_, err := t.Client.Append(ctx, streammeta.Prefix+p.Round[i].Name, wrongVersion, nil, t.CallOptions())
 	var conflict *eventstore.WrongExpectedVersionError
 	if !errors.As(err, &conflict) {
@@ -61,21 +64,25 @@ func (t *ServerSink) deletedMetadata(s *Stream) []byte {
 // deleteInOrder deletes a stream after all appends in flight.
 func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) error {
 	plain := s.From.Soft && s.isPlainDelete()
-	// With InUse, only a real delete notices that a program has written to the stream meanwhile.
+	// If applications use the sink, call Delete, because only that notices that they have written to the stream.
 	pipes := t.keepsOrder && s.From.Soft && !p.InUse
 	if pipes && (t.seenTB || !plain) {
 		number := int64(s.prepared) + 1
-		id := uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "delete/%d@%s", number, s.Name)) // each run makes the same id
+		// The ID is deterministic, so that every run writes the same event.
+		id := uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "delete/%d@%s", number, s.Name))
 		copy(id[len(id)-len(copiedMark):], copiedMark)
 		e := eventstore.EventData{ID: id, Type: streammeta.EventType, JSON: true, Data: t.deletedMetadata(s)}
 		return t.pipe(ctx, p, &piped{s: s, stream: streammeta.Prefix + s.Name, number: number, event: e})
 	}
+
 	if err := t.drain(ctx, p); err != nil || s.Err != nil {
 		return err
 	}
 	if err := t.delete(ctx, s); err != nil || !pipes {
 		return p.tolerate(s, err)
 	}
+
+	// Read back how the server marked the delete, so that later deletes can be pipelined.
 	to := NoStream
 	if err := t.readMetadata(ctx, s.Name, &to); err != nil && !transport.IsDeniedByNode(err) {
 		return p.tolerate(s, err)
@@ -86,14 +93,15 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 	return nil
 }
 
-// delete deletes a stream that is prepared, with calls of its own.
+// delete deletes a stream with ordinary calls, outside the pipeline. Its metadata must have been copied already.
 func (t *ServerSink) delete(ctx context.Context, s *Stream) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
+
 	switch {
 	case s.From.Hard:
 		_, err = t.Client.HardDelete(ctx, s.Name, eventstore.ExpectedVersion(s.To.Last), t.CallOptions())
-		if errors.Is(err, eventstore.ErrStreamDeleted) { // by a run that was killed
+		if errors.Is(err, eventstore.ErrStreamDeleted) { // an earlier run deleted it before it was killed
 			return nil
 		}
 	case s.isPlainDelete():

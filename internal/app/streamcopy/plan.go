@@ -14,28 +14,28 @@ import (
 type Stream struct {
 	Name     string
 	From, To State   // in the source and in the sink
-	First    int64   // the first event that can be read in the source, or from.last+1
-	agreed   int64   // up to this number, earlier rounds have verified the stream
-	largest  [2]Size // of the events of this round, by each of the measures
+	First    int64   // the first event that can be read in the source, or From.Last+1
+	agreed   int64   // earlier rounds have verified the stream up to this event number
+	largest  [2]Size // this round's largest events: by data alone, and by total size
 	Err      error   // why the stream is not copied
 
 	Repeats    map[int64]*Repeat   // the event numbers that $all of the source has twice in this round
-	deletedAt  eventstore.Position // of the delete in the source
-	truncation int64               // the least $tb that the sink needs
-	linkedBy   *Stream             // a stream with a link to this one, or nil
-	deletes    bool                // the sink lacks the delete of the stream
+	deletedAt  eventstore.Position // where the source's log has the stream's delete
+	truncation int64               // the sink's metadata must hide all events before this number
+	linkedBy   *Stream             // a stream that has a link to this stream, or nil
+	deletes    bool                // the stream is deleted in the source, but not yet in the sink
 
 	Known   bool // the source has the stream
 	InRound bool
-	index   int    // in the round
-	start   int64  // this round compares the events from this number to from.last
+	index   int    // the stream's index in Plan.Round
+	start   int64  // this round compares the events from this number to From.Last
 	Stored  int64  // the last event that the sink has, or that is on its way there
-	want    uint64 // the sum of the hashes of these events in the source
-	Got     uint64 // the same in the sink
-	same    bool   // the source has the last event of the sink
+	want    uint64 // the sum of the hashes of the compared events in the source
+	Got     uint64 // the sum of their hashes in the sink
+	same    bool   // the sink's last event has the same ID in the source
 	waiting []eventstore.EventData
 
-	prepared eventstore.ExpectedVersion // the version of the metadata in the sink, after prepare
+	prepared eventstore.ExpectedVersion // the version of the sink's metadata once the copy has written it
 }
 
 // Size is the size of an event.
@@ -50,7 +50,7 @@ func (s Size) bytes() int { return int(s.data) + int(s.metadata) + int(s.eventTy
 // total returns the size as servers count it: with two bytes for each character of the type.
 func (s Size) total() int { return s.bytes() + int(s.eventType) }
 
-// measure records the size of an event.
+// measure records the size of e if it is the stream's largest event so far.
 func (s *Stream) measure(e *eventstore.Event) {
 	for i, measure := range measures {
 		if size := sizeOf(e); measure(size) > measure(s.largest[i]) {
@@ -59,12 +59,12 @@ func (s *Stream) measure(e *eventstore.Event) {
 	}
 }
 
-// compares reports whether this round compares the event with a number.
+// compares reports whether an event number is in the range that this round compares between source and sink.
 func (s *Stream) compares(number int64) bool {
 	return s.InRound && number >= s.start && number <= s.From.Last
 }
 
-// missing returns how many fillers and events the sink lacks.
+// missing returns how many events the sink lacks. Fillers are placeholders for events that the source no longer shows.
 func (s *Stream) missing() (fillers, events int64) {
 	if s.From.Hard {
 		return 0, 0
@@ -89,7 +89,7 @@ type Plan struct {
 
 	From     Source
 	To       Sink
-	toServer *ServerSink // To, or what it extends. It is nil for a file
+	toServer *ServerSink // the server that To writes to; nil if To is a file
 
 	// A source that has groups sets these.
 	HasGroups       bool
@@ -97,19 +97,19 @@ type Plan struct {
 
 	ByName  map[string]*Stream
 	streams []*Stream // in the order in which the source has them
-	Round   []*Stream // those that have changed in the source since the last round
+	Round   []*Stream // the streams that have changed in the source since the last round
 	notes   scope.Notes
 	seed    maphash.Seed
 
 	UpTo        eventstore.Position // the end of the round in the log of the source
-	Others      Others              // of the source
-	OthersKnown bool                // a stream that is not in others does not exist. A file may be older than these records
-	target      Others              // the same of the sink
-	blind       bool                // the user may not read $all of the sink, so its fillers are not known
-	unmatched   []string            // the excluded names that nothing has matched yet
-	ChecksLinks bool                // see Server.checksLinks. It is about the source
-	linked      []*Stream           // those with linkedBy
-	refusals    []error             // the reasons against the whole run
+	Others      Others              // the source's system streams
+	OthersKnown bool                // Others is complete, which it is not for an old file
+	target      Others              // the sink's system streams
+	blind       bool                // the user may not read the sink's $all, so hidden events are unknown
+	unmatched   []string            // the exclusion patterns that no stream has matched yet
+	ChecksLinks bool                // the source checks the ACL of an event that is read through a link
+	linked      []*Stream           // the streams that another stream links to
+	refusals    []error             // the problems that block the whole run
 }
 
 // Selects reports whether the job copies a stream.
@@ -146,20 +146,21 @@ func (p *Plan) Changed(name string) *Stream {
 	return s
 }
 
-// sawLink records a link between two streams. Of the streams with links to one, it keeps one without an access list, if it
-// knows one.
+// sawLink records that one stream has a link to another, which may expose the linked events to its readers.
 func (p *Plan) sawLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)
 	}
+	// Only one linking stream is kept. Prefer a stream without metadata, because it has no ACL.
 	if to.linkedBy == nil || from.From.Metadata == nil {
 		to.linkedBy = from
 	}
 }
 
-// Saw records what the plan has to say about an event of the source.
+// Saw examines an event of the source. It records its size and its link, and adds any notes for the user.
 func (p *Plan) Saw(s *Stream, e *eventstore.Event) {
 	s.measure(e)
+
 	if e.Type == LinkType {
 		if _, to, _ := strings.Cut(string(e.Data), "@"); scope.KindOf(to).Fate == scope.Projected {
 			p.Note(noteLinks, s.Name)
@@ -167,6 +168,7 @@ func (p *Plan) Saw(s *Stream, e *eventstore.Event) {
 			p.sawLink(s, target)
 		}
 	}
+
 	if e.Number == 0 && strings.Contains(string(e.Metadata), `"$causedBy"`) && streammeta.Values(e.Metadata)["$v"] != "" {
 		p.Note(noteEmitted, s.Name)
 	}

@@ -18,22 +18,22 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// protections returns the metadata that users have set on the selected streams of system projections, such as the access
-// list of $ce-salary. They have no $tb, because the links get other numbers.
+// protections returns the metadata that users have set on selected streams that system projections write, such as an
+// ACL on $ce-salary. It omits the truncation point, because the events in these streams get other numbers in the sink.
 func (p *Plan) protections() []Other {
 	return slices.DeleteFunc(p.Others.Sorted(), func(o Other) bool {
 		return scope.KindOf(o.Stream).Fate != scope.Projected || !p.Select.HasGroupsOf(o.Stream)
 	})
 }
 
-// protection is such metadata on their way to the sink.
+// protection is user-set metadata, such as an ACL, that must be copied to a stream that a system projection writes.
 type protection struct {
 	Other
 
-	settled bool // the sink has them, and its projection has created the stream
+	settled bool // the sink has the metadata, and the projection has created the stream
 }
 
-// checkProtections finds the streams of projections whose metadata the sink cannot take.
+// checkProtections blocks the run if the metadata of a projection's stream cannot be copied to the sink.
 func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	before := t.protections
 	t.protections = make(map[string]*protection)
@@ -45,6 +45,7 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 			changed = append(changed, t.protections[o.Stream])
 		}
 	}
+
 	failed := make([]error, len(changed))
 	err := EachIndex(ctx, len(changed), func(ctx context.Context, i int) error {
 		to := NoStream
@@ -57,6 +58,7 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 		}
 		return err
 	})
+
 	for i, reason := range failed {
 		if reason != nil {
 			delete(t.protections, changed[i].Stream)
@@ -66,12 +68,13 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	return err
 }
 
-// checkProjections names the system projections of the source whose streams the sink will not rebuild.
-// An empty server may not show which ones it runs, so a run that writes asks again at its end.
+// checkProjections tells the user about system projections that run in the source but not in the sink.
 func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, final bool) {
+	// An empty server may not show which projections it runs, so ask again at the end of the run.
 	if final {
 		maps.DeleteFunc(t.Projections, func(_ string, state ProjectionState) bool { return state == PerhapsRunning })
 	}
+
 	for _, definition := range systemProjections {
 		if p.InUse || !p.Others.projection(definition).Enabled {
 			continue
@@ -90,15 +93,17 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, final bool) 
 	}
 }
 
-// protectEvery is how often the sink restores such metadata while it writes.
+// protectEvery is how often a copy restores the ACLs that the sink's projections may have overwritten.
 const protectEvery = 250 * time.Millisecond
 
-// protecting calls f. A projection replaces the metadata of a stream when it writes the first link, and lets everybody
-// read it. So protecting writes the metadata before f, and again and again until the stream exists.
+// protecting calls f while it keeps the ACLs of projection streams in place. When a projection creates its stream, it
+// overwrites the metadata and lets everybody read. So the ACLs are written before f, and repeatedly while f runs, until
+// the streams exist.
 func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if err := t.protect(ctx); err != nil {
 		return err
 	}
+
 	during, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -106,14 +111,15 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if len(t.protections) > 0 {
 		running.Go(func() {
 			for pause.For(during, protectEvery) == nil {
-				_ = t.protect(during) // the call at the end of the run reports an error that lasts
+				_ = t.protect(during) // a lasting error is reported at the end of the run
 			}
 		})
 	}
 	return f()
 }
 
-// settleProtections waits for the projections of the sink to create the protected streams, and names those that they have not.
+// settleProtections waits briefly for the sink's projections to create the streams that need an ACL. It tells the user
+// which streams are still missing.
 func (t *ServerSink) settleProtections(ctx context.Context, p *Plan, since time.Time) error {
 	waits := func(o *protection) bool {
 		return t.RunsProjection(ctx, p, scope.ProjectionPrefix+index.ProjectionOf(o.Stream)) != Stopped
@@ -129,6 +135,7 @@ func (t *ServerSink) settleProtections(ctx context.Context, p *Plan, since time.
 			return err
 		}
 	}
+
 	for _, o := range t.unsettled() {
 		p.NoteEach("a projection makes its stream readable by everyone when it writes the first link; "+
 			"rerun the command once these streams exist on the target, to restore their ACLs", o.Stream)
@@ -136,7 +143,8 @@ func (t *ServerSink) settleProtections(ctx context.Context, p *Plan, since time.
 	return nil
 }
 
-// settlePatience is short, because the writers are stopped, and a stream may never get a link.
+// settlePatience limits the wait for projections to create their streams at the end of a copy. It is short, because
+// applications have stopped writing for the move, and a stream may never be created.
 const settlePatience = 2 * time.Second
 
 func (t *ServerSink) unsettled() (list []*protection) {
@@ -148,6 +156,7 @@ func (t *ServerSink) unsettled() (list []*protection) {
 	return list
 }
 
+// protect writes the user-set metadata of each projection stream that may still lose it or lack it.
 func (t *ServerSink) protect(ctx context.Context) error {
 	list := t.unsettled()
 	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {

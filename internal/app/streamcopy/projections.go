@@ -12,16 +12,18 @@ type ProjectionState int
 
 // The states of a projection.
 const (
-	PerhapsRunning ProjectionState = iota // without its HTTP API, an empty server that has no definitions of projections does not tell
+	PerhapsRunning ProjectionState = iota // an empty server without projection definitions tells only over HTTP
 	Running
 	Stopped
 )
 
-// RunsProjection reports whether the server runs byCategory or byEventType. It needs p.target, and asks only once.
+// RunsProjection reports whether the server runs the system projection that the given stream defines. It caches the
+// answer. Inspect must have been called before.
 func (t *ServerSink) RunsProjection(ctx context.Context, p *Plan, definition string) ProjectionState {
 	if state, known := t.Projections[definition]; known {
 		return state
 	}
+
 	state := PerhapsRunning
 	if t.AskProjection != nil {
 		state = t.AskProjection(ctx, strings.TrimPrefix(definition, scope.ProjectionPrefix))
@@ -35,12 +37,13 @@ func (t *ServerSink) RunsProjection(ctx context.Context, p *Plan, definition str
 	case t.HasLinks(ctx): // the embedded server stores no definitions
 		state = Running
 	}
+
 	t.Projections[definition] = state
 	return state
 }
 
 // HasLinks reports whether the system projections of the server have written anything.
 func (s Server) HasLinks(ctx context.Context) bool {
-	link, _ := s.Last(ctx, "$streams") // an error leaves the question open
+	link, _ := s.Last(ctx, "$streams") // an error counts as no links
 	return link.Event != nil
 }

@@ -18,10 +18,10 @@ import (
 
 // Source is the origin of a copy, such as a [ServerSource]. It can be used for only one run.
 type Source interface {
-	// Survey adds the streams to the round that have changed since its last call.
+	// Survey scans the source, and adds to the round the streams that have changed since its last call.
 	Survey(ctx context.Context, p *Plan) error
-	// Events calls f for the events of the streams of the round, in their order. An event is valid during the call. For a
-	// stream that is deleted, it calls f with nil at the place of the delete, if it knows that place.
+	// Events calls f for the events of the round's streams, in order. An event is valid only during the call. For a
+	// deleted stream, it calls f with nil at the position of the delete, if it knows that position.
 	Events(ctx context.Context, p *Plan, f func(*Stream, *eventstore.Event) error) error
 }
 
@@ -29,7 +29,7 @@ type Source interface {
 type Sink interface {
 	// Inspect finds out what the sink has of the streams of the round.
 	Inspect(ctx context.Context, p *Plan) error
-	// Check finds out what the sink would refuse of the round. It stores nothing.
+	// Check finds out which writes of the round the sink would reject. It stores nothing.
 	Check(ctx context.Context, p *Plan) error
 	// Store stores the round. It calls events once, which calls Write and Remove.
 	Store(ctx context.Context, p *Plan, events func() error) error
@@ -58,8 +58,8 @@ type Options struct {
 	// DryRun ends the run before the first write.
 	DryRun bool
 	// InUse indicates that applications may already be writing to the sink, as they do with eventsrc.Join. The sink's
-	// streams may then have additional events, and they keep their own metadata. A stream that has been copied completely
-	// is never deleted or truncated, and a stream that cannot be copied does not stop the others.
+	// streams may then have additional events, and they keep their own metadata. A stream that has been copied
+	// completely is never deleted or truncated, and a stream that cannot be copied does not stop the others.
 	InUse bool
 	// Stop, if not nil, makes Run follow the source server. When the channel is closed, Run copies what is new one last
 	// time and returns.
@@ -70,8 +70,8 @@ type Options struct {
 	Verify func(context.Context, Round) error
 	// OnPlan, if not nil, is called before the first write.
 	OnPlan func(Report)
-	// OnRound, if not nil, is called after each round while following. Because a round copies what was written during the
-	// previous one, the copy has caught up once a round takes less than a second or rounds stop getting shorter.
+	// OnRound, if not nil, is called after each round while following. Because a round copies what was written during
+	// the previous one, the copy has caught up once a round takes less than a second or rounds stop getting shorter.
 	OnRound  func(caughtUp bool)
 	Progress *Progress // may be nil
 }
@@ -140,7 +140,7 @@ func (p *Progress) Begin(name string) *Step {
 	return s
 }
 
-// followEvery is the pause between two rounds.
+// followEvery is how long a run that follows a live source waits before it looks for new events again.
 const followEvery = 200 * time.Millisecond
 
 // NewPlan returns the plan for one run.
@@ -161,6 +161,7 @@ func (p *Plan) Run(ctx context.Context, from Source, to Sink) (Report, error) {
 	if sink, ok := to.(interface{ serverSink() *ServerSink }); ok {
 		p.toServer = sink.serverSink()
 	}
+
 	var r Report
 	err := p.run(ctx, &r)
 	p.summarize(&r)
@@ -170,6 +171,7 @@ func (p *Plan) Run(ctx context.Context, from Source, to Sink) (Report, error) {
 	return r, err
 }
 
+// run copies round after round. Without Options.Stop, the first round is also the last.
 func (p *Plan) run(ctx context.Context, r *Report) error {
 	var took time.Duration
 	for first, last := true, p.Stop == nil; ; first = false {
@@ -183,12 +185,14 @@ func (p *Plan) run(ctx context.Context, r *Report) error {
 				return err
 			}
 		}
+
 		if err := p.copy(ctx); err != nil {
 			return err
 		}
 		if last {
 			break
 		}
+
 		if err := p.To.BetweenRounds(ctx, p); err != nil {
 			return err
 		}
@@ -199,6 +203,7 @@ func (p *Plan) run(ctx context.Context, r *Report) error {
 		if p.OnRound != nil {
 			p.OnRound(took < time.Second || !first && took >= before)
 		}
+
 		for _, s := range p.Round {
 			s.InRound, s.agreed = false, s.From.Last
 		}
@@ -212,6 +217,7 @@ func (p *Plan) run(ctx context.Context, r *Report) error {
 		case <-time.After(followEvery):
 		}
 	}
+
 	if err := p.To.Finish(ctx, p); err != nil {
 		return err
 	}
@@ -236,10 +242,12 @@ func (p *Plan) announce(r *Report) error {
 			p.Changed(name).fail("the stream does not exist in the source")
 		}
 	}
+
 	inCategory := func(s *Stream) bool { return strings.HasPrefix(s.Name, p.Select.Category+"-") }
 	if len(p.streams) == 0 && !p.HasGroups || p.Select.Category != "" && !slices.ContainsFunc(p.streams, inCategory) {
 		return ErrNothing
 	}
+
 	for _, pattern := range p.unmatched {
 		p.NoteEach(noteUnmatched, pattern)
 	}
@@ -261,6 +269,7 @@ func (p *Plan) prepare(ctx context.Context) error {
 	for _, s := range p.Round {
 		s.start = max(s.First, s.agreed+1)
 	}
+
 	if err := p.To.Inspect(ctx, p); err != nil {
 		return fmt.Errorf("read the target: %w", err)
 	}
@@ -274,7 +283,7 @@ func (p *Plan) prepare(ctx context.Context) error {
 	return nil
 }
 
-// stopped reports whether the run must not write any further.
+// stopped reports whether a problem has been found that forbids further writes.
 func (p *Plan) stopped() bool {
 	for _, s := range p.Round {
 		if s.Err != nil {
@@ -298,6 +307,7 @@ func (p *Plan) count(r *Report) {
 func (p *Plan) summarize(r *Report) {
 	*r = Report{Events: r.Events, Present: r.Present, Fillers: r.Fillers, streams: p.streams}
 	r.Refused, r.Errors = len(p.refusals), slices.Clone(p.refusals)
+
 	for _, s := range p.streams {
 		if s.Err != nil {
 			r.Failed, r.Errors = r.Failed+1, append(r.Errors, s.Err)
@@ -308,6 +318,7 @@ func (p *Plan) summarize(r *Report) {
 			r.Deleted++
 		}
 	}
+
 	if p.SummarizeGroups != nil {
 		p.SummarizeGroups(r)
 	}

@@ -31,20 +31,21 @@ type ServerSink struct {
 	// Projections has the answers of RunsProjection so far.
 	Projections map[string]ProjectionState
 
-	part       span      // that was read last
+	part       span      // the range of the log that was read last
 	appendSize int       // how many bytes an append may have
-	verifiedAt time.Time // the end of the last round
-	sized      bool      // the server has accepted this size
+	verifiedAt time.Time // when the last round was read back
+	sized      bool      // appendSize has been tested against the server's limit
 
 	IsAdmin       bool   // the user is an administrator
 	unknown       bool   // the user may not read the default access lists
 	checkedRules  string // the default access lists of both sides at the last check
-	checkedLogins bool
+	checkedLogins bool   // the server has been tested for missing authentication
 	protected     string // a stream that not everybody may read
 	protections   map[string]*protection
 }
 
-// tolerate returns an error that ends the run. With InUse, an error about one stream only makes this stream fail.
+// tolerate decides whether a write error stops the run, and returns nil if it does not. An error that concerns only one
+// stream fails that stream. The run then continues only if Options.InUse is set.
 func (p *Plan) tolerate(s *Stream, err error) error {
 	ofStream := errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) ||
 		errors.Is(err, eventstore.ErrTooLarge)
@@ -56,6 +57,7 @@ func (p *Plan) tolerate(s *Stream, err error) error {
 	default:
 		return err
 	}
+
 	if p.InUse {
 		return nil
 	}
@@ -84,7 +86,7 @@ func (t *ServerSink) Finish(ctx context.Context, p *Plan) error {
 	return t.settleProtections(ctx, p, t.verifiedAt)
 }
 
-// fillersAtOnce is how many fillers are made at a time.
+// fillersAtOnce limits how many placeholders for deleted events are built in memory at a time.
 const fillersAtOnce = 1000
 
 // FillerID returns the ID of a filler, by which a link to it is recognized too.
@@ -92,8 +94,9 @@ func FillerID(stream string, number int64) uuid.UUID {
 	return uuid.NewSHA1(uuid.NameSpaceURL, []byte(scope.FillerType+"/"+strconv.FormatInt(number, 10)+"@"+stream))
 }
 
-// prepare writes the metadata of a stream, and then its fillers. So no reader sees a filler, or an event without its
-// access list. Neither has a place in the order of $all, so all streams of a round are prepared side by side.
+// prepare writes a stream's metadata, and then the placeholders for its deleted events. The metadata comes first so
+// that no reader sees a placeholder, or an event without its ACL. The order of these writes among streams does not
+// matter, so streams are prepared concurrently.
 func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
 	if s.failed() || s.To.Hard || s.From.Hard || s.From.Soft && !s.deletes {
 		return nil
@@ -101,6 +104,7 @@ func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
 	if err := t.writeMetadata(ctx, p, s); err != nil {
 		return err
 	}
+
 	for next := s.To.Last + 1; next < s.First; next += fillersAtOnce {
 		fillers := make([]eventstore.EventData, min(s.First-next, fillersAtOnce))
 		for i := range fillers { // each run makes the same ids
@@ -114,8 +118,8 @@ func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
 	return nil
 }
 
-// WriteStream writes a stream that is not part of the plan, whose present state is to: its metadata, the fillers before first,
-// and then some events. Options.InUse does not apply to it.
+// WriteStream writes a stream that is not part of the plan: its metadata, the fillers up to event number first, and
+// then events. to is the stream's present state. Options.InUse does not apply.
 func (t *ServerSink) WriteStream(
 	ctx context.Context, progress *Progress, name string, to State, metadata []byte, first int64, events []eventstore.EventData,
 ) error {
@@ -128,6 +132,7 @@ func (t *ServerSink) WriteStream(
 	return t.appendAll(ctx, exact, name, max(first, to.Last+1), events)
 }
 
+// writeMetadata gives a stream in the sink the metadata that it needs. It retries after a concurrent change.
 func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) error {
 	for to, attempts := s.To, 1; ; attempts++ {
 		metadata := p.MetadataFor(s, &to)
@@ -135,26 +140,29 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 		if hasMetadata(&to, metadata, p.InUse || s.From.Soft) {
 			return nil
 		}
+
 		if len(metadata) == 0 {
 			metadata = []byte("{}")
 		}
 		written, err := t.setMetadata(ctx, s.Name, to.Version, metadata)
 		s.prepared = written.Last
 		switch {
-		case err == nil && to.Soft: // the server restores the stream, and writes the metadata again with its own $tb
+		// Writing metadata restores a soft-deleted stream. The server then rewrites the metadata with its own $tb.
+		case err == nil && to.Soft:
 			to.Soft, to.Copied, to.Version, to.Metadata = false, true, written.Last+1, streammeta.Restored(metadata, to.Last+1)
 			continue
 		case !engine.IsConflict(err) || attempts >= 10:
 			return err
 		}
+
 		if err := errors.Join(pause.For(ctx, 50*time.Millisecond), t.readMetadata(ctx, s.Name, &to)); err != nil {
 			return err
 		}
 	}
 }
 
-// hasMetadata reports whether a state has these metadata. Those that a run has written must have the same bytes, unless
-// the meaning is enough.
+// hasMetadata reports whether a stream already has the given metadata. Metadata that an earlier run wrote must match
+// byte for byte, unless the caller accepts any equivalent JSON.
 func hasMetadata(to *State, metadata []byte, meaning bool) bool {
 	if !meaning && (to.Copied || to.Version == eventstore.NoStream) && len(metadata) > 0 {
 		return bytes.Equal(metadata, to.Metadata)
@@ -162,7 +170,7 @@ func hasMetadata(to *State, metadata []byte, meaning bool) bool {
 	return streammeta.Same(metadata, to.Metadata)
 }
 
-// setMetadata is Client.SetRawMetadata with an id that ends with copiedMark.
+// setMetadata writes a stream's metadata, with an event ID by which later runs recognize it as copied.
 func (t *ServerSink) setMetadata(
 	ctx context.Context, name string, expected eventstore.ExpectedVersion, metadata []byte,
 ) (eventstore.WriteResult, error) {

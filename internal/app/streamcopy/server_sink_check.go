@@ -16,16 +16,17 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Servers tell neither their limits nor the permissions of a user. So the checks in this file send writes with an expected
-// version that no stream has. A server checks permissions and sizes first, and then refuses the version.
+// wrongVersion is an expected version that no stream has, for test writes that store nothing. Servers do not report
+// their size limits or a user's permissions, but they check both before they reject the version.
 const wrongVersion = math.MaxInt32 - 1
 
-// Check finds what the server would refuse later, and what it would expose.
+// Check finds what the server would reject later, and what it would expose.
 func (t *ServerSink) Check(ctx context.Context, p *Plan) error {
 	if t.Client.Transport().ReadOnly() {
 		p.refuse(fmt.Errorf("%w; remove readOnly from the target's connection string", eventstore.ErrReadOnly))
 		return nil
 	}
+
 	t.checkProjections(ctx, p, p.DryRun)
 	for _, check := range []func(context.Context, *Plan) error{t.checkPermissions, t.checkSizes, t.checkProtections, t.checkAccess, t.checkPipeline} {
 		if err := check(ctx, p); err != nil {
@@ -35,7 +36,7 @@ func (t *ServerSink) Check(ctx context.Context, p *Plan) error {
 	return nil
 }
 
-// Probe returns the reason why the server would refuse an event of a size, or nil.
+// Probe returns the reason why the server would reject an event of the given size, or nil.
 func (t *ServerSink) Probe(ctx context.Context, stream string, of Size) error {
 	e := eventstore.EventData{Type: strings.Repeat("x", max(int(of.eventType), 1)), Data: make([]byte, of.data), Metadata: make([]byte, of.metadata)}
 	_, err := t.AppendOne(ctx, stream, wrongVersion, e)
@@ -58,6 +59,7 @@ func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
 		if s.failed() {
 			return nil
 		}
+
 		metadata := p.MetadataFor(s, &s.To)
 		changes := !s.From.Hard && !streammeta.Same(metadata, s.To.Metadata)
 		if fillers, events := s.missing(); fillers+events > 0 {
@@ -71,6 +73,7 @@ func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
 			defer cancel()
 			_, err = t.Client.Delete(limited, s.Name, wrongVersion, t.CallOptions())
 		}
+
 		err = unlessConflict(err)
 		if errors.Is(err, eventstore.ErrAccessDenied) {
 			s.fail("%w; connect to the target as an admin", err)
@@ -87,13 +90,13 @@ func excludesSomebody(acl *access.List) bool {
 	return slices.ContainsFunc(acl[:], func(roles []string) bool { return roles != nil && !slices.Contains(roles, eventstore.RoleAll) })
 }
 
-// measures are what servers count against their limit for an append: the data alone, or the whole event.
+// measures lists the two ways in which servers measure an event against their size limit: data alone, or everything.
 var measures = [2]func(Size) int{func(s Size) int { return int(s.data) }, Size.total}
 
-// leastAppendSize is the smallest limit for an append that a run looks for.
+// leastAppendSize is the size in bytes at which the search for the server's append limit stops halving.
 const leastAppendSize = 2000
 
-// checkSizes lowers the size of appends to what the server accepts, and finds the streams with an event that is too large.
+// checkSizes lowers the batch size to what the server accepts, and fails the streams with an event that is too large.
 func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 	lacking := slices.DeleteFunc(slices.Clone(p.Round), func(s *Stream) bool {
 		fillers, events := s.missing()
@@ -102,17 +105,21 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 	if len(lacking) == 0 {
 		return nil
 	}
+
 	tooLarge := func(s *Stream, of Size) bool { return errors.Is(t.Probe(ctx, s.Name, of), eventstore.ErrTooLarge) }
 	if !t.sized && t.Client.Transport().Protocol().LimitsAppends { // over TCP, only the size of a frame is limited
 		for t.sized = true; t.appendSize > leastAppendSize && tooLarge(lacking[0], Size{data: int32(t.appendSize)}); { // #nosec G115 -- at most maxAppendSize
 			t.appendSize /= 2
 		}
 	}
+
 	large := slices.DeleteFunc(lacking, func(s *Stream) bool { return s.largest[1].total() <= t.appendSize })
 	if len(large) == 0 {
 		return nil
 	}
-	for _, s := range large { // the largest event may be one that is not copied
+
+	// Measure again, because the largest event may not be among the events to copy.
+	for _, s := range large {
 		s.largest = [2]Size{}
 	}
 	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
@@ -121,11 +128,12 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		}
 		return nil
 	})
+
 	for i, measure := range measures {
 		slices.SortFunc(large, func(a, b *Stream) int { return cmp.Compare(measure(a.largest[i]), measure(b.largest[i])) })
 		fit := sort.Search(len(large), func(j int) bool { return tooLarge(large[j], large[j].largest[i]) })
 		for _, s := range large[fit:] {
-			if s.Err == nil && tooLarge(s, s.largest[i]) { // the server may count in the other way
+			if s.Err == nil && tooLarge(s, s.largest[i]) { // confirm it, as the server may measure differently
 				s.fail("%w: the target rejects one of its events, which has %d bytes; raise MaxAppendSize on the target, or write over TCP",
 					eventstore.ErrTooLarge, s.largest[i].bytes())
 			}

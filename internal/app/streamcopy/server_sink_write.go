@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// windowSize is how many bytes of events wait to be written. The more there are, the more events share an append.
+	// windowSize is how many bytes of events are buffered before writing. A larger buffer allows larger batches.
 	windowSize = 32 << 20
-	// maxAppendSize is how many bytes one append has, if it has more than one event. Some storages limit an append.
+	// maxAppendSize limits the bytes of an append with several events, because some storages reject large appends.
 	maxAppendSize = 200_000
-	// overhead is what an event takes in addition to its type, data and metadata.
+	// overhead is the size in bytes assumed for an event in addition to its type, data and metadata.
 	overhead = 128
 )
 
@@ -31,26 +31,27 @@ func batch(events []eventstore.EventData, appendSize int) []eventstore.EventData
 	return events
 }
 
-// weight returns at least what an event takes in an append.
+// weight returns an upper bound for the bytes that an event takes in an append.
 func weight(e *eventstore.EventData) int {
 	return len(e.Data) + len(e.Metadata) + 2*len(e.Type) + overhead
 }
 
-// writer has the events that wait to be written.
+// writer buffers the events that are to be written to a server.
 type writer struct {
 	pipeline
 	deletion
 
-	waiting []*Stream // those with events to write
-	size    int       // of these events
+	waiting []*Stream // the streams that have buffered events
+	size    int       // the total bytes of the buffered events
 }
 
-// writeAll stores what events passes to write and remove, and then the deletes that the source has no place for.
+// writeAll calls events, which feeds the round's events and deletes to the sink, and waits until all are stored.
 func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error) error {
 	t.chain, t.confirmed, t.latest = nil, queue{}, nil
 	if err := t.findDeletedTB(ctx, p); err != nil {
 		return err
 	}
+
 	if err := events(); err != nil {
 		return err
 	}
@@ -60,6 +61,8 @@ func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error)
 	if err := t.drain(ctx, p); err != nil {
 		return err
 	}
+
+	// Apply the remaining deletes, which have no position among the events.
 	return each(ctx, p.Round, func(ctx context.Context, s *Stream) error {
 		if s.failed() || !s.deletes {
 			return nil
@@ -75,12 +78,14 @@ func (t *ServerSink) Write(ctx context.Context, p *Plan, s *Stream, e *eventstor
 			return err
 		}
 	}
+
 	if len(s.waiting) == 0 {
 		t.waiting = append(t.waiting, s)
 	}
 	s.waiting = append(s.waiting, eventstore.EventData{
 		ID: e.ID, Type: e.Type, JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
 	})
+
 	t.size += sizeOf(e).total() + overhead
 	if t.size < windowSize {
 		return nil
@@ -94,7 +99,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	return each(ctx, streams, func(ctx context.Context, s *Stream) error {
 		events, first := s.waiting, s.Stored+1-int64(len(s.waiting))
 		s.waiting = nil
-		if t.keepsOrder { // then only one stream waits
+		if t.keepsOrder { // in an ordered copy only one stream is buffered, so this is not concurrent
 			return t.pipeAll(ctx, p, s, first, events)
 		}
 		return p.tolerate(s, t.appendAll(ctx, p, s.Name, first, events))
@@ -104,7 +109,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 // Remove implements [Sink].
 func (t *ServerSink) Remove(ctx context.Context, p *Plan, s *Stream) error {
 	s.deletes = p.Unordered
-	if s.deletes { // writeAll does it
+	if s.deletes { // an unordered copy deletes streams after it has written all events
 		return nil
 	}
 	if err := t.writeWaiting(ctx, p); err != nil {
@@ -113,7 +118,7 @@ func (t *ServerSink) Remove(ctx context.Context, p *Plan, s *Stream) error {
 	return t.deleteInOrder(ctx, p, s)
 }
 
-// appendAll stores events with the numbers from first on.
+// appendAll writes consecutive events of one stream in batches. first is the number of the first event.
 func (t *ServerSink) appendAll(ctx context.Context, p *Plan, name string, first int64, events []eventstore.EventData) error {
 	for step := p.Progress.Step(); len(events) > 0; {
 		batch := batch(events, t.appendSize)
@@ -127,8 +132,7 @@ func (t *ServerSink) appendAll(ctx context.Context, p *Plan, name string, first 
 	return nil
 }
 
-// append stores a batch. Another run or a program may have stored its first events since the sink was read. A server
-// accepts a repeated append only if it has all of its events, so after a conflict append sends each half on its own.
+// append writes one batch of events, and tolerates that some of them are stored already.
 func (t *ServerSink) append(ctx context.Context, name string, first int64, events []eventstore.EventData) error {
 	limited, cancel := context.WithTimeout(ctx, Patience)
 	_, err := t.Client.Append(limited, name, eventstore.ExpectedVersion(first-1), events, t.CallOptions())
@@ -136,6 +140,9 @@ func (t *ServerSink) append(ctx context.Context, name string, first int64, event
 	if !errors.Is(err, eventstore.ErrWrongExpectedVersion) || len(events) == 1 {
 		return err
 	}
+
+	// Another run or a program may have stored the first events since the sink was read. A server accepts a repeated
+	// append only if it has all of its events, so send each half separately.
 	half := len(events) / 2
 	if err := t.append(ctx, name, first, events[:half]); err != nil {
 		return err

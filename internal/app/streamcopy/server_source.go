@@ -14,10 +14,10 @@ func FromServer(s Server) *ServerSource { return &ServerSource{Server: s} }
 type ServerSource struct {
 	Server
 
-	// SawOfGroups, if not nil, gets the events of the streams that belong to groups during a survey.
+	// SawOfGroups, if not nil, receives the events of the streams that belong to groups while the source is scanned.
 	SawOfGroups func(*eventstore.ResolvedEvent) error
 
-	part span // of the last survey
+	part span // the range of the log that the current round covers
 }
 
 // Survey implements [Source].
@@ -32,6 +32,7 @@ func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
 			return err
 		}
 	}
+
 	p.OthersKnown, p.UpTo = true, f.part.end
 	err = f.scan(ctx, f.part, &p.Select, p.Progress.Begin("reading the source"), func(r *eventstore.ResolvedEvent) error {
 		name, isMetadata := StreamOf(r.Event)
@@ -39,6 +40,7 @@ func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
 			p.Changed(name).add(p, r, isMetadata)
 			return nil
 		}
+
 		p.SawName(name)
 		if scope.KindOf(name).Fate != scope.OfGroups {
 			p.Others.add(r.Event)
@@ -50,10 +52,11 @@ func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
 	if err != nil {
 		return err
 	}
+
 	return f.askAll(ctx, p)
 }
 
-// add records the next event of a stream or of its metadata in $all of the source.
+// add updates the state of a stream with its next event or metadata from the source's log.
 func (s *Stream) add(p *Plan, r *eventstore.ResolvedEvent, isMetadata bool) {
 	e := r.Event
 	if !isMetadata && !IsTombstone(e) {
@@ -63,6 +66,7 @@ func (s *Stream) add(p *Plan, r *eventstore.ResolvedEvent, isMetadata bool) {
 			return
 		}
 	}
+
 	s.From.Apply(e, isMetadata)
 	if s.From.Soft || s.From.Hard {
 		s.deletedAt = r.Position

@@ -20,8 +20,8 @@ const (
 	ErasedKeyType = "personal-key-erased"
 	keyType       = "personal-key"
 
-	// copiedMark is the end of the id of each metadata event that a run writes. So a later run can tell metadata that
-	// are out of date from those that somebody has set on the sink.
+	// copiedMark is the suffix of the ID of each metadata event that a run writes. It lets a later run tell an outdated
+	// copy from metadata that somebody has set on the sink.
 	copiedMark = "copied"
 )
 
@@ -29,15 +29,15 @@ const (
 type State struct {
 	Last      int64 // the number of the last event, -1 without events
 	LastID    uuid.UUID
-	RunStart  int64                      // all events from this number to last are in the log
-	beforeRun int64                      // the last event in the log before them, or -1
-	filler    int64                      // the number of the last filler, or -1
+	RunStart  int64                      // all events from this number to Last are in the log
+	beforeRun int64                      // the last event in the log before RunStart, or -1
+	filler    int64                      // the number of the last placeholder event, or -1
 	erased    int64                      // the number of the last event that erases a key, or 0
 	IsKey     bool                       // the stream has a key of package typed
-	Metadata  []byte                     // see harmless
+	Metadata  []byte                     // as returned by Harmless
 	Ignored   bool                       // the server ignores the original of the metadata
-	Version   eventstore.ExpectedVersion // of the metadata
-	Copied    bool                       // a run has written the metadata, and no program has changed them since
+	Version   eventstore.ExpectedVersion // the version of the metadata stream
+	Copied    bool                       // a run wrote the metadata, and no program has changed it since
 	Soft      bool                       // the stream is soft-deleted
 	Hard      bool
 }
@@ -45,10 +45,10 @@ type State struct {
 // NoStream is the state of a stream without events or metadata.
 var NoStream = State{Last: -1, beforeRun: -1, filler: -1, Version: eventstore.NoStream}
 
-// Apply changes the state for the next event in the log of a server. The event is in the stream or in its metadata.
+// Apply updates the state with the next event of a server's log. The event belongs to the stream or to its metadata.
 //
 // A write to a soft-deleted stream makes the server write new metadata a moment later. A round can end between the two,
-// so apply makes the same change at once.
+// so Apply makes the same change at once.
 func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 	switch {
 	case isMetadata:
@@ -56,6 +56,7 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 		s.Copied = bytes.HasSuffix(e.ID[:], []byte(copiedMark)) || s.Copied && streammeta.Same(e.Data, s.Metadata)
 		s.Version = e.Version()
 		s.Metadata, s.Ignored = Harmless(e.Data, e.JSON)
+
 		m := RulesOf(s.Metadata)
 		s.Soft = m.SoftDeleted()
 		if restores && !s.Soft && m.TruncateBefore <= s.Last {
@@ -67,10 +68,12 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 		if s.Soft {
 			s.Soft, s.Metadata = false, streammeta.WithTruncateBefore(s.Metadata, e.Number)
 		}
+
 		if e.Number != s.Last+1 {
 			s.RunStart, s.beforeRun = e.Number, s.Last
 		}
 		s.Last, s.LastID = e.Number, e.ID
+
 		switch e.Type {
 		case scope.FillerType:
 			s.filler = e.Number
@@ -100,7 +103,8 @@ func (s *State) FirstByRules() int64 {
 	return min(first, s.Last+1)
 }
 
-// first is firstByRules without the events that a scavenge has removed. It does not know which events have expired.
+// first returns the number of the first readable event, allowing for the stream's metadata and for events that the
+// server has removed from its log. It does not know which events have expired.
 func (s *State) first() int64 {
 	first := s.FirstByRules()
 	if first > s.beforeRun {

@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Fate is what a move does with a stream.
+// Fate says what a copy between servers does with a stream.
 type Fate int
 
 // The fates of streams.
@@ -53,11 +53,10 @@ const (
 	TypePrefix       = "$et-"
 )
 
-// table says what becomes of each stream. The first row with a matching pattern counts. A pattern that ends with * stands
-// for all names that begin with the rest.
+// table decides how each stream whose name starts with $ is treated. The first row with a matching pattern applies. A
+// trailing * in a pattern matches any suffix. Streams are left behind unless their row says otherwise.
 //
-// Programs may write streams whose names begin with $, so the last row copies each name that no server is known to use.
-// In the names that servers use, a stream is left behind unless a row says otherwise.
+// Applications may use such names too, so the last row copies every name that no server is known to use.
 var table = []*Kind{
 	{Fate: Projected, patterns: []string{CategoryPrefix + "*", "$et", TypePrefix + "*", "$bc-*", "$category-*", "$streams"}},
 	{Fate: OfGroups, patterns: []string{groupconfig.Stream + "*", groupconfig.Prefix + "*"}},

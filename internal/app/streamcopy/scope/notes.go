@@ -6,10 +6,11 @@ import (
 	"sync"
 )
 
-// examples is how many names a note has, unless the user has to act on each.
+// examples is how many names a message lists as examples. A message whose names each need action lists them all.
 const examples = 3
 
-// Notes collects messages for the user, each with the names of the streams or groups that it is about. It is safe for concurrent use.
+// Notes collects messages for the user, each with the names of the streams or groups that it is about. It is safe for
+// concurrent use.
 type Notes struct {
 	mu    sync.Mutex
 	notes []*note
@@ -19,7 +20,7 @@ type note struct {
 	text  string
 	names []string
 	named map[string]bool
-	more  bool
+	more  bool // some names were left out
 }
 
 // Add adds a name to a note that gives examples. With an empty name, it adds only the text.
@@ -31,11 +32,13 @@ func (n *Notes) AddEach(text, name string) { n.add(text, name, true) }
 func (n *Notes) add(text, name string, listsAll bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	i := slices.IndexFunc(n.notes, func(other *note) bool { return other.text == text })
 	if i < 0 {
 		i = len(n.notes)
 		n.notes = append(n.notes, &note{text: text, named: make(map[string]bool)})
 	}
+
 	to := n.notes[i]
 	switch {
 	case name == "", to.named[name]:
@@ -51,6 +54,7 @@ func (n *Notes) add(text, name string, listsAll bool) {
 func (n *Notes) List() (list []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for _, note := range n.notes {
 		text, names := note.text, strings.Join(note.names, ", ")
 		if note.more {

@@ -54,6 +54,7 @@ func (s *Selection) Filter() eventstore.ReadOption {
 	if s.All() {
 		return eventstore.Options()
 	}
+
 	names := slices.Clone(s.Streams)
 	prefixes := []string{groupconfig.Stream, streammeta.Prefix + "$", access.SettingsStream, "$authorization-policy-settings", "$policies", ProjectionPrefix + "$by_"}
 	if s.Category != "" {
