@@ -16,12 +16,12 @@ import (
 // DefaultLimit is the Limit of a Query that has none.
 const DefaultLimit = 20_000
 
-// firstPage is how many events a scan asks for at first. It is small, because most consumers are near the end of their
+// firstPageSize is how many events a scan asks for at first. It is small, because most consumers are near the end of their
 // stream, and events can be large.
-const firstPage = 64
+const firstPageSize = 64
 
-// lastPage is how long a filtered read over gRPC may continue after the deadline of a scan.
-const lastPage = time.Second
+// lastPageTimeout is how long a filtered read over gRPC may continue after the deadline of a scan.
+const lastPageTimeout = time.Second
 
 // Query selects the events to count.
 type Query struct {
@@ -114,12 +114,12 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 		}
 	}
 
-	size, reading := firstPage, ctx
+	size, reading := firstPageSize, ctx
 	if isAll && !q.Where.IsZero() && c.Transport().Protocol().FillsFilteredPages && !q.Until.IsZero() {
 		// The server searches until the page is full, however long that takes. So set a timeout, and start with a page
 		// of one event, which at least finds the oldest match.
 		var cancel context.CancelFunc
-		reading, cancel = context.WithTimeout(ctx, max(time.Until(q.Until), 0)+lastPage)
+		reading, cancel = context.WithTimeout(ctx, max(time.Until(q.Until), 0)+lastPageTimeout)
 		defer cancel()
 		size = 1
 	}

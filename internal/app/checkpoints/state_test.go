@@ -39,8 +39,8 @@ var (
 		split + ", reset 4":            {At: five, Layout: layout{Partitions: 8, First: 2, Last: 3}, Round: 4},
 	}
 
-	// refused has what Decode understands of other strings.
-	refused = map[string]state{
+	// rejected has what Decode understands of other strings.
+	rejected = map[string]state{
 		"after 5 held -":                     {At: five},
 		"after 5 held -1":                    {At: five},
 		"after 5 held 17-3-0":                {At: five},
@@ -80,7 +80,7 @@ func TestTheStoredFormsOfAState(t *testing.T) {
 }
 
 func TestDecodeRefusesOtherSuffixes(t *testing.T) {
-	for text, understood := range refused {
+	for text, understood := range rejected {
 		got, err := checkpoints.Decode(parse(t, text))
 		require.ErrorIs(t, err, checkpoints.ErrInvalid, text)
 		require.ErrorContains(t, err, text)
@@ -122,7 +122,7 @@ func randomState(r *rand.Rand) state {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, texts := range []map[string]state{stored, refused} {
+	for _, texts := range []map[string]state{stored, rejected} {
 		for text := range texts {
 			f.Add(text)
 		}

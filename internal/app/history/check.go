@@ -54,16 +54,16 @@ func (s Stream) checker() Checker { return s.Client.Pager(s.Name, 0, s.options()
 // the server rejects the position, all checks of that position share the rejection, which reads do not.
 func (s Stream) CheckPosition(ctx context.Context, from eventstore.Checkpoint) error {
 	if p, ok := from.Position(); ok {
-		verdict, err := s.checker().Check(bookkeeping.Mark(ctx), Mark{At: eventstore.AtPosition(p)})
-		if verdict == Changed {
+		result, err := s.checker().Check(bookkeeping.Mark(ctx), Mark{At: eventstore.AtPosition(p)})
+		if result == Changed {
 			return err
 		}
 	}
 	return nil
 }
 
-// markBefore returns the fingerprint of the last record before a checkpoint, or zero if there is no such record.
-func (s Stream) markBefore(ctx context.Context, at eventstore.Checkpoint) (Mark, error) {
+// fingerprintBefore returns the fingerprint of the last record before a checkpoint, or zero if there is no such record.
+func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint) (Mark, error) {
 	opts := s.options(eventstore.Backward(), eventstore.Limit(1))
 	if s.isAll() { // the record may be a link whose target the user may not read
 		opts = append(opts, eventstore.RawLinks())

@@ -14,9 +14,9 @@ import (
 
 // End returns the last valid checkpoint, with which a reader compares a checkpoint that it has not verified yet. Unlike
 // the last event of a read, it accounts for deleted events and for the records that $all hides.
-func (s Stream) End(ctx context.Context, doubted eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+func (s Stream) End(ctx context.Context, unverified eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 	if s.isAll() {
-		return endOfLog(ctx, s.Client, doubted, s.Options)
+		return endOfLog(ctx, s.Client, unverified, s.Options)
 	}
 
 	page, err := s.Client.ReadPage(ctx, s.Name, eventstore.End, 1, s.options(eventstore.RawLinks(), eventstore.Backward())...)
@@ -44,7 +44,7 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 
 // endOfLog returns the last valid checkpoint of $all, or End if the server does not report it. The checkpoint can be
 // after the last event that a read returns.
-func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Checkpoint, opts []eventstore.CallOption) (eventstore.Checkpoint, error) {
+func endOfLog(ctx context.Context, c *eventstore.Client, unverified eventstore.Checkpoint, opts []eventstore.CallOption) (eventstore.Checkpoint, error) {
 	// A forward read from (-1, -1) returns the end of the log. ReadPage cannot send that request.
 	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
@@ -57,7 +57,7 @@ func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Chec
 
 	// gRPC reports only the last visible event. The caller's checkpoint may be later and still inside the log. To find
 	// out, read backward from there: a server rejects such a read from beyond its log.
-	at, _ := doubted.Position()
+	at, _ := unverified.Position()
 	if at.Commit <= next.Commit {
 		return eventstore.AfterPosition(next), nil
 	}
@@ -68,13 +68,13 @@ func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Chec
 
 	// A checkpoint after a record is valid only if a record starts there, so it must not be the very end of the log.
 	// Newer servers name that end when they reject a read.
-	if doubted.Exclusive() {
+	if unverified.Exclusive() {
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)
 		if err != nil || servertext.NamesLogEnd(page.Error, at.Commit) {
 			return eventstore.AtPosition(at), err
 		}
 	}
-	return doubted, nil
+	return unverified, nil
 }
 
 func readOne(ctx context.Context, c *eventstore.Client, read *messages.AllRead, opts []eventstore.CallOption) (page messages.AllPage, err error) {

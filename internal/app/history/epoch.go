@@ -56,10 +56,10 @@ func MayStartOver(m *Mark, next *eventstore.ResolvedEvent) bool {
 // gets the epoch of that event.
 func (s Stream) CheckEpoch(ctx context.Context, m *Mark, next *eventstore.ResolvedEvent) error {
 	if MayStartOver(m, next) {
-		switch verdict, err := s.Check(ctx, *m); {
+		switch result, err := s.Check(ctx, *m); {
 		case err != nil:
 			return err
-		case verdict != Same:
+		case result != Same:
 			return fmt.Errorf("%w: %w: %q starts over at event %d", eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)
 		}
 		m.Projection, m.Epoch = epochOf(next)

@@ -26,8 +26,8 @@ func readers(defaults *access.Settings, stream string, own *access.List, right a
 	return defaults.Of(stream)[right]
 }
 
-// gained returns a role that has a permission after the copy but not before, or "" if there is none.
-func gained(before, after []string) string {
+// gainedRole returns a role that has a permission after the copy but not before, or "" if there is none.
+func gainedRole(before, after []string) string {
 	for _, role := range after {
 		if role != eventstore.RoleAdmins && !slices.Contains(before, eventstore.RoleAll) && !slices.Contains(before, role) {
 			return role
@@ -57,10 +57,10 @@ func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 		}
 	}
 
-	t.unknown = errors.Is(err, eventstore.ErrAccessDenied)
+	t.cannotReadDefaults = errors.Is(err, eventstore.ErrAccessDenied)
 	// If only administrators may read the system streams, and the read succeeded, the user is an administrator.
-	t.IsAdmin = err == nil && gained(nil, p.target.defaults().Of(access.SettingsStream)[access.Read]) == ""
-	if t.unknown {
+	t.IsAdmin = err == nil && gainedRole(nil, p.target.defaults().Of(access.SettingsStream)[access.Read]) == ""
+	if t.cannotReadDefaults {
 		return nil
 	}
 	return err
@@ -74,7 +74,7 @@ func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 	}
 
 	reasons, protected := p.OpenedByDefaults(streams)
-	if t.unknown && reasons != nil {
+	if t.cannotReadDefaults && reasons != nil {
 		reasons = []string{"the source has default ACLs, and this user is not allowed to read those of the target; connect as an admin"}
 	}
 	if policies := p.Others[policySettings]; policies.Data != "" && !p.target.has(policies) {
@@ -102,7 +102,7 @@ func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 		if p.AcceptAccess {
 			p.NoteText(fmt.Sprintf("%v: %s", ErrMoreReadable, reason))
 		} else {
-			p.refuse(fmt.Errorf("%w: %s", ErrMoreReadable, reason))
+			p.reject(fmt.Errorf("%w: %s", ErrMoreReadable, reason))
 		}
 	}
 	return nil
@@ -116,7 +116,7 @@ func (p *Plan) OpenedByDefaults(streams []*Stream) (reasons []string, protected 
 		own := RulesOf([]byte(o[eventstore.AllStreams].Metadata)).ACL
 		return readers(defaults, eventstore.AllStreams, &own, access.Read)
 	}
-	if role := gained(ofAll(p.Others, from), ofAll(p.target, to)); role != "" && p.OthersKnown {
+	if role := gainedRole(ofAll(p.Others, from), ofAll(p.target, to)); role != "" && p.OthersKnown {
 		reasons = append(reasons, fmt.Sprintf("role %q can read $all, and therefore every event, on the target but not in the source; "+
 			"remove that permission", role))
 	}
@@ -130,7 +130,7 @@ func (p *Plan) OpenedByDefaults(streams []*Stream) (reasons []string, protected 
 			protected = s.Name
 		}
 		for _, right := range []access.Right{access.Read, access.MetaRead} {
-			if role := gained(readers(from, s.Name, &own, right), readers(to, s.Name, &own, right)); role != "" {
+			if role := gainedRole(readers(from, s.Name, &own, right), readers(to, s.Name, &own, right)); role != "" {
 				return append(reasons, fmt.Sprintf("the target's default ACLs let role %q read %q or its metadata, but the source's do not; "+
 					"append the last event of $settings to the target first", role, s.Name)), s.Name
 			}
@@ -178,7 +178,7 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 	defaults := p.Others.defaults()
 	for _, s := range p.linked {
 		own, other := RulesOf(s.From.Metadata).ACL, RulesOf(s.linkedBy.From.Metadata).ACL
-		if p.ChecksLinks && gained(readers(defaults, s.Name, &own, access.Read), readers(defaults, s.linkedBy.Name, &other, access.Read)) != "" {
+		if p.ChecksLinks && gainedRole(readers(defaults, s.Name, &own, access.Read), readers(defaults, s.linkedBy.Name, &other, access.Read)) != "" {
 			return append(reasons, fmt.Sprintf("%s, so readers of %q could read %q; "+
 				"protect the first of these streams in the source", unchecked, s.linkedBy.Name, s.Name)), nil
 		}

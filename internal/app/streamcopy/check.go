@@ -4,7 +4,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-const differs = "an event differs between the source and the target, so the target has unrelated events or an application writes to both; " +
+const eventDiffers = "an event differs between the source and the target, so the target has unrelated events or an application writes to both; " +
 	"run eventstore verify to find the event"
 
 // Moved reports whether the sink has all events of a stream, and may have changed the stream since.
@@ -29,7 +29,7 @@ func (p *Plan) check(s *Stream) {
 	from, to := &s.From, &s.To
 	s.truncation = p.truncation(s)
 
-	known := to.Last <= s.agreed || s.same || to.Last == to.filler || to.first() > to.Last
+	known := to.Last <= s.verifiedUpTo || s.sameLastID || to.Last == to.filler || to.first() > to.Last
 	switch {
 	case to.Hard && (from.Hard || p.Moved(s)):
 		s.want = s.Got
@@ -38,7 +38,7 @@ func (p *Plan) check(s *Stream) {
 	case !from.Hard && !p.Moved(s) && to.filler >= s.First:
 		s.fail("events that were deleted when the stream was copied are readable again in the source, but the target has fillers in their place")
 	case s.want != s.Got:
-		s.fail(differs)
+		s.fail(eventDiffers)
 	case p.Moved(s):
 	case to.Last > from.Last && !from.Hard:
 		s.fail("the target has additional events: the last event number is %d on the target and %d in the source", to.Last, from.Last)
@@ -108,7 +108,7 @@ func (p *Plan) VerifyStream(s *Stream) {
 	case to.Last < from.Last, to.Last > from.Last && !p.InUse:
 		s.fail("the last event number is %d in the copy but %d in the source", to.Last, from.Last)
 	case s.want != s.Got:
-		s.fail(differs)
+		s.fail(eventDiffers)
 	case p.InUse: // programs may have changed the rest
 	case from.Soft != to.Soft:
 		s.fail("the stream is soft-deleted on only one side")

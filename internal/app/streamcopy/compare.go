@@ -14,7 +14,7 @@ import (
 // compare fails each stream of the round whose events in the sink are not a prefix of its events in the source.
 func (p *Plan) compare(ctx context.Context) error {
 	var lacks, skips bool // lacks: the sink is missing an event; skips: it also has a later event
-	if slices.ContainsFunc(p.Round, func(s *Stream) bool { return s.To.Last > s.agreed }) {
+	if slices.ContainsFunc(p.Round, func(s *Stream) bool { return s.To.Last > s.verifiedUpTo }) {
 		step := p.Progress.Begin("comparing")
 		for _, s := range p.Round {
 			step.Total.Add(max(s.From.Last+1-s.start, 0))
@@ -29,7 +29,7 @@ func (p *Plan) compare(ctx context.Context) error {
 				step.Done.Add(1)
 				if e.Number <= s.To.Last {
 					s.want, skips = s.want+p.Hash(e), skips || lacks
-					p.follow(&p.inSource, s, e.Number)
+					p.hashOrder(&p.inSource, s, e.Number)
 				} else {
 					lacks = true
 				}
@@ -57,14 +57,14 @@ func (s *Stream) compareLast(number int64, id uuid.UUID) {
 	if number != s.To.Last || number == s.To.filler || s.To.LastID == uuid.Nil {
 		return
 	}
-	s.same = id == s.To.LastID
-	if !s.same {
-		s.fail(differs)
+	s.sameLastID = id == s.To.LastID
+	if !s.sameLastID {
+		s.fail(eventDiffers)
 	}
 }
 
-// found updates the state of a stream with an event that was read from the sink.
-func (p *Plan) found(s *Stream, e *eventstore.Event, isMetadata bool) {
+// recordSinkEvent updates the state of a stream with an event that was read from the sink.
+func (p *Plan) recordSinkEvent(s *Stream, e *eventstore.Event, isMetadata bool) {
 	// A number appears twice if a cluster stored only a part of an append, and the append was then repeated.
 	if !isMetadata && e.Number <= s.To.Last && !IsTombstone(e) {
 		return
@@ -75,7 +75,7 @@ func (p *Plan) found(s *Stream, e *eventstore.Event, isMetadata bool) {
 			s.start = e.Number
 		}
 		s.Got += p.Hash(e)
-		p.follow(&p.inSink, s, e.Number)
+		p.hashOrder(&p.inSink, s, e.Number)
 	} else if !isMetadata && p.InUse && s.To.Last < 0 && e.Number > s.From.Last {
 		s.start = s.From.Last + 1
 	}

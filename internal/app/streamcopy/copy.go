@@ -22,7 +22,7 @@ func (p *Plan) copy(ctx context.Context) error {
 		if s.Err == nil {
 			fillers, events := s.missing()
 			lacks = lacks || events > 0 || s.deletes
-			step.Total.Add(p.written(fillers) + events)
+			step.Total.Add(p.fillersToWrite(fillers) + events)
 		}
 	}
 
@@ -30,7 +30,7 @@ func (p *Plan) copy(ctx context.Context) error {
 		if !lacks {
 			return nil
 		}
-		return p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error { return p.pass(ctx, s, e) })
+		return p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error { return p.forward(ctx, s, e) })
 	})
 	if err != nil {
 		return err
@@ -51,8 +51,8 @@ func (p *Plan) copy(ctx context.Context) error {
 	return nil
 }
 
-// pass forwards an event to the sink if it is the next event that its stream lacks there. A nil event is a delete.
-func (p *Plan) pass(ctx context.Context, s *Stream, e *eventstore.Event) error {
+// forward passes an event to the sink if it is the next event that its stream lacks there. A nil event is a delete.
+func (p *Plan) forward(ctx context.Context, s *Stream, e *eventstore.Event) error {
 	switch {
 	case s.failed():
 	case e == nil && s.deletes:
@@ -60,14 +60,14 @@ func (p *Plan) pass(ctx context.Context, s *Stream, e *eventstore.Event) error {
 		return p.To.Remove(ctx, p, s)
 	case e != nil && s.compares(e.Number) && e.Number == s.Stored+1: // after a gap, no event of the stream is written
 		s.Stored, s.want = e.Number, s.want+p.Hash(e)
-		p.follow(&p.inSource, s, e.Number)
+		p.hashOrder(&p.inSource, s, e.Number)
 		return p.To.Write(ctx, p, s, e)
 	}
 	return nil
 }
 
-// written returns how many of the given placeholder events the sink writes: all for a server, and none for a file.
-func (p *Plan) written(fillers int64) int64 {
+// fillersToWrite returns how many of the given placeholder events the sink writes: all for a server, and none for a file.
+func (p *Plan) fillersToWrite(fillers int64) int64 {
 	if p.toServer == nil {
 		return 0
 	}

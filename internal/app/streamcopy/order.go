@@ -23,8 +23,8 @@ const noteOrder = "the target has some events in a different order than the sour
 // sequences holds a hash of the order of events for the source and for the sink, since the last comparison.
 type sequences struct{ inSource, inSink uint64 }
 
-// follow adds an event's stream and number to a running hash that depends on the order of the events.
-func (p *Plan) follow(hash *uint64, s *Stream, number int64) {
+// hashOrder adds an event's stream and number to a running hash that depends on the order of the events.
+func (p *Plan) hashOrder(hash *uint64, s *Stream, number int64) {
 	if p.checksOrder() {
 		const odd = 0x9e3779b97f4a7c15
 		for _, n := range [...]int64{int64(s.index), number} {
@@ -35,7 +35,7 @@ func (p *Plan) follow(hash *uint64, s *Stream, number int64) {
 }
 
 func (p *Plan) checksOrder() bool {
-	return p.toServer != nil && !p.Unordered && !p.blind
+	return p.toServer != nil && !p.Unordered && !p.cannotReadLog
 }
 
 func eventName(s *Stream, number int64) string {
@@ -48,7 +48,7 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 		p.Note(noteOrder, s.Name)
 		return nil
 	}
-	p.refuse(fmt.Errorf("%w: %s; copy to an empty target, or continue with --accept order", ErrOrder, what))
+	p.reject(fmt.Errorf("%w: %s; copy to an empty target, or continue with --accept order", ErrOrder, what))
 	return ErrIncomplete
 }
 
@@ -73,7 +73,7 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 			if s, number := p.ByName[r.Event.Stream], r.Event.Number; counts(s, number) && number >= seen[s.index] {
 				seen[s.index] = number + 1
 				if !yield(s, number) {
-					return errEnough
+					return errStopReading
 				}
 			}
 			return nil
@@ -95,9 +95,9 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		default:
 			_ = p.outOfOrder(other, fmt.Sprintf("the target has %s before %s", eventName(other, number), eventName(s, e.Number)))
 		}
-		return errEnough
+		return errStopReading
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errStopReading) {
 		err = nil
 	}
 	err = errors.Join(err, failed)

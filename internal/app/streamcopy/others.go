@@ -104,8 +104,8 @@ func (o Others) CategoryRule() string {
 	return "first -"
 }
 
-// account tells the user what the copy leaves behind, such as users, projections and server settings.
-func (p *Plan) account() {
+// noteLeftBehind tells the user what the copy leaves behind, such as users, projections and server settings.
+func (p *Plan) noteLeftBehind() {
 	for _, o := range p.Others.Sorted() {
 		switch kind := scope.KindOf(o.Stream); {
 		case kind == scope.Users:

@@ -27,11 +27,11 @@ import (
 const (
 	// pipelineAppends and pipelineBytes limit what is in flight. A server must store it within its timeout of 2 s.
 	pipelineAppends, pipelineBytes = 1024, 2 << 20
-	// longRun is how many consecutive events of one stream are faster to write as one batch than to pipeline, although
+	// minBatchEvents is how many consecutive events of one stream are faster to write as one batch than to pipeline, although
 	// nothing else may be in flight during a batch.
-	longRun = 256
-	// worthProbing is how many writes a copy needs before it is worth testing whether the server supports pipelining.
-	worthProbing = 32
+	minBatchEvents = 256
+	// minWritesToProbe is how many writes a copy needs before it is worth testing whether the server supports pipelining.
+	minWritesToProbe = 32
 )
 
 const noteNoPipeline = "the target can reorder pipelined appends, so each switch between streams costs a round trip; for a faster copy, " +
@@ -42,33 +42,35 @@ type pipeline struct {
 	probed, keepsOrder bool // whether the server was tested, and whether it keeps pipelined appends in order
 
 	chain     *transport.Chain // sends appends in order; nil before the first append of a round
-	inFlight  queue
-	confirmed queue  // the most recently confirmed appends, kept to resend them after a failure
-	latest    *piped // the confirmed append with the highest position
+	inFlight  appendQueue
+	confirmed appendQueue      // the most recently confirmed appends, kept to resend them after a failure
+	latest    *pipelinedAppend // the confirmed append with the highest position
 }
 
-// queue is a FIFO queue of appends that tracks their total size.
-type queue struct {
-	appends []*piped
+// appendQueue is a FIFO queue of appends that tracks their total size.
+type appendQueue struct {
+	appends []*pipelinedAppend
 	bytes   int
 }
 
-func (q *queue) push(appends ...*piped) {
+func (q *appendQueue) push(appends ...*pipelinedAppend) {
 	for _, a := range appends {
-		q.appends, q.bytes = append(q.appends, a), q.bytes+weight(&a.event)
+		q.appends, q.bytes = append(q.appends, a), q.bytes+appendBytes(&a.event)
 	}
 }
 
-func (q *queue) pop() *piped {
+func (q *appendQueue) pop() *pipelinedAppend {
 	a := q.appends[0]
-	q.appends[0], q.appends, q.bytes = nil, q.appends[1:], q.bytes-weight(&a.event)
+	q.appends[0], q.appends, q.bytes = nil, q.appends[1:], q.bytes-appendBytes(&a.event)
 	return a
 }
 
-func (q *queue) isFull() bool { return len(q.appends) >= pipelineAppends || q.bytes >= pipelineBytes }
+func (q *appendQueue) isFull() bool {
+	return len(q.appends) >= pipelineAppends || q.bytes >= pipelineBytes
+}
 
-// piped is an append of one event that goes through the pipeline.
-type piped struct {
+// pipelinedAppend is an append of one event that goes through the pipeline.
+type pipelinedAppend struct {
 	s        *Stream
 	stream   string // the stream to append to; for a soft delete, the metadata stream
 	number   int64
@@ -78,11 +80,11 @@ type piped struct {
 	repeated bool            // it was confirmed before, and is being resent after a failure
 }
 
-func (a *piped) isDelete() bool { return a.stream != a.s.Name }
-func (a *piped) isStored() bool { return a.link != nil && a.link.Stored }
-func (a *piped) waits() bool    { return a.link != nil && !a.link.Done() }
+func (a *pipelinedAppend) isDelete() bool  { return a.stream != a.s.Name }
+func (a *pipelinedAppend) isStored() bool  { return a.link != nil && a.link.Stored }
+func (a *pipelinedAppend) isPending() bool { return a.link != nil && !a.link.Done() }
 
-func (a *piped) String() string {
+func (a *pipelinedAppend) String() string {
 	if a.isDelete() {
 		return fmt.Sprintf("the delete of %q", a.s.Name)
 	}
@@ -101,7 +103,7 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 			streams, writes = streams+1, writes+max(events, 1)
 		}
 	}
-	if p.Stop == nil && (streams < 2 || writes < worthProbing) {
+	if p.Stop == nil && (streams < 2 || writes < minWritesToProbe) {
 		return nil
 	}
 
@@ -118,17 +120,17 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 // pipeAll writes consecutive events of one stream, behind all appends in flight. first is the first event's number.
 func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int64, events []eventstore.EventData) (err error) {
 	// Send many events at once only if the transport supports batches. Otherwise a cluster could store just a part.
-	whole := len(events) >= longRun && t.Client.Transport().Batches()
+	whole := len(events) >= minBatchEvents && t.Client.Transport().Batches()
 	for len(events) > 0 && err == nil && s.Err == nil {
 		part := batch(events, t.appendSize)
-		if whole && len(part) >= longRun {
+		if whole && len(part) >= minBatchEvents {
 			err = t.drain(ctx, p)
 			if err == nil && s.Err == nil {
-				err = p.tolerate(s, t.appendAll(ctx, p, s.Name, first, part))
+				err = p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, part))
 			}
 		} else {
 			for i := 0; i < len(part) && err == nil && s.Err == nil; i++ {
-				err = t.pipe(ctx, p, &piped{s: s, stream: s.Name, number: first + int64(i), event: part[i]})
+				err = t.pipe(ctx, p, &pipelinedAppend{s: s, stream: s.Name, number: first + int64(i), event: part[i]})
 			}
 		}
 		first, events = first+int64(len(part)), events[len(part):]
@@ -137,10 +139,10 @@ func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int6
 }
 
 // pipe sends an append, and waits while too many are in flight.
-func (t *ServerSink) pipe(ctx context.Context, p *Plan, a *piped) error {
+func (t *ServerSink) pipe(ctx context.Context, p *Plan, a *pipelinedAppend) error {
 	t.inFlight.push(a)
 	t.send(a)
-	for q := &t.inFlight; len(q.appends) > 0 && (q.isFull() || a.link == nil || !q.appends[0].waits()); {
+	for q := &t.inFlight; len(q.appends) > 0 && (q.isFull() || a.link == nil || !q.appends[0].isPending()); {
 		if err := t.confirm(ctx, p); err != nil {
 			return err
 		}
@@ -149,11 +151,11 @@ func (t *ServerSink) pipe(ctx context.Context, p *Plan, a *piped) error {
 }
 
 // send sends an append without waiting for the reply.
-func (t *ServerSink) send(a *piped) {
+func (t *ServerSink) send(a *pipelinedAppend) {
 	e := &a.event
 	a.link = nil
 	// An event that the server may reject as invalid or too large stays unsent here, and is later written alone.
-	if t.chain == nil || e.ID == uuid.Nil || e.Type == "" || weight(e) > t.appendSize {
+	if t.chain == nil || e.ID == uuid.Nil || e.Type == "" || appendBytes(e) > t.appendSize {
 		return
 	}
 
@@ -226,10 +228,10 @@ func (t *ServerSink) rewind() {
 		a.link, a.repeated = nil, true
 	}
 	again.push(t.inFlight.appends...)
-	t.inFlight, t.confirmed, t.latest = again, queue{}, nil
+	t.inFlight, t.confirmed, t.latest = again, appendQueue{}, nil
 }
 
-func wait(ctx context.Context, appends ...*piped) error {
+func wait(ctx context.Context, appends ...*pipelinedAppend) error {
 	for _, a := range appends {
 		if a.link != nil {
 			if err := a.link.Wait(ctx); err != nil {
@@ -241,7 +243,7 @@ func wait(ctx context.Context, appends ...*piped) error {
 }
 
 // restart starts or repairs the pipeline. It writes one append with an ordinary call, and then resends the later ones.
-func (t *ServerSink) restart(ctx context.Context, p *Plan, a *piped) error {
+func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) error {
 	if err := wait(ctx, t.inFlight.appends...); err != nil {
 		return err
 	}
@@ -249,10 +251,10 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *piped) error {
 	// Create the chain before the call, so that the chain breaks if the call needs another connection.
 	t.chain = t.Client.Transport(t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
-		if i := slices.IndexFunc(t.inFlight.appends, (*piped).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
+		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
 			_ = p.outOfOrder(a.s, fmt.Sprintf("the target rejected %v but stored %s", a, storedOf(t.inFlight.appends[i:])))
 		}
-		if err := p.tolerate(a.s, err); err != nil {
+		if err := p.handleWriteError(a.s, err); err != nil {
 			return err
 		}
 	}
@@ -266,15 +268,15 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *piped) error {
 }
 
 // storedOf describes, for an error message, which of the appends the server has stored. The first must be stored.
-func storedOf(appends []*piped) string {
-	stored := slices.DeleteFunc(slices.Clone(appends), func(a *piped) bool { return !a.isStored() })
+func storedOf(appends []*pipelinedAppend) string {
+	stored := slices.DeleteFunc(slices.Clone(appends), func(a *pipelinedAppend) bool { return !a.isStored() })
 	if len(stored) == 1 {
 		return fmt.Sprintf("%v, which comes after it", stored[0])
 	}
 	return fmt.Sprintf("%d events that come after it, from %v to %v", len(stored), stored[0], stored[len(stored)-1])
 }
 
-func (t *ServerSink) storeAlone(ctx context.Context, a *piped) error {
+func (t *ServerSink) storeAlone(ctx context.Context, a *pipelinedAppend) error {
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	a.position = written.Position.Commit
 	if a.isDelete() && engine.IsConflict(err) { // another run has changed the metadata

@@ -45,7 +45,7 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	_, err := t.Client.Append(ctx, streammeta.Prefix+p.Round[i].Name, wrongVersion, nil, t.CallOptions())
 	var conflict *eventstore.WrongExpectedVersionError
 	if !errors.As(err, &conflict) {
-		return p.tolerate(p.Round[i], err)
+		return p.handleWriteError(p.Round[i], err)
 	}
 	if conflict.Actual == eventstore.Any { // servers before 4.0 do not say the actual version
 		t.deletedTB = streammeta.Deleted32
@@ -70,22 +70,22 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 		number := int64(s.prepared) + 1
 		// The ID is deterministic, so that every run writes the same event.
 		id := uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "delete/%d@%s", number, s.Name))
-		copy(id[len(id)-len(copiedMark):], copiedMark)
+		copy(id[len(id)-len(copiedIDSuffix):], copiedIDSuffix)
 		e := eventstore.EventData{ID: id, Type: streammeta.EventType, JSON: true, Data: t.deletedMetadata(s)}
-		return t.pipe(ctx, p, &piped{s: s, stream: streammeta.Prefix + s.Name, number: number, event: e})
+		return t.pipe(ctx, p, &pipelinedAppend{s: s, stream: streammeta.Prefix + s.Name, number: number, event: e})
 	}
 
 	if err := t.drain(ctx, p); err != nil || s.Err != nil {
 		return err
 	}
 	if err := t.delete(ctx, s); err != nil || !pipes {
-		return p.tolerate(s, err)
+		return p.handleWriteError(s, err)
 	}
 
 	// Read back how the server marked the delete, so that later deletes can be pipelined.
 	to := NoStream
 	if err := t.readMetadata(ctx, s.Name, &to); err != nil && !transport.IsDeniedByNode(err) {
-		return p.tolerate(s, err)
+		return p.handleWriteError(s, err)
 	}
 	if to.Soft {
 		t.deletedTB, t.seenTB = RulesOf(to.Metadata).TruncateBefore, true

@@ -12,12 +12,12 @@ import (
 
 // Stream is what a run knows about one selected stream.
 type Stream struct {
-	Name     string
-	From, To State   // in the source and in the sink
-	First    int64   // the first event that can be read in the source, or From.Last+1
-	agreed   int64   // earlier rounds have verified the stream up to this event number
-	largest  [2]Size // this round's largest events: by data alone, and by total size
-	Err      error   // why the stream is not copied
+	Name         string
+	From, To     State   // in the source and in the sink
+	First        int64   // the first event that can be read in the source, or From.Last+1
+	verifiedUpTo int64   // earlier rounds have verified the stream up to this event number
+	largest      [2]Size // this round's largest events: by data alone, and by total size
+	Err          error   // why the stream is not copied
 
 	Repeats    map[int64]*Repeat   // the event numbers that $all of the source has twice in this round
 	deletedAt  eventstore.Position // where the source's log has the stream's delete
@@ -25,15 +25,15 @@ type Stream struct {
 	linkedBy   *Stream             // a stream that has a link to this stream, or nil
 	deletes    bool                // the stream is deleted in the source, but not yet in the sink
 
-	Known   bool // the source has the stream
-	InRound bool
-	index   int    // the stream's index in Plan.Round
-	start   int64  // this round compares the events from this number to From.Last
-	Stored  int64  // the last event that the sink has, or that is on its way there
-	want    uint64 // the sum of the hashes of the compared events in the source
-	Got     uint64 // the sum of their hashes in the sink
-	same    bool   // the sink's last event has the same ID in the source
-	waiting []eventstore.EventData
+	Known      bool // the source has the stream
+	InRound    bool
+	index      int    // the stream's index in Plan.Round
+	start      int64  // this round compares the events from this number to From.Last
+	Stored     int64  // the last event that the sink has, or that is on its way there
+	want       uint64 // the sum of the hashes of the compared events in the source
+	Got        uint64 // the sum of their hashes in the sink
+	sameLastID bool   // the sink's last event has the same ID in the source
+	waiting    []eventstore.EventData
 
 	prepared eventstore.ExpectedVersion // the version of the sink's metadata once the copy has written it
 }
@@ -52,7 +52,7 @@ func (s Size) total() int { return s.bytes() + int(s.eventType) }
 
 // measure records the size of e if it is the stream's largest event so far.
 func (s *Stream) measure(e *eventstore.Event) {
-	for i, measure := range measures {
+	for i, measure := range sizeMetrics {
 		if size := sizeOf(e); measure(size) > measure(s.largest[i]) {
 			s.largest[i] = size
 		}
@@ -101,15 +101,15 @@ type Plan struct {
 	notes   scope.Notes
 	seed    maphash.Seed
 
-	UpTo        eventstore.Position // the end of the round in the log of the source
-	Others      Others              // the source's system streams
-	OthersKnown bool                // Others is complete, which it is not for an old file
-	target      Others              // the sink's system streams
-	blind       bool                // the user may not read the sink's $all, so hidden events are unknown
-	unmatched   []string            // the exclusion patterns that no stream has matched yet
-	ChecksLinks bool                // the source checks the ACL of an event that is read through a link
-	linked      []*Stream           // the streams that another stream links to
-	refusals    []error             // the problems that block the whole run
+	UpTo          eventstore.Position // the end of the round in the log of the source
+	Others        Others              // the source's system streams
+	OthersKnown   bool                // Others is complete, which it is not for an old file
+	target        Others              // the sink's system streams
+	cannotReadLog bool                // the user may not read the sink's $all, so hidden events are unknown
+	unmatched     []string            // the exclusion patterns that no stream has matched yet
+	ChecksLinks   bool                // the source checks the ACL of an event that is read through a link
+	linked        []*Stream           // the streams that another stream links to
+	rejections    []error             // the problems that block the whole run
 }
 
 // Selects reports whether the job copies a stream.
@@ -117,14 +117,14 @@ func (p *Plan) Selects(name string) bool {
 	return p.ByName[name] != nil || p.Select.Has(name)
 }
 
-// refuse records a reason why the run must not write any further.
-func (p *Plan) refuse(err error) { p.refusals = append(p.refusals, err) }
+// reject records a reason why the run must not write any further.
+func (p *Plan) reject(err error) { p.rejections = append(p.rejections, err) }
 
 // Entry returns the entry of a stream, which it makes if there is none.
 func (p *Plan) Entry(name string) *Stream {
 	s := p.ByName[name]
 	if s == nil {
-		s = &Stream{Name: strings.Clone(name), From: NoStream, To: NoStream, agreed: -1}
+		s = &Stream{Name: strings.Clone(name), From: NoStream, To: NoStream, verifiedUpTo: -1}
 		p.ByName[s.Name] = s
 	}
 	return s
@@ -140,14 +140,14 @@ func (p *Plan) Changed(name string) *Stream {
 				p.Note(kind.Note, name)
 			}
 		}
-		s.InRound, s.index, s.same, s.want, s.Got, s.largest, s.Repeats = true, len(p.Round), false, 0, 0, [2]Size{}, nil
+		s.InRound, s.index, s.sameLastID, s.want, s.Got, s.largest, s.Repeats = true, len(p.Round), false, 0, 0, [2]Size{}, nil
 		p.Round = append(p.Round, s)
 	}
 	return s
 }
 
-// sawLink records that one stream has a link to another, which may expose the linked events to its readers.
-func (p *Plan) sawLink(from, to *Stream) {
+// recordLink records that one stream has a link to another, which may expose the linked events to its readers.
+func (p *Plan) recordLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)
 	}
@@ -165,7 +165,7 @@ func (p *Plan) Saw(s *Stream, e *eventstore.Event) {
 		if _, to, _ := strings.Cut(string(e.Data), "@"); scope.KindOf(to).Fate == scope.Projected {
 			p.Note(noteLinks, s.Name)
 		} else if target := p.ByName[to]; target != nil && target != s {
-			p.sawLink(s, target)
+			p.recordLink(s, target)
 		}
 	}
 

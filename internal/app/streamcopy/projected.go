@@ -30,7 +30,7 @@ func (p *Plan) protections() []Other {
 type protection struct {
 	Other
 
-	settled bool // the sink has the metadata, and the projection has created the stream
+	completed bool // the sink has the metadata, and the projection has created the stream
 }
 
 // checkProtections blocks the run if the metadata of a projection's stream cannot be copied to the sink.
@@ -62,16 +62,16 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	for i, reason := range failed {
 		if reason != nil {
 			delete(t.protections, changed[i].Stream)
-			p.refuse(fmt.Errorf("copy the metadata of %q: %w", changed[i].Stream, reason))
+			p.reject(fmt.Errorf("copy the metadata of %q: %w", changed[i].Stream, reason))
 		}
 	}
 	return err
 }
 
 // checkProjections tells the user about system projections that run in the source but not in the sink.
-func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, final bool) {
+func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool) {
 	// An empty server may not show which projections it runs, so ask again at the end of the run.
-	if final {
+	if isLast {
 		maps.DeleteFunc(t.Projections, func(_ string, state ProjectionState) bool { return state == PerhapsRunning })
 	}
 
@@ -84,7 +84,7 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, final bool) 
 			p.NoteEach("these system projections run only in the source; "+
 				"enable them on the target if your applications read streams such as $ce-", name)
 		case PerhapsRunning:
-			if final {
+			if isLast {
 				p.NoteEach("the target does not report whether these system projections are running; "+
 					"check that they are if your applications read streams such as $ce-", name)
 			}
@@ -93,8 +93,8 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, final bool) 
 	}
 }
 
-// protectEvery is how often a copy restores the ACLs that the sink's projections may have overwritten.
-const protectEvery = 250 * time.Millisecond
+// protectInterval is how often a copy restores the ACLs that the sink's projections may have overwritten.
+const protectInterval = 250 * time.Millisecond
 
 // protecting calls f while it keeps the ACLs of projection streams in place. When a projection creates its stream, it
 // overwrites the metadata and lets everybody read. So the ACLs are written before f, and repeatedly while f runs, until
@@ -110,7 +110,7 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	defer stop()
 	if len(t.protections) > 0 {
 		running.Go(func() {
-			for pause.For(during, protectEvery) == nil {
+			for pause.For(during, protectInterval) == nil {
 				_ = t.protect(during) // a lasting error is reported at the end of the run
 			}
 		})
@@ -118,38 +118,38 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// settleProtections waits briefly for the sink's projections to create the streams that need an ACL. It tells the user
+// awaitProtections waits briefly for the sink's projections to create the streams that need an ACL. It tells the user
 // which streams are still missing.
-func (t *ServerSink) settleProtections(ctx context.Context, p *Plan, since time.Time) error {
-	waits := func(o *protection) bool {
+func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.Time) error {
+	mayBeCreated := func(o *protection) bool {
 		return t.RunsProjection(ctx, p, scope.ProjectionPrefix+index.ProjectionOf(o.Stream)) != Stopped
 	}
 	for {
 		if err := t.protect(ctx); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(t.unsettled(), waits) || time.Since(since) > settlePatience {
+		if !slices.ContainsFunc(t.pendingProtections(), mayBeCreated) || time.Since(since) > projectionTimeout {
 			break
 		}
-		if err := pause.For(ctx, protectEvery); err != nil {
+		if err := pause.For(ctx, protectInterval); err != nil {
 			return err
 		}
 	}
 
-	for _, o := range t.unsettled() {
+	for _, o := range t.pendingProtections() {
 		p.NoteEach("a projection makes its stream readable by everyone when it writes the first link; "+
 			"rerun the command once these streams exist on the target, to restore their ACLs", o.Stream)
 	}
 	return nil
 }
 
-// settlePatience limits the wait for projections to create their streams at the end of a copy. It is short, because
+// projectionTimeout limits the wait for projections to create their streams at the end of a copy. It is short, because
 // applications have stopped writing for the move, and a stream may never be created.
-const settlePatience = 2 * time.Second
+const projectionTimeout = 2 * time.Second
 
-func (t *ServerSink) unsettled() (list []*protection) {
+func (t *ServerSink) pendingProtections() (list []*protection) {
 	for _, o := range t.protections {
-		if !o.settled {
+		if !o.completed {
 			list = append(list, o)
 		}
 	}
@@ -158,7 +158,7 @@ func (t *ServerSink) unsettled() (list []*protection) {
 
 // protect writes the user-set metadata of each projection stream that may still lose it or lack it.
 func (t *ServerSink) protect(ctx context.Context) error {
-	list := t.unsettled()
+	list := t.pendingProtections()
 	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {
 		o, to := list[i], NoStream
 		link, err := t.Last(ctx, o.Stream) // the projection writes its metadata before the first link
@@ -168,7 +168,7 @@ func (t *ServerSink) protect(ctx context.Context) error {
 		if err == nil && (to.Metadata == nil || !SameRules(to.Metadata, []byte(o.Metadata))) {
 			_, err = t.setMetadata(ctx, o.Stream, to.Version, streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore))
 		}
-		o.settled = err == nil && link.Event != nil
+		o.completed = err == nil && link.Event != nil
 		if err != nil && !engine.IsConflict(err) {
 			return fmt.Errorf("copy the metadata of %q: %w", o.Stream, err)
 		}

@@ -140,8 +140,8 @@ func (p *Progress) Begin(name string) *Step {
 	return s
 }
 
-// followEvery is how long a run that follows a live source waits before it looks for new events again.
-const followEvery = 200 * time.Millisecond
+// followInterval is how long a run that follows a live source waits before it looks for new events again.
+const followInterval = 200 * time.Millisecond
 
 // NewPlan returns the plan for one run.
 func NewPlan(o Options) *Plan {
@@ -175,7 +175,7 @@ func (p *Plan) Run(ctx context.Context, from Source, to Sink) (Report, error) {
 func (p *Plan) run(ctx context.Context, r *Report) error {
 	var took time.Duration
 	for first, last := true, p.Stop == nil; ; first = false {
-		began, before := time.Now(), took
+		start, before := time.Now(), took
 		if err := p.prepare(ctx); err != nil {
 			return err
 		}
@@ -199,13 +199,13 @@ func (p *Plan) run(ctx context.Context, r *Report) error {
 		if err := p.verifyRound(ctx, false); err != nil {
 			return err
 		}
-		took = time.Since(began)
+		took = time.Since(start)
 		if p.OnRound != nil {
 			p.OnRound(took < time.Second || !first && took >= before)
 		}
 
 		for _, s := range p.Round {
-			s.InRound, s.agreed = false, s.From.Last
+			s.InRound, s.verifiedUpTo = false, s.From.Last
 		}
 		p.Round = nil
 		p.Progress.Begin("")
@@ -214,7 +214,7 @@ func (p *Plan) run(ctx context.Context, r *Report) error {
 			return pause.ContextError(ctx, nil)
 		case <-p.Stop:
 			last = true
-		case <-time.After(followEvery):
+		case <-time.After(followInterval):
 		}
 	}
 
@@ -267,7 +267,7 @@ func (p *Plan) prepare(ctx context.Context) error {
 		return fmt.Errorf("read the source: %w", err)
 	}
 	for _, s := range p.Round {
-		s.start = max(s.First, s.agreed+1)
+		s.start = max(s.First, s.verifiedUpTo+1)
 	}
 
 	if err := p.To.Inspect(ctx, p); err != nil {
@@ -279,7 +279,7 @@ func (p *Plan) prepare(ctx context.Context) error {
 	if err := p.To.Check(ctx, p); err != nil {
 		return fmt.Errorf("check the target: %w", err)
 	}
-	p.account()
+	p.noteLeftBehind()
 	return nil
 }
 
@@ -287,10 +287,10 @@ func (p *Plan) prepare(ctx context.Context) error {
 func (p *Plan) stopped() bool {
 	for _, s := range p.Round {
 		if s.Err != nil {
-			return !p.InUse || len(p.refusals) > 0
+			return !p.InUse || len(p.rejections) > 0
 		}
 	}
-	return len(p.refusals) > 0
+	return len(p.rejections) > 0
 }
 
 // count adds the events of the round to the report.
@@ -298,7 +298,7 @@ func (p *Plan) count(r *Report) {
 	for _, s := range p.Round {
 		if s.Err == nil {
 			fillers, events := s.missing()
-			r.Fillers, r.Events = r.Fillers+p.written(fillers), r.Events+events
+			r.Fillers, r.Events = r.Fillers+p.fillersToWrite(fillers), r.Events+events
 			r.Present += max(s.From.Last+1-s.start-events, 0)
 		}
 	}
@@ -306,7 +306,7 @@ func (p *Plan) count(r *Report) {
 
 func (p *Plan) summarize(r *Report) {
 	*r = Report{Events: r.Events, Present: r.Present, Fillers: r.Fillers, streams: p.streams}
-	r.Refused, r.Errors = len(p.refusals), slices.Clone(p.refusals)
+	r.Refused, r.Errors = len(p.rejections), slices.Clone(p.rejections)
 
 	for _, s := range p.streams {
 		if s.Err != nil {

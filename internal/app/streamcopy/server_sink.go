@@ -31,27 +31,27 @@ type ServerSink struct {
 	// Projections has the answers of RunsProjection so far.
 	Projections map[string]ProjectionState
 
-	part       span      // the range of the log that was read last
+	part       logRange  // the range of the log that was read last
 	appendSize int       // how many bytes an append may have
 	verifiedAt time.Time // when the last round was read back
 	sized      bool      // appendSize has been tested against the server's limit
 
-	IsAdmin       bool   // the user is an administrator
-	unknown       bool   // the user may not read the default access lists
-	checkedRules  string // the default access lists of both sides at the last check
-	checkedLogins bool   // the server has been tested for missing authentication
-	protected     string // a stream that not everybody may read
-	protections   map[string]*protection
+	IsAdmin            bool   // the user is an administrator
+	cannotReadDefaults bool   // the user may not read the default access lists
+	checkedRules       string // the default access lists of both sides at the last check
+	checkedLogins      bool   // the server has been tested for missing authentication
+	protected          string // a stream that not everybody may read
+	protections        map[string]*protection
 }
 
-// tolerate decides whether a write error stops the run, and returns nil if it does not. An error that concerns only one
+// handleWriteError decides whether a write error stops the run, and returns nil if it does not. An error that concerns only one
 // stream fails that stream. The run then continues only if Options.InUse is set.
-func (p *Plan) tolerate(s *Stream, err error) error {
+func (p *Plan) handleWriteError(s *Stream, err error) error {
 	ofStream := errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) ||
 		errors.Is(err, eventstore.ErrTooLarge)
 	switch {
 	case engine.IsConflict(err):
-		s.fail("%s: %w", differs, err)
+		s.fail("%s: %w", eventDiffers, err)
 	case ofStream:
 		s.fail("%w", err)
 	default:
@@ -72,7 +72,7 @@ func (*ServerSink) BetweenRounds(context.Context, *Plan) error { return nil }
 // Store implements [Sink].
 func (t *ServerSink) Store(ctx context.Context, p *Plan, events func() error) error {
 	return t.protecting(ctx, func() error {
-		err := each(ctx, p.Round, func(ctx context.Context, s *Stream) error { return p.tolerate(s, t.prepare(ctx, p, s)) })
+		err := each(ctx, p.Round, func(ctx context.Context, s *Stream) error { return p.handleWriteError(s, t.prepare(ctx, p, s)) })
 		if err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func (t *ServerSink) Store(ctx context.Context, p *Plan, events func() error) er
 // Finish implements [Sink].
 func (t *ServerSink) Finish(ctx context.Context, p *Plan) error {
 	t.checkProjections(ctx, p, true)
-	return t.settleProtections(ctx, p, t.verifiedAt)
+	return t.awaitProtections(ctx, p, t.verifiedAt)
 }
 
 // fillersAtOnce limits how many placeholders for deleted events are built in memory at a time.
@@ -163,8 +163,8 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 
 // hasMetadata reports whether a stream already has the given metadata. Metadata that an earlier run wrote must match
 // byte for byte, unless the caller accepts any equivalent JSON.
-func hasMetadata(to *State, metadata []byte, meaning bool) bool {
-	if !meaning && (to.Copied || to.Version == eventstore.NoStream) && len(metadata) > 0 {
+func hasMetadata(to *State, metadata []byte, acceptEquivalent bool) bool {
+	if !acceptEquivalent && (to.Copied || to.Version == eventstore.NoStream) && len(metadata) > 0 {
 		return bytes.Equal(metadata, to.Metadata)
 	}
 	return streammeta.Same(metadata, to.Metadata)
@@ -175,6 +175,6 @@ func (t *ServerSink) setMetadata(
 	ctx context.Context, name string, expected eventstore.ExpectedVersion, metadata []byte,
 ) (eventstore.WriteResult, error) {
 	e := eventstore.EventData{ID: uuid.New(), Type: streammeta.EventType, JSON: true, Data: metadata}
-	copy(e.ID[len(e.ID)-len(copiedMark):], copiedMark)
+	copy(e.ID[len(e.ID)-len(copiedIDSuffix):], copiedIDSuffix)
 	return t.AppendOne(ctx, streammeta.Prefix+name, expected, e)
 }

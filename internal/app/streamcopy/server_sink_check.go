@@ -23,7 +23,7 @@ const wrongVersion = math.MaxInt32 - 1
 // Check finds what the server would reject later, and what it would expose.
 func (t *ServerSink) Check(ctx context.Context, p *Plan) error {
 	if t.Client.Transport().ReadOnly() {
-		p.refuse(fmt.Errorf("%w; remove readOnly from the target's connection string", eventstore.ErrReadOnly))
+		p.reject(fmt.Errorf("%w; remove readOnly from the target's connection string", eventstore.ErrReadOnly))
 		return nil
 	}
 
@@ -90,11 +90,11 @@ func excludesSomebody(acl *access.List) bool {
 	return slices.ContainsFunc(acl[:], func(roles []string) bool { return roles != nil && !slices.Contains(roles, eventstore.RoleAll) })
 }
 
-// measures lists the two ways in which servers measure an event against their size limit: data alone, or everything.
-var measures = [2]func(Size) int{func(s Size) int { return int(s.data) }, Size.total}
+// sizeMetrics lists the two ways in which servers measure an event against their size limit: data alone, or everything.
+var sizeMetrics = [2]func(Size) int{func(s Size) int { return int(s.data) }, Size.total}
 
-// leastAppendSize is the size in bytes at which the search for the server's append limit stops halving.
-const leastAppendSize = 2000
+// minAppendSize is the size in bytes at which the search for the server's append limit stops halving.
+const minAppendSize = 2000
 
 // checkSizes lowers the batch size to what the server accepts, and fails the streams with an event that is too large.
 func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
@@ -108,7 +108,7 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 
 	tooLarge := func(s *Stream, of Size) bool { return errors.Is(t.Probe(ctx, s.Name, of), eventstore.ErrTooLarge) }
 	if !t.sized && t.Client.Transport().Protocol().LimitsAppends { // over TCP, only the size of a frame is limited
-		for t.sized = true; t.appendSize > leastAppendSize && tooLarge(lacking[0], Size{data: int32(t.appendSize)}); { // #nosec G115 -- at most maxAppendSize
+		for t.sized = true; t.appendSize > minAppendSize && tooLarge(lacking[0], Size{data: int32(t.appendSize)}); { // #nosec G115 -- at most maxAppendSize
 			t.appendSize /= 2
 		}
 	}
@@ -129,7 +129,7 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		return nil
 	})
 
-	for i, measure := range measures {
+	for i, measure := range sizeMetrics {
 		slices.SortFunc(large, func(a, b *Stream) int { return cmp.Compare(measure(a.largest[i]), measure(b.largest[i])) })
 		fit := sort.Search(len(large), func(j int) bool { return tooLarge(large[j], large[j].largest[i]) })
 		for _, s := range large[fit:] {

@@ -23,7 +23,7 @@ func Batch(events []eventstore.EventData) []eventstore.EventData { return batch(
 func batch(events []eventstore.EventData, appendSize int) []eventstore.EventData {
 	size := 0
 	for i := range events {
-		size += weight(&events[i])
+		size += appendBytes(&events[i])
 		if size > appendSize && i > 0 {
 			return events[:i]
 		}
@@ -31,8 +31,8 @@ func batch(events []eventstore.EventData, appendSize int) []eventstore.EventData
 	return events
 }
 
-// weight returns an upper bound for the bytes that an event takes in an append.
-func weight(e *eventstore.EventData) int {
+// appendBytes returns an upper bound for the bytes that an event takes in an append.
+func appendBytes(e *eventstore.EventData) int {
 	return len(e.Data) + len(e.Metadata) + 2*len(e.Type) + overhead
 }
 
@@ -47,7 +47,7 @@ type writer struct {
 
 // writeAll calls events, which feeds the round's events and deletes to the sink, and waits until all are stored.
 func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error) error {
-	t.chain, t.confirmed, t.latest = nil, queue{}, nil
+	t.chain, t.confirmed, t.latest = nil, appendQueue{}, nil
 	if err := t.findDeletedTB(ctx, p); err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error)
 		if s.failed() || !s.deletes {
 			return nil
 		}
-		return p.tolerate(s, t.delete(ctx, s))
+		return p.handleWriteError(s, t.delete(ctx, s))
 	})
 }
 
@@ -102,7 +102,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 		if t.keepsOrder { // in an ordered copy only one stream is buffered, so this is not concurrent
 			return t.pipeAll(ctx, p, s, first, events)
 		}
-		return p.tolerate(s, t.appendAll(ctx, p, s.Name, first, events))
+		return p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, events))
 	})
 }
 

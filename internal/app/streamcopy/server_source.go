@@ -17,12 +17,12 @@ type ServerSource struct {
 	// SawOfGroups, if not nil, receives the events of the streams that belong to groups while the source is scanned.
 	SawOfGroups func(*eventstore.ResolvedEvent) error
 
-	part span // the range of the log that the current round covers
+	part logRange // the range of the log that the current round covers
 }
 
 // Survey implements [Source].
 func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
-	f.part, err = f.next(ctx, f.part)
+	f.part, err = f.nextRange(ctx, f.part)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
 		return err
 	}
 
-	return f.askAll(ctx, p)
+	return f.readAllBounds(ctx, p)
 }
 
 // add updates the state of a stream with its next event or metadata from the source's log.

@@ -20,9 +20,9 @@ const (
 	ErasedKeyType = "personal-key-erased"
 	keyType       = "personal-key"
 
-	// copiedMark is the suffix of the ID of each metadata event that a run writes. It lets a later run tell an outdated
+	// copiedIDSuffix is the suffix of the ID of each metadata event that a run writes. It lets a later run tell an outdated
 	// copy from metadata that somebody has set on the sink.
-	copiedMark = "copied"
+	copiedIDSuffix = "copied"
 )
 
 // State is what one side has of a stream.
@@ -53,7 +53,7 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 	switch {
 	case isMetadata:
 		restores := s.Soft && e.Number == int64(s.Version)+1
-		s.Copied = bytes.HasSuffix(e.ID[:], []byte(copiedMark)) || s.Copied && streammeta.Same(e.Data, s.Metadata)
+		s.Copied = bytes.HasSuffix(e.ID[:], []byte(copiedIDSuffix)) || s.Copied && streammeta.Same(e.Data, s.Metadata)
 		s.Version = e.Version()
 		s.Metadata, s.Ignored = Harmless(e.Data, e.JSON)
 

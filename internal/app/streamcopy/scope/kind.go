@@ -12,7 +12,7 @@ import (
 // Fate says what a copy between servers does with a stream.
 type Fate int
 
-// The fates of streams.
+// The ways to treat a stream.
 const (
 	LeftBehind Fate = iota // not copied, and listed in a note
 	Copied                 // with its events and metadata, if it is selected
@@ -75,7 +75,7 @@ var table = []*Kind{
 	{Fate: Copied, Note: "streams whose names start with $ are copied, because they are not known system streams", patterns: []string{"$*"}},
 }
 
-var ofPrograms = &Kind{Fate: Copied}
+var applicationStreams = &Kind{Fate: Copied}
 
 // KindOf classifies a stream by its name. For a metadata stream, pass the name of the stream that it describes.
 func KindOf(stream string) *Kind {
@@ -86,7 +86,7 @@ func KindOf(stream string) *Kind {
 			}
 		}
 	}
-	return ofPrograms
+	return applicationStreams
 }
 
 // OfServer reports whether a stream is written by the server itself, in which case its events are not copied.

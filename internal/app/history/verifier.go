@@ -17,17 +17,17 @@ type Trail struct {
 	Point
 
 	connection int64   // identifies the connection on which the reader last subscribed
-	verdict    Verdict // whether the server still has the fingerprinted record
+	result     Verdict // whether the server still has the fingerprinted record
 }
 
 // Advance moves the point after an event that the reader has received.
-func (t *Trail) Advance(e *eventstore.ResolvedEvent) { t.Point, t.verdict = After(e), Same }
+func (t *Trail) Advance(e *eventstore.ResolvedEvent) { t.Point, t.result = After(e), Same }
 
 // Resume is called when the reader has subscribed. It reports whether that was on a new connection, in which case the
 // fingerprint must be checked.
 func (t *Trail) Resume() (isNew bool) {
 	connection := t.Client.Transport().Connection()
-	if isNew = connection != t.connection; isNew || t.verdict == Unknown {
+	if isNew = connection != t.connection; isNew || t.result == Unknown {
 		t.connection = connection
 		t.Invalidate()
 	}
@@ -40,17 +40,17 @@ func (t *Trail) Reconnected() bool { return t.Client.Transport().Connection() !=
 
 // Invalidate records that the fingerprint must be checked before the reader continues.
 func (t *Trail) Invalidate() {
-	if t.verdict = Unknown; t.Mark.IsZero() {
-		t.verdict = Gone
+	if t.result = Unknown; t.Mark.IsZero() {
+		t.result = Gone
 	}
 }
 
 // Verdict returns the result of Verify. It is Unknown while the fingerprint must be checked.
-func (t *Trail) Verdict() Verdict { return t.verdict }
+func (t *Trail) Verdict() Verdict { return t.result }
 
 // Verify compares the fingerprint with the server. It returns the errors of Stream.Check.
 func (t *Trail) Verify(ctx context.Context) (err error) {
-	t.verdict, err = t.Check(ctx, t.Mark)
+	t.result, err = t.Check(ctx, t.Mark)
 	return err
 }
 
@@ -58,28 +58,28 @@ func (t *Trail) Verify(ctx context.Context) (err error) {
 // which is unchanged after a failure.
 func (t *Trail) Extend(ctx context.Context, to eventstore.Checkpoint) Point {
 	if ordering.Before(t.Checkpoint, to) {
-		t.markAt(ctx, to)
+		t.fingerprintAt(ctx, to)
 	}
 	return t.Point
 }
 
 // Identify fetches a fingerprint for a reader that started at the end of its stream, and returns the point.
 func (t *Trail) Identify(ctx context.Context) Point {
-	t.markAt(ctx, t.Checkpoint)
+	t.fingerprintAt(ctx, t.Checkpoint)
 	return t.Point
 }
 
-// markTimeout limits how long a reader waits for a new fingerprint. It can continue without it.
-const markTimeout = 5 * time.Second
+// fingerprintTimeout limits how long a reader waits for a new fingerprint. It can continue without it.
+const fingerprintTimeout = 5 * time.Second
 
-func (t *Trail) markAt(ctx context.Context, to eventstore.Checkpoint) {
-	if !t.verdict.Holds() || t.Reconnected() {
+func (t *Trail) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) {
+	if !t.result.Holds() || t.Reconnected() {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, markTimeout)
+	ctx, cancel := context.WithTimeout(ctx, fingerprintTimeout)
 	defer cancel()
-	m, err := t.markBefore(ctx, to)
+	m, err := t.fingerprintBefore(ctx, to)
 	// A record from another connection says nothing about the history that the reader has passed.
 	if err != nil || t.Reconnected() {
 		return

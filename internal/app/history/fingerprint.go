@@ -42,7 +42,7 @@ func After(e *eventstore.ResolvedEvent) Point {
 	return Point{e.Checkpoint(), m}
 }
 
-// ID returns the text in which a store keeps the mark, or "" if there is none:
+// ID returns the text in which a store keeps the fingerprint, or "" if there is none:
 //
 //	after 41,at 41,<id>[,<id of the target>][,large][,<projection>:<epoch>][,ms=<time of a record of $all>]
 //

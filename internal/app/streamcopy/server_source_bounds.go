@@ -15,8 +15,8 @@ import (
 // an append that was never completed, and some servers leave out events of transactions. So after scanning the log, a
 // round also reads each stream that has changed.
 
-// answer is the result of reading a stream directly from the source, shortly after the log was scanned.
-type answer struct {
+// streamBounds is the result of reading a stream directly from the source, shortly after the log was scanned.
+type streamBounds struct {
 	known   bool  // the user may read the stream, and it is not hard-deleted
 	found   bool  // the stream is not soft-deleted
 	first   int64 // the first event that can be read, or one beyond the last
@@ -46,11 +46,11 @@ func (s *Stream) addRepeat(r *eventstore.ResolvedEvent) {
 
 // has reports whether an event from the log really belongs to the stream, and is not left over from a failed append.
 func (s *Stream) has(r *eventstore.ResolvedEvent) bool {
-	twice := s.Repeats[r.Event.Number]
-	if twice == nil {
+	repeat := s.Repeats[r.Event.Number]
+	if repeat == nil {
 		return r.Event.Number <= s.From.Last
 	}
-	return twice.IsShown(r.Event.ID, r.Position)
+	return repeat.IsShown(r.Event.ID, r.Position)
 }
 
 // IsShown reports whether one of the events with this number is the one that the stream has.
@@ -61,33 +61,33 @@ func (r *Repeat) IsShown(id uuid.UUID, position eventstore.Position) bool {
 	return id == r.shown
 }
 
-// askAll reads each stream of the round from the source, to find its first and last readable event.
-func (f *ServerSource) askAll(ctx context.Context, p *Plan) error {
+// readAllBounds reads each stream of the round from the source, to find its first and last readable event.
+func (f *ServerSource) readAllBounds(ctx context.Context, p *Plan) error {
 	if len(p.Round) == 0 {
 		return nil
 	}
 
 	step := p.Progress.Begin("reading the streams of the source")
 	step.Total.Store(int64(len(p.Round)))
-	answers := make([]answer, len(p.Round))
+	bounds := make([]streamBounds, len(p.Round))
 	err := EachIndex(ctx, len(p.Round), func(ctx context.Context, i int) error {
 		defer step.Done.Add(1)
 		step.Events.Add(1)
-		return f.ask(ctx, p.Round[i], &answers[i])
+		return f.readBounds(ctx, p.Round[i], &bounds[i])
 	})
 	if err != nil {
 		return err
 	}
 
 	// Programs keep writing. Scan the rest of the log to find the streams that have changed since the first scan.
-	later, err := f.next(ctx, f.part)
+	later, err := f.nextRange(ctx, f.part)
 	if err != nil {
 		return err
 	}
 	err = f.scan(ctx, later, &p.Select, nil, func(r *eventstore.ResolvedEvent) error {
 		name, isMetadata := StreamOf(r.Event)
 		if s := p.ByName[name]; s != nil && s.InRound {
-			a := &answers[s.index]
+			a := &bounds[s.index]
 			a.changed = true
 			if !isMetadata && (a.next < 0 || r.Event.Number < a.next) {
 				a.next = r.Event.Number
@@ -97,27 +97,27 @@ func (f *ServerSource) askAll(ctx context.Context, p *Plan) error {
 	})
 
 	for i, s := range p.Round {
-		s.settleEnd(&answers[i])
-		s.settleFirst(&answers[i])
+		s.correctLast(&bounds[i])
+		s.determineFirst(&bounds[i])
 	}
 	return err
 }
 
-// ask reads one stream into a, and fails the stream if the source does not allow that.
-func (f *ServerSource) ask(ctx context.Context, s *Stream, a *answer) error {
-	*a = (answer{first: s.From.Last + 1, last: -1, next: -1})
+// readBounds reads one stream into a, and fails the stream if the source does not allow that.
+func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBounds) error {
+	*a = (streamBounds{first: s.From.Last + 1, last: -1, next: -1})
 	if s.From.Hard {
 		return nil
 	}
 
 	err := f.readEnds(ctx, s, a)
-	var refused *eventstore.ServerError
+	var rejected *eventstore.ServerError
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0: // nothing expires, so the log suffices
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		s.fail("%w", err)
-	case errors.As(err, &refused):
+	case errors.As(err, &rejected):
 		s.fail("the source cannot read the stream (check its metadata): %w", err)
 	default:
 		a.known = true
@@ -127,9 +127,9 @@ func (f *ServerSource) ask(ctx context.Context, s *Stream, a *answer) error {
 }
 
 // readEnds reads the last and the first event of a stream, and any event whose number appears twice in the log.
-func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *answer) error {
+func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds) error {
 	read := func(from eventstore.Checkpoint, opts ...eventstore.ReadOption) (eventstore.Page, error) {
-		return patiently(ctx, func(ctx context.Context) (eventstore.Page, error) {
+		return readWithTimeout(ctx, func(ctx context.Context) (eventstore.Page, error) {
 			page, err := f.Client.ReadPage(ctx, s.Name, from, 1, append(opts, f.CallOptions(), eventstore.RawLinks())...)
 			a.found = a.found || err == nil
 			return page, err
@@ -144,14 +144,14 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *answer) error
 
 	a.lastID, a.first = end.Events[0].Event.ID, 0
 	if s.From.Version != eventstore.NoStream || s.From.RunStart > 0 {
-		begin, err := read(eventstore.Start)
+		start, err := read(eventstore.Start)
 		a.first = s.From.Last + 1
-		if len(begin.Events) > 0 {
-			a.first = begin.Events[0].Event.Number
-		} else if err == nil && !begin.End {
-			err = f.read(ctx, s.Name, begin.Next, eventstore.End, func(r *eventstore.ResolvedEvent) error {
+		if len(start.Events) > 0 {
+			a.first = start.Events[0].Event.Number
+		} else if err == nil && !start.End {
+			err = f.read(ctx, s.Name, start.Next, eventstore.End, func(r *eventstore.ResolvedEvent) error {
 				a.first = r.Event.Number
-				return errEnough
+				return errStopReading
 			})
 		}
 		if err != nil {
@@ -159,20 +159,20 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *answer) error
 		}
 	}
 
-	for number, twice := range s.Repeats {
+	for number, repeat := range s.Repeats {
 		page, err := read(eventstore.At(number))
 		if err != nil {
 			return err
 		}
 		if len(page.Events) > 0 && page.Events[0].Event.Number == number {
-			twice.shown = page.Events[0].Event.ID
+			repeat.shown = page.Events[0].Event.ID
 		}
 	}
 	return nil
 }
 
-// settleEnd corrects the last event that the log showed for a stream, using the result of reading the stream itself.
-func (s *Stream) settleEnd(a *answer) {
+// correctLast corrects the last event that the log showed for a stream, using the result of reading the stream itself.
+func (s *Stream) correctLast(a *streamBounds) {
 	from := &s.From
 	switch {
 	case a.next >= 0 && a.next <= from.Last: // numbers were reused, so they belonged to an incomplete append
@@ -187,8 +187,8 @@ func (s *Stream) settleEnd(a *answer) {
 	from.RunStart = min(from.RunStart, from.Last+1)
 }
 
-// settleFirst determines the first readable event of a stream, from its metadata and the result of reading it.
-func (s *Stream) settleFirst(a *answer) {
+// determineFirst determines the first readable event of a stream, from its metadata and the result of reading it.
+func (s *Stream) determineFirst(a *streamBounds) {
 	from := &s.From
 	byRules, expires := from.first(), RulesOf(from.Metadata).MaxAge > 0
 	s.First = min(a.first, from.Last+1)
