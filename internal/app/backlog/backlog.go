@@ -16,8 +16,8 @@ import (
 // DefaultLimit is the Limit of a Query that has none.
 const DefaultLimit = 20_000
 
-// firstPageSize is how many events a scan asks for at first. It is small, because most consumers are near the end of their
-// stream, and events can be large.
+// firstPageSize is how many events a scan asks for at first. It is small, because most consumers are near the end of
+// their stream, and events can be large.
 const firstPageSize = 64
 
 // lastPageTimeout is how long a filtered read over gRPC may continue after the deadline of a scan.
@@ -93,7 +93,9 @@ func subtract(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, err
 		}
 		return Backlog{
 			Events: max(last.Original().Number-first.Original().Number, 0) + 1,
-			Oldest: first.Original().Created, First: first.Checkpoint(), Next: last.Checkpoint(),
+			Oldest: first.Original().Created,
+			First:  first.Checkpoint(),
+			Next:   last.Checkpoint(),
 		}, nil
 	}
 	return Backlog{Next: q.From}, nil
@@ -126,7 +128,8 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 
 	b := Backlog{Next: q.From}
 	if q.Backward {
-		b.Next, opts = eventstore.End, append(opts, eventstore.Backward())
+		b.Next = eventstore.End
+		opts = append(opts, eventstore.Backward())
 	}
 	bound := history.Bound{Client: c, Options: q.Options}
 	readPage := func() (eventstore.Page, error) {
@@ -163,7 +166,8 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 			if q.selects(e) {
 				b.Events++
 				if b.Events == 1 || q.Backward {
-					b.Oldest, b.First = e.Original().Created, e.Checkpoint()
+					b.Oldest = e.Original().Created
+					b.First = e.Checkpoint()
 				}
 			}
 		}
@@ -178,7 +182,8 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 		if page.End {
 			return b, nil
 		}
-		if left <= 0 || !q.Until.IsZero() && time.Now().After(q.Until) {
+		isPastDeadline := !q.Until.IsZero() && time.Now().After(q.Until)
+		if left <= 0 || isPastDeadline {
 			b.IsLowerBound = true
 			return b, nil
 		}

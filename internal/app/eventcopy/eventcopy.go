@@ -25,7 +25,8 @@ func (c *Cloner) Clone(e *eventstore.ResolvedEvent, waiting int) {
 	records, size := 0, 0
 	for _, r := range [...]*eventstore.Event{e.Event, e.Link} {
 		if r != nil {
-			records, size = records+1, size+len(r.Data)+len(r.Metadata)
+			records++
+			size += len(r.Data) + len(r.Metadata)
 		}
 	}
 
@@ -37,7 +38,8 @@ func (c *Cloner) Clone(e *eventstore.ResolvedEvent, waiting int) {
 		c.bytes = make([]byte, size*min(1+waiting, max(sharedBytes/size, 1)))
 	}
 
-	e.Event, e.Link = c.cloneRecord(e.Event), c.cloneRecord(e.Link)
+	e.Event = c.cloneRecord(e.Event)
+	e.Link = c.cloneRecord(e.Link)
 	if waiting == 0 {
 		*c = Cloner{}
 	}
@@ -50,7 +52,8 @@ func (c *Cloner) cloneRecord(r *eventstore.Event) *eventstore.Event {
 	clone := &c.events[0]
 	c.events = c.events[1:]
 	*clone = *r
-	clone.Data, clone.Metadata = c.cloneBytes(r.Data), c.cloneBytes(r.Metadata)
+	clone.Data = c.cloneBytes(r.Data)
+	clone.Metadata = c.cloneBytes(r.Metadata)
 	return clone
 }
 

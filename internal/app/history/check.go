@@ -70,7 +70,8 @@ func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint)
 	}
 
 	number, isNumber := at.Number()
-	switch p, isPosition := at.Position(); {
+	p, isPosition := at.Position()
+	switch {
 	case isPosition && at.Exclusive():
 		at = eventstore.AtPosition(p)
 	case isPosition: // a page's Next; reading backward from its prepare position would skip the last record

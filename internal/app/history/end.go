@@ -44,7 +44,9 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 
 // endOfLog returns the last valid checkpoint of $all, or End if the server does not report it. The checkpoint can be
 // after the last event that a read returns.
-func endOfLog(ctx context.Context, c *eventstore.Client, unverified eventstore.Checkpoint, opts []eventstore.CallOption) (eventstore.Checkpoint, error) {
+func endOfLog(
+	ctx context.Context, c *eventstore.Client, unverified eventstore.Checkpoint, opts []eventstore.CallOption,
+) (eventstore.Checkpoint, error) {
 	// A forward read from (-1, -1) returns the end of the log. ReadPage cannot send that request.
 	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
@@ -77,7 +79,9 @@ func endOfLog(ctx context.Context, c *eventstore.Client, unverified eventstore.C
 	return unverified, nil
 }
 
-func readOne(ctx context.Context, c *eventstore.Client, read *messages.AllRead, opts []eventstore.CallOption) (page messages.AllPage, err error) {
+func readOne(
+	ctx context.Context, c *eventstore.Client, read *messages.AllRead, opts []eventstore.CallOption,
+) (page messages.AllPage, err error) {
 	r, err := c.Call(ctx, read, opts...)
 	if err != nil {
 		return page, err

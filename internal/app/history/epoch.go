@@ -42,8 +42,9 @@ func parseEpoch(text []byte) (projection, epoch int) {
 
 // MayStartOver reports whether CheckEpoch needs a request before a reader can continue from fingerprint m to next.
 func MayStartOver(m *Mark, next *eventstore.ResolvedEvent) bool {
-	switch projection, epoch := epochOf(next); {
-	case projection == 0, m.IsZero():
+	projection, epoch := epochOf(next)
+	switch {
+	case projection == 0 || m.IsZero():
 		return false
 	case m.Projection == 0: // an earlier release may have stored the fingerprint without an epoch
 		return epoch != firstEpoch
@@ -55,14 +56,19 @@ func MayStartOver(m *Mark, next *eventstore.ResolvedEvent) bool {
 // CheckEpoch returns ErrStartedOver if the stream starts over between fingerprint m and the next event. Otherwise m
 // gets the epoch of that event.
 func (s Stream) CheckEpoch(ctx context.Context, m *Mark, next *eventstore.ResolvedEvent) error {
-	if MayStartOver(m, next) {
-		switch result, err := s.Check(ctx, *m); {
-		case err != nil:
-			return err
-		case result != Same:
-			return fmt.Errorf("%w: %w: %q starts over at event %d", eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)
-		}
-		m.Projection, m.Epoch = epochOf(next)
+	if !MayStartOver(m, next) {
+		return nil
 	}
+
+	result, err := s.Check(ctx, *m)
+	if err != nil {
+		return err
+	}
+	if result != Same {
+		return fmt.Errorf("%w: %w: %q starts over at event %d",
+			eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)
+	}
+
+	m.Projection, m.Epoch = epochOf(next)
 	return nil
 }

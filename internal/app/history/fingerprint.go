@@ -87,7 +87,8 @@ func Parse(at eventstore.Checkpoint, id string) Point {
 			m.Target = target
 		}
 		if projection, epoch := parseEpoch([]byte(field)); projection != 0 {
-			m.Projection, m.Epoch = projection, epoch
+			m.Projection = projection
+			m.Epoch = epoch
 		}
 		if created, ok := strings.CutPrefix(field, timeField); ok {
 			m.Created, _ = strconv.ParseInt(created, 10, 64)

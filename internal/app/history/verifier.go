@@ -21,13 +21,17 @@ type Trail struct {
 }
 
 // Advance moves the point after an event that the reader has received.
-func (t *Trail) Advance(e *eventstore.ResolvedEvent) { t.Point, t.result = After(e), Same }
+func (t *Trail) Advance(e *eventstore.ResolvedEvent) {
+	t.Point = After(e)
+	t.result = Same
+}
 
 // Resume is called when the reader has subscribed. It reports whether that was on a new connection, in which case the
 // fingerprint must be checked.
 func (t *Trail) Resume() (isNew bool) {
 	connection := t.Client.Transport().Connection()
-	if isNew = connection != t.connection; isNew || t.result == Unknown {
+	isNew = connection != t.connection
+	if isNew || t.result == Unknown {
 		t.connection = connection
 		t.Invalidate()
 	}
@@ -40,7 +44,8 @@ func (t *Trail) Reconnected() bool { return t.Client.Transport().Connection() !=
 
 // Invalidate records that the fingerprint must be checked before the reader continues.
 func (t *Trail) Invalidate() {
-	if t.result = Unknown; t.Mark.IsZero() {
+	t.result = Unknown
+	if t.Mark.IsZero() {
 		t.result = Gone
 	}
 }
@@ -85,7 +90,8 @@ func (t *Trail) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) {
 		return
 	}
 
-	if t.Checkpoint = to; ordering.Before(t.Mark.At, m.At) {
+	t.Checkpoint = to
+	if ordering.Before(t.Mark.At, m.At) {
 		t.Mark = m
 	}
 }

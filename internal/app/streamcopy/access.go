@@ -70,7 +70,8 @@ func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 	streams := p.Round
 	if rules := fmt.Sprint(p.Others[access.SettingsStream], p.target); rules != t.checkedRules {
-		t.checkedRules, streams = rules, p.streams
+		t.checkedRules = rules
+		streams = p.streams
 	}
 
 	reasons, protected := p.OpenedByDefaults(streams)
@@ -78,7 +79,8 @@ func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 		reasons = []string{"the source has default ACLs, and this user is not allowed to read those of the target; connect as an admin"}
 	}
 	if policies := p.Others[policySettings]; policies.Data != "" && !p.target.has(policies) {
-		reasons = append(reasons, "the source has authorization policies that are missing or different on the target; set them there first")
+		reasons = append(reasons, "the source has authorization policies that are missing or different on the target; "+
+			"set them there first")
 	}
 
 	t.protected = cmp.Or(t.protected, protected)
@@ -150,13 +152,16 @@ func (s Server) checksLinks(ctx context.Context) (bool, error) {
 
 // openedByLinks describes how links would expose a protected stream in the sink, although they do not in the source.
 func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
-	if checks, err := t.checksLinks(ctx); checks || err != nil {
+	checks, err := t.checksLinks(ctx)
+	if checks || err != nil {
 		return nil, err
 	}
 
 	var running, added []string
 	for _, definition := range linkingProjections {
-		if name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.RunsProjection(ctx, p, definition) == Running {
+		name := strings.TrimPrefix(definition, scope.ProjectionPrefix)
+		state := t.RunsProjection(ctx, p, definition)
+		if state == Running {
 			running = append(running, name)
 			if p.OthersKnown && !p.Others.projection(definition).Enabled {
 				added = append(added, name)
@@ -178,7 +183,8 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 	defaults := p.Others.defaults()
 	for _, s := range p.linked {
 		own, other := RulesOf(s.From.Metadata).ACL, RulesOf(s.linkedBy.From.Metadata).ACL
-		if p.ChecksLinks && gainedRole(readers(defaults, s.Name, &own, access.Read), readers(defaults, s.linkedBy.Name, &other, access.Read)) != "" {
+		if p.ChecksLinks &&
+			gainedRole(readers(defaults, s.Name, &own, access.Read), readers(defaults, s.linkedBy.Name, &other, access.Read)) != "" {
 			return append(reasons, fmt.Sprintf("%s, so readers of %q could read %q; "+
 				"protect the first of these streams in the source", unchecked, s.linkedBy.Name, s.Name)), nil
 		}

@@ -4,7 +4,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-const eventDiffers = "an event differs between the source and the target, so the target has unrelated events or an application writes to both; " +
+const eventDiffers = "an event differs between the source and the target, " +
+	"so the target has unrelated events or an application writes to both; " +
 	"run eventstore verify to find the event"
 
 // Moved reports whether the sink has all events of a stream, and may have changed the stream since.
@@ -16,7 +17,7 @@ func (p *Plan) Moved(s *Stream) bool {
 func (p *Plan) deletes(s *Stream) bool {
 	from, to := &s.From, &s.To
 	switch {
-	case s.Err != nil, to.Hard, p.Moved(s):
+	case s.Err != nil || to.Hard || p.Moved(s):
 		return false
 	case from.Soft && to.Soft:
 		return to.Last != from.Last || !SameRules(from.Metadata, to.Metadata)
@@ -36,7 +37,8 @@ func (p *Plan) check(s *Stream) {
 	case to.Hard:
 		s.fail("the stream is hard-deleted on the target")
 	case !from.Hard && !p.Moved(s) && to.filler >= s.First:
-		s.fail("events that were deleted when the stream was copied are readable again in the source, but the target has fillers in their place")
+		s.fail("events that were deleted when the stream was copied are readable again in the source, " +
+			"but the target has fillers in their place")
 	case s.want != s.Got:
 		s.fail(eventDiffers)
 	case p.Moved(s):
@@ -45,11 +47,12 @@ func (p *Plan) check(s *Stream) {
 	case !known:
 		s.fail("event %d is deleted in the source, so the target's events cannot be compared; if they come from an earlier copy, "+
 			"soft-delete the stream on the target", to.Last)
-	case from.Hard, to.Copied:
+	case from.Hard || to.Copied:
 	case (!p.InUse || to.Soft) && to.first() > s.First && to.Last >= s.First:
 		s.fail("event %d is deleted on the target, and the copy would make it readable again; delete it in the source too", s.First)
 	case !p.InUse && !SameRules(to.Metadata, nil) && !SameRules(to.Metadata, from.Metadata):
-		s.fail("the copy would overwrite the stream's metadata on the target; set the same metadata on both sides, or remove it from the target")
+		s.fail("the copy would overwrite the stream's metadata on the target; " +
+			"set the same metadata on both sides, or remove it from the target")
 	}
 
 	p.checkErasure(s)
@@ -90,7 +93,8 @@ func (p *Plan) noteDifferences(s *Stream) {
 		p.Note(noteMaxAge, s.Name)
 	}
 	if p.InUse && !to.Hard && to.Last >= 0 {
-		if p.Moved(s) && to.first() < s.First || !SameRules(p.MetadataFor(s, to), from.Metadata) {
+		keepsDeletedEvents := p.Moved(s) && to.first() < s.First
+		if keepsDeletedEvents || !SameRules(p.MetadataFor(s, to), from.Metadata) {
 			p.Note(noteKept, s.Name)
 		}
 	}
@@ -99,13 +103,16 @@ func (p *Plan) noteDifferences(s *Stream) {
 // VerifyStream compares a stream that is written with the source.
 func (p *Plan) VerifyStream(s *Stream) {
 	from, to := &s.From, &s.To
+	hasExtraEvents := to.Last > from.Last && !p.InUse
 	switch {
-	case s.Err != nil, to.Hard && (from.Hard || p.Moved(s)), from.Hard && p.Moved(s):
+	case s.Err != nil:
+	case to.Hard && (from.Hard || p.Moved(s)):
+	case from.Hard && p.Moved(s): // a completely copied stream that may be in use is never deleted
 	case s.Stored < from.Last:
 		s.fail("event %d was removed from the source during the copy; rerun the command", s.Stored+1)
 	case from.Hard != to.Hard:
 		s.fail("the stream is hard-deleted on only one side")
-	case to.Last < from.Last, to.Last > from.Last && !p.InUse:
+	case to.Last < from.Last || hasExtraEvents:
 		s.fail("the last event number is %d in the copy but %d in the source", to.Last, from.Last)
 	case s.want != s.Got:
 		s.fail(eventDiffers)

@@ -28,7 +28,8 @@ func (p *Plan) compare(ctx context.Context) error {
 			if s.compares(e.Number) {
 				step.Done.Add(1)
 				if e.Number <= s.To.Last {
-					s.want, skips = s.want+p.Hash(e), skips || lacks
+					s.want += p.Hash(e)
+					skips = skips || lacks
 					p.hashOrder(&p.inSource, s, e.Number)
 				} else {
 					lacks = true

@@ -59,14 +59,15 @@ func (p *Plan) forward(ctx context.Context, s *Stream, e *eventstore.Event) erro
 		s.deletes = false
 		return p.To.Remove(ctx, p, s)
 	case e != nil && s.compares(e.Number) && e.Number == s.Stored+1: // after a gap, no event of the stream is written
-		s.Stored, s.want = e.Number, s.want+p.Hash(e)
+		s.Stored = e.Number
+		s.want += p.Hash(e)
 		p.hashOrder(&p.inSource, s, e.Number)
 		return p.To.Write(ctx, p, s, e)
 	}
 	return nil
 }
 
-// fillersToWrite returns how many of the given placeholder events the sink writes: all for a server, and none for a file.
+// fillersToWrite returns how many of the missing placeholder events get written: all to a server, and none to a file.
 func (p *Plan) fillersToWrite(fillers int64) int64 {
 	if p.toServer == nil {
 		return 0

@@ -85,7 +85,8 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		if e == nil || !counts(s, e.Number) {
 			return nil
 		}
-		switch other, number, ok := next(); {
+		other, number, ok := next()
+		switch {
 		case !ok:
 		case other == s && number == e.Number:
 			return nil

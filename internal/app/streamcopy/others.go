@@ -40,8 +40,10 @@ const (
 
 // These streams hold the definitions of system projections. The linking projections write links to events.
 var (
-	linkingProjections = []string{ByCategory, ByEventType, scope.ProjectionPrefix + "$by_correlation_id", scope.ProjectionPrefix + "$streams"}
-	systemProjections  = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
+	linkingProjections = []string{
+		ByCategory, ByEventType, scope.ProjectionPrefix + "$by_correlation_id", scope.ProjectionPrefix + "$streams",
+	}
+	systemProjections = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
 )
 
 // assumeEnabled records all system projections as running, unless the server stores their definitions. The embedded
@@ -73,12 +75,14 @@ func (o Others) add(e *eventstore.Event) {
 		}
 	case isMetadata:
 		return
-	case kind == scope.Settings, kind == scope.Policies, slices.Contains(systemProjections, name):
+	case kind == scope.Settings || kind == scope.Policies || slices.Contains(systemProjections, name):
 		other.Data = string(e.Data)
-	case kind.Fate != scope.LeftBehind,
-		kind == scope.Definitions && e.Type != "$ProjectionUpdated",                           // the note names the projection, not each of its streams
-		e.Number == 0 && (name == scope.UserPrefix+"admin" || name == scope.UserPrefix+"ops"): // each server creates them
+	case kind.Fate != scope.LeftBehind:
 		return
+	case kind == scope.Definitions && e.Type != "$ProjectionUpdated":
+		return // the user is told about the projection, not about each of its streams
+	case e.Number == 0 && (name == scope.UserPrefix+"admin" || name == scope.UserPrefix+"ops"):
+		return // every server creates these two users
 	}
 
 	other.Stream = strings.Clone(name)

@@ -27,14 +27,15 @@ import (
 const (
 	// pipelineAppends and pipelineBytes limit what is in flight. A server must store it within its timeout of 2 s.
 	pipelineAppends, pipelineBytes = 1024, 2 << 20
-	// minBatchEvents is how many consecutive events of one stream are faster to write as one batch than to pipeline, although
-	// nothing else may be in flight during a batch.
+	// minBatchEvents is how many consecutive events of one stream are faster to write as one batch than to pipeline,
+	// although nothing else may be in flight during a batch.
 	minBatchEvents = 256
-	// minWritesToProbe is how many writes a copy needs before it is worth testing whether the server supports pipelining.
+	// minWritesToProbe is how many writes make it worthwhile to test whether the server supports pipelining.
 	minWritesToProbe = 32
 )
 
-const noteNoPipeline = "the target can reorder pipelined appends, so each switch between streams costs a round trip; for a faster copy, " +
+const noteNoPipeline = "the target can reorder pipelined appends, " +
+	"so each switch between streams costs a round trip; for a faster copy, " +
 	"write over gRPC, connect as an admin to server 20.6 or later, or use --unordered"
 
 // pipeline tracks the appends that are sent without waiting for earlier replies.
@@ -55,13 +56,16 @@ type appendQueue struct {
 
 func (q *appendQueue) push(appends ...*pipelinedAppend) {
 	for _, a := range appends {
-		q.appends, q.bytes = append(q.appends, a), q.bytes+appendBytes(&a.event)
+		q.appends = append(q.appends, a)
+		q.bytes += appendBytes(&a.event)
 	}
 }
 
 func (q *appendQueue) pop() *pipelinedAppend {
 	a := q.appends[0]
-	q.appends[0], q.appends, q.bytes = nil, q.appends[1:], q.bytes-appendBytes(&a.event)
+	q.appends[0] = nil
+	q.appends = q.appends[1:]
+	q.bytes -= appendBytes(&a.event)
 	return a
 }
 
@@ -100,7 +104,8 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	var streams, writes int64
 	for _, s := range p.Round {
 		if _, events := s.missing(); events > 0 || s.deletes {
-			streams, writes = streams+1, writes+max(events, 1)
+			streams++
+			writes += max(events, 1)
 		}
 	}
 	if p.Stop == nil && (streams < 2 || writes < minWritesToProbe) {
@@ -225,10 +230,13 @@ func (t *ServerSink) rewind() {
 	}
 
 	for _, a := range again.appends {
-		a.link, a.repeated = nil, true
+		a.link = nil
+		a.repeated = true
 	}
 	again.push(t.inFlight.appends...)
-	t.inFlight, t.confirmed, t.latest = again, appendQueue{}, nil
+	t.inFlight = again
+	t.confirmed = appendQueue{}
+	t.latest = nil
 }
 
 func wait(ctx context.Context, appends ...*pipelinedAppend) error {

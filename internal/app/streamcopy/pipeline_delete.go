@@ -38,11 +38,12 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	t.deletedTB = streammeta.Deleted
-	if since20, err := t.Client.Transport().KnowsFilters(ctx); since20 || err != nil {
+	since20, err := t.Client.Transport().KnowsFilters(ctx)
+	if since20 || err != nil {
 		return err
 	}
 
-	_, err := t.Client.Append(ctx, streammeta.Prefix+p.Round[i].Name, wrongVersion, nil, t.CallOptions())
+	_, err = t.Client.Append(ctx, streammeta.Prefix+p.Round[i].Name, wrongVersion, nil, t.CallOptions())
 	var conflict *eventstore.WrongExpectedVersionError
 	if !errors.As(err, &conflict) {
 		return p.handleWriteError(p.Round[i], err)
@@ -88,7 +89,8 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 		return p.handleWriteError(s, err)
 	}
 	if to.Soft {
-		t.deletedTB, t.seenTB = RulesOf(to.Metadata).TruncateBefore, true
+		t.deletedTB = RulesOf(to.Metadata).TruncateBefore
+		t.seenTB = true
 	}
 	return nil
 }

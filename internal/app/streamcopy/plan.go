@@ -42,7 +42,8 @@ type Stream struct {
 type Size struct{ data, metadata, eventType int32 }
 
 func sizeOf(e *eventstore.Event) Size {
-	return Size{int32(len(e.Data)), int32(len(e.Metadata)), int32(len(e.Type))} // #nosec G115 -- a frame and a line have at most 64 MiB
+	// #nosec G115 -- a frame and a line have at most 64 MiB
+	return Size{int32(len(e.Data)), int32(len(e.Metadata)), int32(len(e.Type))}
 }
 
 func (s Size) bytes() int { return int(s.data) + int(s.metadata) + int(s.eventType) }
@@ -133,16 +134,26 @@ func (p *Plan) Entry(name string) *Stream {
 // Changed returns the entry of a stream that has changed in the source, and adds it to the round.
 func (p *Plan) Changed(name string) *Stream {
 	s := p.Entry(name)
-	if !s.InRound {
-		if !s.Known {
-			s.Known, p.streams = true, append(p.streams, s)
-			if kind := scope.KindOf(name); kind.Note != "" && p.Select.All() {
-				p.Note(kind.Note, name)
-			}
-		}
-		s.InRound, s.index, s.sameLastID, s.want, s.Got, s.largest, s.Repeats = true, len(p.Round), false, 0, 0, [2]Size{}, nil
-		p.Round = append(p.Round, s)
+	if s.InRound {
+		return s
 	}
+
+	if !s.Known {
+		s.Known = true
+		p.streams = append(p.streams, s)
+		if kind := scope.KindOf(name); kind.Note != "" && p.Select.All() {
+			p.Note(kind.Note, name)
+		}
+	}
+
+	s.InRound = true
+	s.index = len(p.Round)
+	s.sameLastID = false
+	s.want = 0
+	s.Got = 0
+	s.largest = [2]Size{}
+	s.Repeats = nil
+	p.Round = append(p.Round, s)
 	return s
 }
 

@@ -51,12 +51,18 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 		to := NoStream
 		err := t.readMetadata(ctx, changed[i].Stream, &to)
 		if errors.Is(err, eventstore.ErrAccessDenied) {
-			failed[i], err = err, nil
-		} else if err == nil && !to.Copied && to.Metadata != nil && !SameRules(to.Metadata, []byte(projectedMetadata)) &&
+			failed[i] = err
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		if !to.Copied && to.Metadata != nil && !SameRules(to.Metadata, []byte(projectedMetadata)) &&
 			!SameRules(to.Metadata, []byte(changed[i].Metadata)) {
 			failed[i] = errors.New("the copy would overwrite different metadata on the target; set the same metadata on both sides")
 		}
-		return err
+		return nil
 	})
 
 	for i, reason := range failed {
@@ -79,7 +85,9 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool)
 		if p.InUse || !p.Others.projection(definition).Enabled {
 			continue
 		}
-		switch name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.RunsProjection(ctx, p, definition) {
+		name := strings.TrimPrefix(definition, scope.ProjectionPrefix)
+		state := t.RunsProjection(ctx, p, definition)
+		switch state {
 		case Stopped:
 			p.NoteEach("these system projections run only in the source; "+
 				"enable them on the target if your applications read streams such as $ce-", name)
@@ -166,7 +174,8 @@ func (t *ServerSink) protect(ctx context.Context) error {
 			err = t.readMetadata(ctx, o.Stream, &to)
 		}
 		if err == nil && (to.Metadata == nil || !SameRules(to.Metadata, []byte(o.Metadata))) {
-			_, err = t.setMetadata(ctx, o.Stream, to.Version, streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore))
+			metadata := streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore)
+			_, err = t.setMetadata(ctx, o.Stream, to.Version, metadata)
 		}
 		o.completed = err == nil && link.Event != nil
 		if err != nil && !engine.IsConflict(err) {

@@ -157,7 +157,8 @@ func NewPlan(o Options) *Plan {
 // Run copies the selected streams. If it returns nil, the sink has all of them as they were in the source at some point
 // during the run. After an error or a crash, another run resumes where this one stopped.
 func (p *Plan) Run(ctx context.Context, from Source, to Sink) (Report, error) {
-	p.From, p.To = from, to
+	p.From = from
+	p.To = to
 	if sink, ok := to.(interface{ serverSink() *ServerSink }); ok {
 		p.toServer = sink.serverSink()
 	}
@@ -205,7 +206,8 @@ func (p *Plan) run(ctx context.Context, r *Report) error {
 		}
 
 		for _, s := range p.Round {
-			s.InRound, s.verifiedUpTo = false, s.From.Last
+			s.InRound = false
+			s.verifiedUpTo = s.From.Last
 		}
 		p.Round = nil
 		p.Progress.Begin("")
@@ -244,7 +246,9 @@ func (p *Plan) announce(r *Report) error {
 	}
 
 	inCategory := func(s *Stream) bool { return strings.HasPrefix(s.Name, p.Select.Category+"-") }
-	if len(p.streams) == 0 && !p.HasGroups || p.Select.Category != "" && !slices.ContainsFunc(p.streams, inCategory) {
+	isEmpty := len(p.streams) == 0 && !p.HasGroups
+	lacksCategory := p.Select.Category != "" && !slices.ContainsFunc(p.streams, inCategory)
+	if isEmpty || lacksCategory {
 		return ErrNothing
 	}
 
@@ -255,7 +259,9 @@ func (p *Plan) announce(r *Report) error {
 	if p.OnPlan != nil {
 		p.OnPlan(*r)
 	}
-	if len(r.Errors) > 0 && !p.InUse || r.Refused > 0 {
+
+	hasFatalErrors := len(r.Errors) > 0 && !p.InUse
+	if hasFatalErrors || r.Refused > 0 {
 		return ErrRefused
 	}
 	return nil
@@ -298,7 +304,8 @@ func (p *Plan) count(r *Report) {
 	for _, s := range p.Round {
 		if s.Err == nil {
 			fillers, events := s.missing()
-			r.Fillers, r.Events = r.Fillers+p.fillersToWrite(fillers), r.Events+events
+			r.Fillers += p.fillersToWrite(fillers)
+			r.Events += events
 			r.Present += max(s.From.Last+1-s.start-events, 0)
 		}
 	}
@@ -306,11 +313,13 @@ func (p *Plan) count(r *Report) {
 
 func (p *Plan) summarize(r *Report) {
 	*r = Report{Events: r.Events, Present: r.Present, Fillers: r.Fillers, streams: p.streams}
-	r.Refused, r.Errors = len(p.rejections), slices.Clone(p.rejections)
+	r.Refused = len(p.rejections)
+	r.Errors = slices.Clone(p.rejections)
 
 	for _, s := range p.streams {
 		if s.Err != nil {
-			r.Failed, r.Errors = r.Failed+1, append(r.Errors, s.Err)
+			r.Failed++
+			r.Errors = append(r.Errors, s.Err)
 			continue
 		}
 		r.Streams++

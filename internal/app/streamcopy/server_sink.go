@@ -44,8 +44,8 @@ type ServerSink struct {
 	protections        map[string]*protection
 }
 
-// handleWriteError decides whether a write error stops the run, and returns nil if it does not. An error that concerns only one
-// stream fails that stream. The run then continues only if Options.InUse is set.
+// handleWriteError decides whether a write error stops the run, and returns nil if it does not. An error that concerns
+// only one stream fails that stream. The run then continues only if Options.InUse is set.
 func (p *Plan) handleWriteError(s *Stream, err error) error {
 	ofStream := errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) ||
 		errors.Is(err, eventstore.ErrTooLarge)
@@ -98,7 +98,8 @@ func FillerID(stream string, number int64) uuid.UUID {
 // that no reader sees a placeholder, or an event without its ACL. The order of these writes among streams does not
 // matter, so streams are prepared concurrently.
 func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
-	if s.failed() || s.To.Hard || s.From.Hard || s.From.Soft && !s.deletes {
+	isAlreadyDeleted := s.From.Soft && !s.deletes
+	if s.failed() || s.To.Hard || s.From.Hard || isAlreadyDeleted {
 		return nil
 	}
 	if err := t.writeMetadata(ctx, p, s); err != nil {
@@ -149,7 +150,10 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 		switch {
 		// Writing metadata restores a soft-deleted stream. The server then rewrites the metadata with its own $tb.
 		case err == nil && to.Soft:
-			to.Soft, to.Copied, to.Version, to.Metadata = false, true, written.Last+1, streammeta.Restored(metadata, to.Last+1)
+			to.Soft = false
+			to.Copied = true
+			to.Version = written.Last + 1
+			to.Metadata = streammeta.Restored(metadata, to.Last+1)
 			continue
 		case !engine.IsConflict(err) || attempts >= 10:
 			return err

@@ -28,7 +28,10 @@ func (t *ServerSink) Check(ctx context.Context, p *Plan) error {
 	}
 
 	t.checkProjections(ctx, p, p.DryRun)
-	for _, check := range []func(context.Context, *Plan) error{t.checkPermissions, t.checkSizes, t.checkProtections, t.checkAccess, t.checkPipeline} {
+	checks := []func(context.Context, *Plan) error{
+		t.checkPermissions, t.checkSizes, t.checkProtections, t.checkAccess, t.checkPipeline,
+	}
+	for _, check := range checks {
 		if err := check(ctx, p); err != nil {
 			return err
 		}
@@ -38,7 +41,11 @@ func (t *ServerSink) Check(ctx context.Context, p *Plan) error {
 
 // Probe returns the reason why the server would reject an event of the given size, or nil.
 func (t *ServerSink) Probe(ctx context.Context, stream string, of Size) error {
-	e := eventstore.EventData{Type: strings.Repeat("x", max(int(of.eventType), 1)), Data: make([]byte, of.data), Metadata: make([]byte, of.metadata)}
+	e := eventstore.EventData{
+		Type:     strings.Repeat("x", max(int(of.eventType), 1)),
+		Data:     make([]byte, of.data),
+		Metadata: make([]byte, of.metadata),
+	}
 	_, err := t.AppendOne(ctx, stream, wrongVersion, e)
 	return unlessConflict(err)
 }
@@ -108,7 +115,9 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 
 	tooLarge := func(s *Stream, of Size) bool { return errors.Is(t.Probe(ctx, s.Name, of), eventstore.ErrTooLarge) }
 	if !t.sized && t.Client.Transport().Protocol().LimitsAppends { // over TCP, only the size of a frame is limited
-		for t.sized = true; t.appendSize > minAppendSize && tooLarge(lacking[0], Size{data: int32(t.appendSize)}); { // #nosec G115 -- at most maxAppendSize
+		t.sized = true
+		// #nosec G115 -- at most maxAppendSize
+		for t.appendSize > minAppendSize && tooLarge(lacking[0], Size{data: int32(t.appendSize)}) {
 			t.appendSize /= 2
 		}
 	}
@@ -134,7 +143,8 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		fit := sort.Search(len(large), func(j int) bool { return tooLarge(large[j], large[j].largest[i]) })
 		for _, s := range large[fit:] {
 			if s.Err == nil && tooLarge(s, s.largest[i]) { // confirm it, as the server may measure differently
-				s.fail("%w: the target rejects one of its events, which has %d bytes; raise MaxAppendSize on the target, or write over TCP",
+				s.fail("%w: the target rejects one of its events, which has %d bytes; "+
+					"raise MaxAppendSize on the target, or write over TCP",
 					eventstore.ErrTooLarge, s.largest[i].bytes())
 			}
 		}

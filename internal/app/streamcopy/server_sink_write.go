@@ -47,7 +47,9 @@ type writer struct {
 
 // writeAll calls events, which feeds the round's events and deletes to the sink, and waits until all are stored.
 func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error) error {
-	t.chain, t.confirmed, t.latest = nil, appendQueue{}, nil
+	t.chain = nil
+	t.confirmed = appendQueue{}
+	t.latest = nil
 	if err := t.findDeletedTB(ctx, p); err != nil {
 		return err
 	}
@@ -83,7 +85,11 @@ func (t *ServerSink) Write(ctx context.Context, p *Plan, s *Stream, e *eventstor
 		t.waiting = append(t.waiting, s)
 	}
 	s.waiting = append(s.waiting, eventstore.EventData{
-		ID: e.ID, Type: e.Type, JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
+		ID:       e.ID,
+		Type:     e.Type,
+		JSON:     e.JSON,
+		Data:     bytes.Clone(e.Data),
+		Metadata: bytes.Clone(e.Metadata),
 	})
 
 	t.size += sizeOf(e).total() + overhead
@@ -95,7 +101,9 @@ func (t *ServerSink) Write(ctx context.Context, p *Plan, s *Stream, e *eventstor
 
 func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	streams := t.waiting
-	t.waiting, t.size = t.waiting[:0], 0
+	t.waiting = t.waiting[:0]
+	t.size = 0
+
 	return each(ctx, streams, func(ctx context.Context, s *Stream) error {
 		events, first := s.waiting, s.Stored+1-int64(len(s.waiting))
 		s.waiting = nil

@@ -33,7 +33,8 @@ func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
 		}
 	}
 
-	p.OthersKnown, p.UpTo = true, f.part.end
+	p.OthersKnown = true
+	p.UpTo = f.part.end
 	err = f.scan(ctx, f.part, &p.Select, p.Progress.Begin("reading the source"), func(r *eventstore.ResolvedEvent) error {
 		name, isMetadata := StreamOf(r.Event)
 		if p.Selects(name) {

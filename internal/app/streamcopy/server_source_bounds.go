@@ -38,7 +38,7 @@ func (s *Stream) addRepeat(r *eventstore.ResolvedEvent) {
 	if s.Repeats == nil {
 		s.Repeats = make(map[int64]*Repeat)
 	}
-	s.Repeats[r.Event.Number] = (&Repeat{position: r.Position, id: r.Event.ID})
+	s.Repeats[r.Event.Number] = &Repeat{position: r.Position, id: r.Event.ID}
 	if r.Event.Number == s.From.Last {
 		s.From.LastID = r.Event.ID
 	}
@@ -105,7 +105,7 @@ func (f *ServerSource) readAllBounds(ctx context.Context, p *Plan) error {
 
 // readBounds reads one stream into a, and fails the stream if the source does not allow that.
 func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBounds) error {
-	*a = (streamBounds{first: s.From.Last + 1, last: -1, next: -1})
+	*a = streamBounds{first: s.From.Last + 1, last: -1, next: -1}
 	if s.From.Hard {
 		return nil
 	}
@@ -142,7 +142,8 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds)
 		return err
 	}
 
-	a.lastID, a.first = end.Events[0].Event.ID, 0
+	a.lastID = end.Events[0].Event.ID
+	a.first = 0
 	if s.From.Version != eventstore.NoStream || s.From.RunStart > 0 {
 		start, err := read(eventstore.Start)
 		a.first = s.From.Last + 1
@@ -174,15 +175,20 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds)
 // correctLast corrects the last event that the log showed for a stream, using the result of reading the stream itself.
 func (s *Stream) correctLast(a *streamBounds) {
 	from := &s.From
+	confirmsLast := a.last == from.Last && a.lastID != uuid.Nil
 	switch {
 	case a.next >= 0 && a.next <= from.Last: // numbers were reused, so they belonged to an incomplete append
-		from.Last, from.LastID = a.next-1, uuid.Nil
-	case !a.known, !a.found && (from.Soft || a.changed), a.last < 0 && a.found:
+		from.Last = a.next - 1
+		from.LastID = uuid.Nil
+	case !a.known: // in these three cases, the read tells nothing about the last event
+	case !a.found && (from.Soft || a.changed):
+	case a.last < 0 && a.found:
 	case a.last > from.Last && a.next != from.Last+1:
 		// See docs/maintainers/protocol.md, "Faults that lose events".
 		s.fail("event %d is missing from the source's $all; if a rerun reports the same, upgrade the server", from.Last+1)
-	case a.last < from.Last, a.last == from.Last && a.lastID != uuid.Nil:
-		from.Last, from.LastID = a.last, a.lastID
+	case a.last < from.Last || confirmsLast:
+		from.Last = a.last
+		from.LastID = a.lastID
 	}
 	from.RunStart = min(from.RunStart, from.Last+1)
 }
@@ -194,23 +200,29 @@ func (s *Stream) determineFirst(a *streamBounds) {
 	s.First = min(a.first, from.Last+1)
 
 	switch {
-	case !a.known && !expires, a.changed && from.Soft:
+	case !a.known && !expires:
+		s.First = byRules
+	case a.changed && from.Soft:
 		s.First = byRules
 	case a.changed && !expires: // the read may reflect a truncation that came after the scan
 		s.First = min(s.First, byRules)
-	case a.changed, !a.known, from.Last < 0:
+	case a.changed || !a.known || from.Last < 0:
 	// The source shows events that its metadata should hide. For example, a server before 4.0 ignores numbers of more
 	// than 32 bits.
 	case s.First < from.FirstByRules():
-		from.Soft, from.Ignored, from.Metadata = false, true, withoutRetention(from.Metadata)
+		from.Soft = false
+		from.Ignored = true
+		from.Metadata = withoutRetention(from.Metadata)
 	case from.Soft && a.found && RulesOf(from.Metadata).TruncateBefore == streammeta.Deleted32:
 		// Before 4.0 this number marks a soft delete, but this source treats it as an ordinary truncation point. Use
 		// the next number, which no server takes for a delete.
-		from.Soft, from.Metadata = false, streammeta.WithTruncateBefore(from.Metadata, streammeta.Deleted32+1)
+		from.Soft = false
+		from.Metadata = streammeta.WithTruncateBefore(from.Metadata, streammeta.Deleted32+1)
 	}
 
 	if s.First < from.RunStart {
-		s.fail("event %d is missing from the source's $all, but earlier events are present; if a scavenge removed it, truncate the stream before %d",
+		s.fail("event %d is missing from the source's $all, but earlier events are present; "+
+			"if a scavenge removed it, truncate the stream before %d",
 			from.RunStart-1, from.RunStart)
 	}
 }

@@ -20,8 +20,8 @@ const (
 	ErasedKeyType = "personal-key-erased"
 	keyType       = "personal-key"
 
-	// copiedIDSuffix is the suffix of the ID of each metadata event that a run writes. It lets a later run tell an outdated
-	// copy from metadata that somebody has set on the sink.
+	// copiedIDSuffix ends the ID of each metadata event that a run writes. It lets a later run tell an outdated copy
+	// from metadata that somebody has set on the sink.
 	copiedIDSuffix = "copied"
 )
 
@@ -53,7 +53,8 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 	switch {
 	case isMetadata:
 		restores := s.Soft && e.Number == int64(s.Version)+1
-		s.Copied = bytes.HasSuffix(e.ID[:], []byte(copiedIDSuffix)) || s.Copied && streammeta.Same(e.Data, s.Metadata)
+		isUnchangedCopy := s.Copied && streammeta.Same(e.Data, s.Metadata)
+		s.Copied = bytes.HasSuffix(e.ID[:], []byte(copiedIDSuffix)) || isUnchangedCopy
 		s.Version = e.Version()
 		s.Metadata, s.Ignored = Harmless(e.Data, e.JSON)
 
@@ -63,16 +64,20 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 			s.Metadata = streammeta.WithTruncateBefore(s.Metadata, s.Last+1)
 		}
 	case IsTombstone(e):
-		s.Soft, s.Hard = false, true
+		s.Soft = false
+		s.Hard = true
 	default:
 		if s.Soft {
-			s.Soft, s.Metadata = false, streammeta.WithTruncateBefore(s.Metadata, e.Number)
+			s.Soft = false
+			s.Metadata = streammeta.WithTruncateBefore(s.Metadata, e.Number)
 		}
 
 		if e.Number != s.Last+1 {
-			s.RunStart, s.beforeRun = e.Number, s.Last
+			s.RunStart = e.Number
+			s.beforeRun = s.Last
 		}
-		s.Last, s.LastID = e.Number, e.ID
+		s.Last = e.Number
+		s.LastID = e.ID
 
 		switch e.Type {
 		case scope.FillerType:
@@ -80,7 +85,8 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 		case keyType:
 			s.IsKey = true
 		case ErasedKeyType:
-			s.IsKey, s.erased = true, e.Number
+			s.IsKey = true
+			s.erased = e.Number
 		}
 	}
 }

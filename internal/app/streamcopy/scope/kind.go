@@ -42,7 +42,10 @@ var (
 	}
 	Users = &Kind{LeftBehind, "users are not copied; create them on the target", []string{UserPrefix + "*"}}
 	// Definitions holds the code, state and results of projections.
-	Definitions = &Kind{LeftBehind, "projections and their streams are not copied; create them on the target", []string{ProjectionPrefix + "*"}}
+	Definitions = &Kind{
+		LeftBehind, "projections and their streams are not copied; create them on the target",
+		[]string{ProjectionPrefix + "*"},
+	}
 )
 
 // Name prefixes of system streams.
@@ -61,7 +64,8 @@ var table = []*Kind{
 	{Fate: Projected, patterns: []string{CategoryPrefix + "*", "$et", TypePrefix + "*", "$bc-*", "$category-*", "$streams"}},
 	{Fate: OfGroups, patterns: []string{groupconfig.Stream + "*", groupconfig.Prefix + "*"}},
 	{Fate: Rebuilt, patterns: []string{
-		"$stats-*", "$scavenges", "$scavenges-*", "$scavengePoints", "$epoch-information", "$event-types", "$streams-created", "$mem-*", "$idx-*",
+		"$stats-*", "$scavenges", "$scavenges-*", "$scavengePoints", "$epoch-information", "$event-types",
+		"$streams-created", "$mem-*", "$idx-*",
 		"$users", "$users-*", ProjectionPrefix + "$*", // the list of projections, and the system projections
 	}},
 	Settings, Policies, Users, Definitions,
@@ -72,7 +76,11 @@ var table = []*Kind{
 			"$data-protection-*", streammeta.Prefix + "*",
 		},
 	},
-	{Fate: Copied, Note: "streams whose names start with $ are copied, because they are not known system streams", patterns: []string{"$*"}},
+	{
+		Fate:     Copied,
+		Note:     "streams whose names start with $ are copied, because they are not known system streams",
+		patterns: []string{"$*"},
+	},
 }
 
 var applicationStreams = &Kind{Fate: Copied}

@@ -41,8 +41,8 @@ func (n *Notes) add(text, name string, listsAll bool) {
 
 	to := n.notes[i]
 	switch {
-	case name == "", to.named[name]:
-	case listsAll, len(to.names) < examples:
+	case name == "" || to.named[name]:
+	case listsAll || len(to.names) < examples:
 		to.names = append(to.names, name)
 		to.named[name] = true
 	default:

@@ -39,7 +39,8 @@ func (s *Selection) Has(name string) bool {
 	if OfServer(name) || Matches(s.Exclude, name) {
 		return false
 	}
-	return s.All() || s.Category != "" && strings.HasPrefix(name, s.Category+"-") || slices.Contains(s.Streams, name)
+	inCategory := s.Category != "" && strings.HasPrefix(name, s.Category+"-")
+	return s.All() || inCategory || slices.Contains(s.Streams, name)
 }
 
 // HasGroupsOf reports whether the groups on a stream are selected. For a projection's stream, the result also applies
@@ -56,7 +57,10 @@ func (s *Selection) Filter() eventstore.ReadOption {
 	}
 
 	names := slices.Clone(s.Streams)
-	prefixes := []string{groupconfig.Stream, streammeta.Prefix + "$", access.SettingsStream, "$authorization-policy-settings", "$policies", ProjectionPrefix + "$by_"}
+	prefixes := []string{
+		groupconfig.Stream, streammeta.Prefix + "$", access.SettingsStream,
+		"$authorization-policy-settings", "$policies", ProjectionPrefix + "$by_",
+	}
 	if s.Category != "" {
 		names = append(names, s.Category+"-")
 		prefixes = append(prefixes, groupconfig.Prefix+CategoryPrefix+s.Category+"::")
