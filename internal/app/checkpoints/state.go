@@ -29,8 +29,8 @@ type State struct {
 	Round  int     // identifies a reset that has not finished; only with a Layout
 	Key    KeyKind // the kind of key by which the listener was split; only with a Layout
 
-	// IsPartial is set if Decode understood only a part of the checkpoint. The state then equals none that a listener
-	// expects, and stays invalid if a reset stores it with another epoch or round.
+	// IsPartial is set when Decode returns an error, because it understood only a part of the checkpoint. The state
+	// then equals none that a listener expects, and stays invalid if a reset stores it with another epoch or round.
 	IsPartial bool
 }
 

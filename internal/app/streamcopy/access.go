@@ -66,7 +66,8 @@ func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 	return err
 }
 
-// checkAccess blocks the run if a user could read more in the sink than in the source.
+// checkAccess blocks the run if a user could read more in the sink than in the source. With Options.AcceptAccess, it
+// only warns.
 func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 	streams := p.Round
 	if rules := fmt.Sprint(p.Others[access.SettingsStream], p.target); rules != t.checkedRules {

@@ -62,7 +62,8 @@ func (p *Plan) check(s *Stream) {
 }
 
 // checkErasure fails a stream of encryption keys if a key is erased on one side and would stay readable on the other. A
-// run cannot erase it there, because it never changes the source, nor a copied stream that applications may be using.
+// run cannot erase it there, because it never changes the source, nor a completely copied stream that applications may
+// be using.
 func (p *Plan) checkErasure(s *Stream) {
 	from, to := &s.From, &s.To
 	switch {

@@ -16,7 +16,7 @@ import (
 // a user, it holds only the stream's name.
 type Other struct {
 	Stream   string `json:"stream"`
-	Data     string `json:"data,omitempty"`     // the last event of default ACLs, policies and system projections
+	Data     string `json:"data,omitempty"`     // last event's data, for default ACLs, policies and system projections
 	Metadata string `json:"metadata,omitempty"` // for $all and the streams of system projections
 }
 

@@ -44,7 +44,7 @@ type pipeline struct {
 
 	chain     *transport.Chain // sends appends in order; nil before the first append of a round
 	inFlight  appendQueue
-	confirmed appendQueue      // the most recently confirmed appends, kept to resend them after a failure
+	confirmed appendQueue      // the last confirmed appends, as many as can be in flight; resent after a failure
 	latest    *pipelinedAppend // the confirmed append with the highest position
 }
 

@@ -65,7 +65,8 @@ func (t *ServerSink) deletedMetadata(s *Stream) []byte {
 // deleteInOrder deletes a stream after all appends in flight.
 func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) error {
 	plain := s.From.Soft && s.isPlainDelete()
-	// If applications use the sink, call Delete, because only that notices that they have written to the stream.
+	// If applications may use the sink, do not pipeline: only a real delete notices that they have written to the
+	// stream meanwhile.
 	pipes := t.keepsOrder && s.From.Soft && !p.InUse
 	if pipes && (t.seenTB || !plain) {
 		number := int64(s.prepared) + 1
@@ -95,7 +96,7 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 	return nil
 }
 
-// delete deletes a stream with ordinary calls, outside the pipeline. Its metadata must have been copied already.
+// delete deletes a stream with ordinary calls, outside the pipeline. ServerSink.prepare must have run for it.
 func (t *ServerSink) delete(ctx context.Context, s *Stream) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()

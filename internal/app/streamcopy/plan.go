@@ -23,7 +23,7 @@ type Stream struct {
 	deletedAt  eventstore.Position // where the source's log has the stream's delete
 	truncation int64               // the sink's metadata must hide all events before this number
 	linkedBy   *Stream             // a stream that has a link to this stream, or nil
-	deletes    bool                // the stream is deleted in the source, but not yet in the sink
+	deletes    bool                // the source's delete still has to be applied to the sink
 
 	Known      bool // the source has the stream
 	InRound    bool
@@ -35,7 +35,7 @@ type Stream struct {
 	sameLastID bool   // the sink's last event has the same ID in the source
 	waiting    []eventstore.EventData
 
-	prepared eventstore.ExpectedVersion // the version of the sink's metadata once the copy has written it
+	prepared eventstore.ExpectedVersion // the version of the sink's metadata after ServerSink.prepare
 }
 
 // Size is the size of an event.
@@ -104,9 +104,9 @@ type Plan struct {
 
 	UpTo          eventstore.Position // the end of the round in the log of the source
 	Others        Others              // the source's system streams
-	OthersKnown   bool                // Others is complete, which it is not for an old file
+	OthersKnown   bool                // Others is complete; an old export file may lack these streams
 	target        Others              // the sink's system streams
-	cannotReadLog bool                // the user may not read the sink's $all, so hidden events are unknown
+	cannotReadLog bool                // the user may not read the sink's $all, so its placeholders are unknown
 	unmatched     []string            // the exclusion patterns that no stream has matched yet
 	ChecksLinks   bool                // the source checks the ACL of an event that is read through a link
 	linked        []*Stream           // the streams that another stream links to

@@ -74,9 +74,10 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	return err
 }
 
-// checkProjections tells the user about system projections that run in the source but not in the sink.
+// checkProjections tells the user about system projections that run in the source but not in the sink, because the sink
+// will not rebuild their streams.
 func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool) {
-	// An empty server may not show which projections it runs, so ask again at the end of the run.
+	// An empty server may not show which projections it runs, so a run that writes asks again at its end.
 	if isLast {
 		maps.DeleteFunc(t.Projections, func(_ string, state ProjectionState) bool { return state == PerhapsRunning })
 	}
@@ -104,9 +105,9 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool)
 // protectInterval is how often a copy restores the ACLs that the sink's projections may have overwritten.
 const protectInterval = 250 * time.Millisecond
 
-// protecting calls f while it keeps the ACLs of projection streams in place. When a projection creates its stream, it
-// overwrites the metadata and lets everybody read. So the ACLs are written before f, and repeatedly while f runs, until
-// the streams exist.
+// protecting calls f while it restores the user-set metadata, such as ACLs, of projection streams. When a projection
+// writes the first link to its stream, it overwrites the metadata and lets everybody read. So the metadata is written
+// before f, and repeatedly while f runs, until the streams exist.
 func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if err := t.protect(ctx); err != nil {
 		return err

@@ -119,7 +119,7 @@ func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
 	return nil
 }
 
-// WriteStream writes a stream that is not part of the plan: its metadata, the fillers up to event number first, and
+// WriteStream writes a stream that is not part of the plan: its metadata, the fillers before event number first, and
 // then events. to is the stream's present state. Options.InUse does not apply.
 func (t *ServerSink) WriteStream(
 	ctx context.Context, progress *Progress, name string, to State, metadata []byte, first int64, events []eventstore.EventData,

@@ -22,7 +22,7 @@ type streamBounds struct {
 	first   int64 // the first event that can be read, or one beyond the last
 	last    int64 // -1 if the server does not say it
 	lastID  uuid.UUID
-	changed bool  // the stream was written to after the scan
+	changed bool  // the stream or its metadata was written to after the scan
 	next    int64 // the lowest event number written after the scan, or -1
 }
 
@@ -103,7 +103,8 @@ func (f *ServerSource) readAllBounds(ctx context.Context, p *Plan) error {
 	return err
 }
 
-// readBounds reads one stream into a, and fails the stream if the source does not allow that.
+// readBounds finds the first and last readable event of one stream. If the source rejects the read, the stream fails,
+// unless the log alone tells which events are readable.
 func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBounds) error {
 	*a = streamBounds{first: s.From.Last + 1, last: -1, next: -1}
 	if s.From.Hard {

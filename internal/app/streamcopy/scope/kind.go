@@ -57,9 +57,10 @@ const (
 )
 
 // table decides how each stream whose name starts with $ is treated. The first row with a matching pattern applies. A
-// trailing * in a pattern matches any suffix. Streams are left behind unless their row says otherwise.
+// trailing * in a pattern matches any suffix. A stream with a name that servers use is left behind unless a row says
+// otherwise.
 //
-// Applications may use such names too, so the last row copies every name that no server is known to use.
+// Applications may use names with $ too, so the last row copies every name that no server is known to use.
 var table = []*Kind{
 	{Fate: Projected, patterns: []string{CategoryPrefix + "*", "$et", TypePrefix + "*", "$bc-*", "$category-*", "$streams"}},
 	{Fate: OfGroups, patterns: []string{groupconfig.Stream + "*", groupconfig.Prefix + "*"}},
