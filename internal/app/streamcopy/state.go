@@ -53,8 +53,9 @@ func (s *State) Apply(e *eventstore.Event, isMetadata bool) {
 	switch {
 	case isMetadata:
 		restores := s.Soft && e.Number == int64(s.Version)+1
-		isUnchangedCopy := s.Copied && streammeta.Same(e.Data, s.Metadata)
-		s.Copied = bytes.HasSuffix(e.ID[:], []byte(copiedIDSuffix)) || isUnchangedCopy
+		hasCopiedID := bytes.HasSuffix(e.ID[:], []byte(copiedIDSuffix))
+		isUnchangedCopy := !hasCopiedID && s.Copied && streammeta.Same(e.Data, s.Metadata)
+		s.Copied = hasCopiedID || isUnchangedCopy
 		s.Version = e.Version()
 		s.Metadata, s.Ignored = Harmless(e.Data, e.JSON)
 
