@@ -17,7 +17,9 @@ func Limit(ctx context.Context, c *eventstore.Client, stream string, count int64
 		m.MaxCount = count
 		_, err = c.SetMetadata(ctx, stream, m.Version, m, opts...)
 	}
-	if err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrWrongExpectedVersion) { // another writer was first
+
+	// A version conflict only means that another writer has set the metadata first.
+	if err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 		c.Logger().LogAttrs(ctx, slog.LevelWarn, "cannot set $maxCount on a stream",
 			slog.String("stream", stream), slog.Any("err", err))
 	}

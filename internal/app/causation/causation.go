@@ -9,8 +9,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// wantsCauses says that the program has a registry that reads causes. It is global, because a listener does not know which
-// registries its handler uses, and other programs should not pay an allocation for each event.
+// wantsCauses is true once the program has a typed.Registry that records which event caused another. Other programs
+// should not pay an allocation for each event. It is global because a listener cannot tell which registries its handler
+// uses.
 var wantsCauses atomic.Bool
 
 // Enable makes HandlerContext add the event from now on.

@@ -21,6 +21,7 @@ func CategoriesOf(f *eventstore.Filter) []string {
 	for _, prefix := range m.GetData() {
 		names = append(names, strings.TrimSuffix(prefix, "-"))
 	}
+
 	if names == nil || !reflect.DeepEqual(*f, eventstore.Category(names[0]).Or(names[1:]...)) {
 		return nil
 	}
@@ -53,6 +54,7 @@ func (x Index) InLog(
 		if order, err := from.Compare(until); err == nil && order >= 0 {
 			return
 		}
+
 		for e, err := range c.ReadAll(ctx, from, append(slices.Clip(opts), x.Superset(), eventstore.RawLinks())...) {
 			order := 0
 			if err == nil {
@@ -72,7 +74,7 @@ func (x Index) InLog(
 // Superset returns an ordinary filter that selects at least the events of the index.
 func (x Index) Superset() eventstore.Filter {
 	if category := index.Category(x.Name); category != "" && !index.IsName(category) {
-		return eventstore.StreamPrefix(category) // the index also has the stream whose name has no dash
+		return eventstore.StreamPrefix(category) // no dash: the index also covers a stream named just that
 	}
 	if eventType := index.EventType(x.Name); eventType != "" {
 		return eventstore.EventTypePrefix(eventType)

@@ -8,15 +8,17 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// systemLinks are the beginnings of the names of the streams to which system projections write links.
+// systemLinks lists the name prefixes of the streams that the server's built-in projections fill with links to events.
 var systemLinks = []string{"$ce-", "$et-", "$bc-", "$streams"}
 
-// Unresolve turns a system projection's link in $all into the plain record that RawLinks gives, because the consumer gets
-// its target too. The link stays resolved if the filter, which may be nil, names its kind of stream or the type of links.
+// Unresolve turns a system projection's link in $all into the plain record that RawLinks gives, because the consumer
+// gets the link's target too. It stays resolved if f, which may be nil, names its kind of stream or the link type.
 func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
-	if !e.All || e.Link == nil || !bytes.HasPrefix(e.Link.Metadata, []byte(`{"$v":"`)) { // an application has written it
+	// The server's projections start the metadata of their links with "$v". Other links come from an application.
+	if !e.All || e.Link == nil || !bytes.HasPrefix(e.Link.Metadata, []byte(`{"$v":"`)) {
 		return
 	}
+
 	for _, prefix := range systemLinks {
 		if strings.HasPrefix(e.Link.Stream, prefix) && !names(f, strings.TrimSuffix(prefix, "-")) {
 			e.Event, e.Link = e.Link, nil
@@ -25,7 +27,8 @@ func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
 	}
 }
 
-// names reports whether a prefix or the pattern of a filter contains the name of a stream or the type of links.
+// names reports whether a filter explicitly selects links. It does if one of its prefixes or its pattern contains the
+// given stream name, or "$>", the event type of links.
 func names(f *eventstore.Filter, stream string) bool {
 	if f == nil || f.IsZero() {
 		return false

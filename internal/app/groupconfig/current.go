@@ -13,6 +13,7 @@ func Current(ctx context.Context, c *eventstore.Client, stream, name string, opt
 	if !c.Transport().Protocol().GroupInfo {
 		return Find(ctx, c, stream, name, opts...)
 	}
+
 	reply, err := c.Call(ctx, tcpext.GroupInfoRequest(stream, name), opts...)
 	if err != nil {
 		return nil, err
@@ -26,6 +27,7 @@ func Current(ctx context.Context, c *eventstore.Client, stream, name string, opt
 	case info == nil:
 		return nil, nil
 	}
+
 	g := &Group{Settings: Settings{
 		Stream: stream, Name: name, ResolveLinks: info.GetResolveLinks(), Statistics: info.GetStatistics(),
 		MessageTimeout: int64(info.GetTimeoutMs()), MaxRetries: int(info.GetMaxRetries()),

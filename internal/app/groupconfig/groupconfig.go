@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 )
 
-// The streams in which a server stores its groups. Each event has all of them.
+// The streams in which a server stores the settings of its groups. Each event is a full snapshot of those groups.
 const (
 	Stream      = "$persistentSubscriptionConfig"
 	StreamOfAll = Stream + "OfAll" // only the embedded server stores groups on $all separately
@@ -27,8 +27,8 @@ const (
 	Prefix           = "$persistentsubscription-"
 	CheckpointSuffix = "-checkpoint"
 	ParkedSuffix     = "-parked"
-	CopiedSuffix     = "-copied" // of a third stream, in which a copy or an import records that it has created the group
-	WhereSuffix      = "-where"  // of a fourth stream, in which workers record their filter
+	CopiedSuffix     = "-copied" // names a third stream, where a copy or import records that it created the group
+	WhereSuffix      = "-where"  // names a fourth stream, where workers record their filter
 )
 
 // CheckpointStream returns the name of the stream with the checkpoints of a group.
@@ -47,14 +47,14 @@ type Group struct {
 	Settings
 
 	From   eventstore.Checkpoint // Start, End, or at an event number or a position
-	Filter *Filter               // of a group on $all, or nil
+	Filter *Filter               // nil unless the group is on $all and has a filter
 	Err    error                 // why From or Filter is not understood
-	Busy   bool                  // it has consumers, or has had some since the server loaded it. Only Current over gRPC sets this
+	Busy   bool                  // it has had consumers since the server loaded it; set only by Current over gRPC
 
-	Unfinished int // messages that are in flight, or wait for a redelivery. Only Current over gRPC sets this
+	Unfinished int // messages in flight or waiting for redelivery; set only by Current over gRPC
 }
 
-// Settings has the names that servers use.
+// Settings holds the options of a group, under the JSON names that servers use.
 type Settings struct {
 	Stream          string `json:"stream"`
 	Name            string `json:"group"`
@@ -104,7 +104,8 @@ func (f *Filter) String() string {
 		subject = "type"
 	}
 	if f.Regexp != "" {
-		return fmt.Sprintf("%s pattern %q", subject, dotnet.ExpandPOSIXClasses(f.Regexp)) // as a copy of the group has it
+		// Expand the pattern, as copying a group does, so that a group and its copy have the same description.
+		return fmt.Sprintf("%s pattern %q", subject, dotnet.ExpandPOSIXClasses(f.Regexp))
 	}
 	return fmt.Sprintf("%s prefix %q", subject, strings.Join(f.Prefixes, ","))
 }
@@ -113,20 +114,21 @@ func (f *Filter) String() string {
 const FilterRisk = "the server moves the checkpoint of a filtered group past undelivered events, and loses them on " +
 	"a restart, an election or an update; create the group without a filter, and set persistent.Config.Where in its workers"
 
-// entry is a group in the JSON of a server.
+// entry is the JSON form in which a server stores the settings of one consumer group.
 type entry struct {
 	Settings
 
-	RoundRobin    bool                                  `json:"preferRoundRobin"` // before there were names for strategies
+	RoundRobin    bool                                  `json:"preferRoundRobin"` // predates named strategies
 	StartFrom     int64                                 `json:"startFrom"`
-	StartPosition string                                `json:"startPosition"` // from 21.10 on
+	StartPosition string                                `json:"startPosition"` // written by servers from 21.10 on
 	Filter        *struct{ Context, Type, Data string } `json:"filter"`
-	Log           *struct {                             // the embedded server has this for a group on $all
+	Log           *struct {                             // the embedded server sets this for a group on $all
 		Start  eventstore.Position `json:"start"`
 		Filter *Filter             `json:"filter"`
 	} `json:"log"`
 }
 
+// group converts the stored JSON to a Group. If the start or the filter is not understood, it sets Group.Err.
 func (e *entry) group() Group {
 	g := Group{Settings: e.Settings}
 	if g.Strategy == "" {
@@ -134,11 +136,13 @@ func (e *entry) group() Group {
 			g.Strategy = "RoundRobin"
 		}
 	}
+
 	start := cmp.Or(e.StartPosition, strconv.FormatInt(e.StartFrom, 10))
 	if e.Log != nil {
 		start, g.Filter = e.Log.Start.String(), e.Log.Filter
 	}
 	g.From, g.Err = ParseStart(start)
+
 	if f := e.Filter; f != nil {
 		g.Filter = &Filter{ByType: strings.EqualFold(f.Context, "eventtype")}
 		switch kind := strings.ToLower(f.Type); {
@@ -172,6 +176,7 @@ func Decode(e *eventstore.Event) ([]Group, error) {
 	if err := json.Unmarshal(e.Data, &config); err != nil {
 		return nil, fmt.Errorf("decode the groups in event %d of %s: %w", e.Number, e.Stream, err)
 	}
+
 	groups := make([]Group, len(config.Entries))
 	for i := range config.Entries {
 		groups[i] = config.Entries[i].group()
@@ -195,6 +200,7 @@ func Find(ctx context.Context, c *eventstore.Client, stream, name string, opts .
 	if stream == eventstore.AllStreams {
 		places = append(places, StreamOfAll)
 	}
+
 	for _, place := range places {
 		groups, err := read(ctx, c, place, opts)
 		if err != nil {
@@ -209,6 +215,7 @@ func Find(ctx context.Context, c *eventstore.Client, stream, name string, opts .
 	return nil, nil
 }
 
+// read returns the groups in the latest event of a configuration stream, or nil if the stream has no events.
 func read(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.CallOption) ([]Group, error) {
 	e, err := LastEvent(ctx, c, stream, opts...)
 	if e == nil {

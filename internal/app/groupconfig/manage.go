@@ -22,6 +22,7 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 	case isNumber && from.Exclusive():
 		start++
 	}
+
 	n := func(n int) *int32 { return proto.Int32(int32(n)) } // #nosec G115 -- see above
 	m := &pb.CreatePersistentSubscription{                   // an update has the same fields
 		SubscriptionGroupName: &s.Name, EventStreamId: &s.Stream, ResolveLinkTos: &s.ResolveLinks, StartFrom: &start,
@@ -31,12 +32,13 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 		CheckpointAfterTime: n(int(s.CheckpointAfter)), CheckpointMaxCount: n(s.CheckpointMax), CheckpointMinCount: n(s.CheckpointMin),
 		SubscriberMaxCount: n(s.MaxSubscribers), NamedConsumerStrategy: &s.Strategy,
 	}
+
 	if s.Stream == eventstore.AllStreams {
 		position, _ := from.Position()
 		if from.IsEnd() {
 			position = eventstore.Position{Commit: -1, Prepare: -1}
 		}
-		filter, _ := where.Message() // nil without a filter; the caller has refused other errors
+		filter, _ := where.Message() // nil without a filter; the caller has already rejected invalid filters
 		tcpext.AddStartAndFilter(m, tcpext.Position(position), filter)
 	}
 	return messages.Of(command, m)
@@ -54,6 +56,7 @@ func Send(ctx context.Context, c *eventstore.Client, r messages.Request, conflic
 	if err != nil {
 		return err
 	}
+
 	var reply pb.CreatePersistentSubscriptionCompleted // the three replies have the same fields and numbers
 	if err := received.Unmarshal(&reply); err != nil {
 		return fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)

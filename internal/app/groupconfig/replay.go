@@ -13,17 +13,18 @@ import (
 // ErrReplayed means that a group may have replayed messages that are not finished.
 var ErrReplayed = errors.New("replayed messages may still be waiting, and they exist only in the server's memory")
 
-// CheckReplayed returns ErrReplayed unless the log shows that the last replay is over. Call it for a group that has unfinished
-// messages, because servers do not say which of those are replayed ones.
+// CheckReplayed returns ErrReplayed unless the log shows that the last replay is over. Call it for a group that has
+// unfinished messages, because servers do not say which of those are replayed ones.
 //
-// A replay truncates the parked stream and sets its ACL, which a discard or a delete does not. Its messages are delivered
-// before all others, so they are done if the checkpoint has still moved after the time for all their retries,
-// of which an hour counts at most.
+// A replay truncates the parked stream and sets its ACL, which a discard or a delete does not. Replayed messages are
+// delivered before all others. So they are done if the checkpoint still moved after the time that all their retries can
+// take, which is capped at an hour.
 func CheckReplayed(ctx context.Context, c *eventstore.Client, s *Settings, opts ...eventstore.CallOption) error {
 	replay, err := LastEvent(ctx, c, "$$"+Prefix+s.Stream+"::"+s.Name+ParkedSuffix, opts...)
 	if replay == nil || !bytes.Contains(replay.Data, []byte(`"$acl"`)) {
 		return err
 	}
+
 	checkpoint, err := LastEvent(ctx, c, CheckpointStream(s.Stream, s.Name), opts...)
 	retrying := min(float64(s.MessageTimeout)/1000*float64(s.MaxRetries+1), time.Hour.Seconds())
 	isOver := checkpoint != nil && checkpoint.Created.Sub(replay.Created).Seconds() > retrying

@@ -1,5 +1,5 @@
-// Package logtopic tells a slog.Handler what a record of a listener is about, so that it need not compare messages, whose
-// wording may change. The topic travels in the context of the record, and therefore never appears in a log.
+// Package logtopic tells a slog.Handler what a listener's log record is about, so that it need not compare messages,
+// whose wording may change. The topic travels in the record's context, and therefore never appears in a log.
 package logtopic
 
 import "context"

@@ -8,17 +8,17 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// longStream is the event number from which a binary search of a stream is likely to be cheaper than reading past its
-// events. It is also how many events a search reads before its first attempt to skip.
+// longStream is the stream length from which a binary search is likely to be cheaper than scanning past the stream's
+// events. A scan of the log also reads this many events before it first tries to skip ahead.
 const longStream = 1000
 
-// searchAll is LastBefore for $all. A read cannot begin between two positions, so there is no binary search: it reads
-// backward from the end. But any event that is not before t is as good a place to begin as the end. So when it passes a
-// long stream, it finds the oldest such event there, and skips to its position. Only gRPC reports that position.
+// searchAll returns the last event in the global log that was created before t, or nil. It scans backward from the end,
+// because a read cannot start at an arbitrary offset, which rules out a binary search.
 func (f Finder) searchAll(ctx context.Context, t time.Time) (*eventstore.ResolvedEvent, error) {
 	if first, err := f.First(ctx, eventstore.AllStreams, eventstore.Start); first == nil || !first.Original().Created.Before(t) {
 		return nil, err
 	}
+
 	from, examined, nextSkip := eventstore.End, 0, longStream
 	if f.Resume != (eventstore.Position{}) {
 		from = eventstore.AfterPosition(f.Resume)
@@ -34,13 +34,18 @@ reading:
 				found := e.Clone()
 				return &found, nil
 			}
+
 			if examined++; examined == f.MaxEvents {
 				return nil, &LimitError{Position: e.Position, Created: event.Created}
 			}
 			if examined < nextSkip || event.Number < longStream {
 				continue
 			}
-			nextSkip = 2 * examined // attempts that gain nothing stay a small part of the work
+
+			// Shortcut: this event belongs to a long stream, which does allow a binary search. Find that stream's
+			// oldest event at or after t, and continue the scan from there. Only gRPC reports the log position that
+			// this needs.
+			nextSkip = 2 * examined // try ever more rarely, so that useless attempts stay a small part of the work
 			if p, ok := f.oldestPosition(ctx, strings.Clone(event.Stream), event.Number, t); ok && p.Compare(e.Position) < 0 {
 				from = eventstore.AfterPosition(p)
 				continue reading
@@ -50,10 +55,10 @@ reading:
 	}
 }
 
-// oldestPosition returns the position of the first event of a stream that is not before t, up to the number last. An
-// error only means that the search cannot skip: the stream may be deleted, or the user may not read it.
+// oldestPosition returns the log position of a stream's first event created at or after t, searching up to event number
+// last. It ignores read errors, which only cost a shortcut: the stream may be deleted, or the user may lack access.
 func (f Finder) oldestPosition(ctx context.Context, stream string, last int64, t time.Time) (p eventstore.Position, ok bool) {
-	// The position of an event of a transaction is not that of its commit, and cannot be read from.
+	// An event written in a transaction has a position other than its commit's, and a read cannot start there.
 	usable := func(e *eventstore.ResolvedEvent) bool {
 		return e != nil && e.Position.Commit > 0 && e.Position.Commit == e.Position.Prepare
 	}

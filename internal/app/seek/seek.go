@@ -25,8 +25,8 @@ type Finder struct {
 
 // LimitError reports that a search of $all has examined Finder.MaxEvents events without reaching the time.
 type LimitError struct {
-	Position eventstore.Position // of the oldest event that was examined
-	Created  time.Time           // of that event
+	Position eventstore.Position // where the oldest examined event is
+	Created  time.Time           // when that event was created
 }
 
 func (e *LimitError) Error() string {
@@ -61,6 +61,7 @@ func (f Finder) LastBefore(ctx context.Context, stream string, t time.Time) (*ev
 	if stream == eventstore.AllStreams {
 		return f.searchAll(ctx, t)
 	}
+
 	x, err := f.Extent(ctx, stream)
 	if err != nil {
 		return nil, err
@@ -69,8 +70,8 @@ func (f Finder) LastBefore(ctx context.Context, stream string, t time.Time) (*ev
 	return before, err
 }
 
-// bisect returns the last event before t and the first one that is not, among the numbers from low to high. Each may be
-// nil.
+// bisect does a binary search for time t over the event numbers from low to high. It returns the last event created
+// before t and the first event created at or after t. Either may be nil.
 func (f Finder) bisect(ctx context.Context, stream string, low, high int64, t time.Time) (before, next *eventstore.ResolvedEvent, err error) {
 	for low <= high {
 		middle := low + (high-low)/2
@@ -119,10 +120,12 @@ func (f Finder) Extent(ctx context.Context, stream string) (Extent, error) {
 	if err != nil {
 		return Extent{Last: -1}, err
 	}
+
 	x := Extent{First: page.Last + 1, Last: page.Last}
 	if len(page.Events) == 0 {
 		return x, nil
 	}
+
 	e, err := f.First(ctx, stream, eventstore.Start)
 	if e != nil && e.Original().Number <= x.Last {
 		x.First, x.Oldest, x.Newest = e.Original().Number, e.Original().Created, page.Events[0].Original().Created

@@ -1,6 +1,7 @@
-// Package shares spreads numbered shares of work over processes, such as the partitions of a listener and the shards of chief's
-// read sides. Each process computes the same [Plan] from the processes that it knows to be alive, and its [Coordinator] starts and
-// ends workers to match. Processes can disagree for a moment, so a worker must still acquire a lease.
+// Package shares spreads numbered shares of work over processes, such as the partitions of a listener and the shards of
+// chief's read sides. Each process computes the same [Plan] from the processes that it knows to be alive, and its
+// [Coordinator] starts and stops workers to match. Processes can disagree for a moment, so a worker must still acquire
+// a lease.
 package shares
 
 import (
@@ -15,32 +16,32 @@ import (
 // Work is what a worker does.
 type Work struct {
 	Run func(ctx context.Context)
-	// Finish returns once the handler is not being called, and never will be again. The context of Run ends afterwards.
+	// Finish returns once the handler is not being called, and never will be again. Run's context is canceled then.
 	Finish func(ctx context.Context)
-	Limit  time.Duration // for Finish
+	Limit  time.Duration // the timeout for Finish
 }
 
-// Coordinator has at most one worker for each share K of this process. J describes a job, and its zero value stands for none.
-// Any goroutine may call Wake, and workers may call Fail. The other methods are for the Step.
+// Coordinator has at most one worker for each share K of this process. J describes a job, and its zero value stands for
+// none. Any goroutine may call Wake, and workers may call Fail. The other methods are for the Step.
 type Coordinator[K, J comparable] struct {
 	workers map[K]*worker[J]
-	wake    chan struct{} // has room for one value
+	wake    chan struct{} // Wake sends here; one slot is enough to remember a pending wake-up
 	stop    context.CancelFunc
 
-	mu       sync.Mutex // guards how the present run has failed
+	mu       sync.Mutex // guards the fields below, which record why the current run failed
 	failure  error
 	panicked panics.Relay
 }
 
-// Step finds out which shares this process should have, and calls Assign. The next step follows after wait at the latest, or as
-// soon as a worker ends, Wake is called, or changed is closed. That may be nil. An error ends Run.
+// Step finds out which shares this process should have, and calls Assign. The next step follows after wait at the
+// latest, or as soon as a worker exits, Wake is called, or changed is closed. changed may be nil. An error stops Run.
 type Step func(ctx context.Context) (wait time.Duration, changed <-chan struct{}, err error)
 
 type worker[J any] struct {
 	job    J
-	finish chan struct{} // is closed to end the worker
+	finish chan struct{} // closed to ask the worker to stop gracefully
 	cancel context.CancelFunc
-	done   chan struct{}
+	done   chan struct{} // closed once the worker has exited
 }
 
 // NewCoordinator returns a coordinator without workers.
@@ -48,17 +49,20 @@ func NewCoordinator[K, J comparable]() *Coordinator[K, J] {
 	return &Coordinator[K, J]{workers: make(map[K]*worker[J]), wake: make(chan struct{}, 1)}
 }
 
-// Run calls step until ctx ends or something fails. Then it ends the workers, whose contexts end after stopLimit at the latest.
-// The helpers run until the last worker has ended. A panic in a worker or a helper ends Run, and continues in its caller.
+// Run calls step until ctx is done or something fails. Then it stops the workers, and cancels their contexts after
+// stopLimit at the latest. The helpers run until the last worker has exited. A panic in a worker or a helper stops Run,
+// and continues in its caller.
 func (c *Coordinator[K, J]) Run(ctx context.Context, step Step, stopLimit time.Duration, helpers ...func(context.Context)) (err error) {
 	c.failure, c.panicked = nil, panics.Relay{}
 	ctx, c.stop = context.WithCancel(ctx)
+
 	helping, stopHelping := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	for _, helper := range helpers {
 		running.Go(func() { c.relay(helping, helper) })
 	}
-	defer func() { // also after a panic in step
+
+	defer func() { // deferred, so that the workers also stop if step panics
 		c.stop()
 		c.stopWorkers(stopLimit)
 		stopHelping()
@@ -66,11 +70,13 @@ func (c *Coordinator[K, J]) Run(ctx context.Context, step Step, stopLimit time.D
 		c.panicked.Raise()
 		err = cmp.Or(c.failure, err)
 	}()
+
 	for ctx.Err() == nil {
 		wait, changed, err := step(ctx)
 		if err != nil {
 			return err
 		}
+
 		select {
 		case <-time.After(wait):
 		case <-c.wake:
@@ -81,7 +87,7 @@ func (c *Coordinator[K, J]) Run(ctx context.Context, step Step, stopLimit time.D
 	return nil
 }
 
-// Fail ends Run, which returns the first such error.
+// Fail stops Run, which returns the first such error.
 func (c *Coordinator[K, J]) Fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,7 +95,7 @@ func (c *Coordinator[K, J]) Fail(err error) {
 	c.stop()
 }
 
-// relay calls f, and passes a panic on to Run.
+// relay calls f. If f panics or calls runtime.Goexit, relay stops the coordinator, whose Run method then does the same.
 func (c *Coordinator[K, J]) relay(ctx context.Context, f func(context.Context)) {
 	var end panics.Relay
 	defer func() {
@@ -103,8 +109,8 @@ func (c *Coordinator[K, J]) relay(ctx context.Context, f func(context.Context)) 
 	end.Run(func() { f(ctx) })
 }
 
-// Assign gives a share a worker with this job. If it has one with another job, Assign only tells that one to end, which wakes the
-// coordinator. So call it again in each step.
+// Assign gives a share a worker with this job. If its worker has another job, Assign only tells that worker to stop,
+// and its exit wakes the coordinator. So call Assign again in each step.
 func (c *Coordinator[K, J]) Assign(ctx context.Context, share K, job J, start func() Work) {
 	var none J
 	switch {
@@ -120,6 +126,7 @@ func (c *Coordinator[K, J]) Assign(ctx context.Context, share K, job J, start fu
 func (c *Coordinator[K, J]) start(ctx context.Context, job J, work Work) *worker[J] {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &worker[J]{job: job, finish: make(chan struct{}), cancel: cancel, done: make(chan struct{})}
+
 	var finisher sync.WaitGroup
 	finisher.Go(func() {
 		defer cancel()
@@ -131,6 +138,7 @@ func (c *Coordinator[K, J]) start(ctx context.Context, job J, work Work) *worker
 		case <-ctx.Done():
 		}
 	})
+
 	go func() {
 		defer c.Wake()
 		defer close(w.done)
@@ -156,18 +164,19 @@ func isClosed(ch chan struct{}) bool {
 	}
 }
 
-// IsRunning reports whether a share has a worker, which may be about to end.
+// IsRunning reports whether a share has a worker, which may be about to exit.
 func (c *Coordinator[K, J]) IsRunning(share K) bool {
 	return c.workers[share] != nil && !isClosed(c.workers[share].done)
 }
 
-// EndAll tells all workers to end.
+// EndAll tells all workers to stop.
 func (c *Coordinator[K, J]) EndAll() {
 	for _, w := range c.workers {
 		w.end()
 	}
 }
 
+// stopWorkers asks all workers to stop and waits for them. Any that still run after the time limit are canceled.
 func (c *Coordinator[K, J]) stopWorkers(limit time.Duration) {
 	c.EndAll()
 	for _, w := range c.workers {

@@ -16,9 +16,9 @@ type Options struct {
 	KeepLinks   bool
 }
 
-// option is an eventstore.CallOption that changes Options.
+// option carries an internal subscription setting inside a public list of call options.
 type option struct {
-	eventstore.CallOption // does nothing
+	eventstore.CallOption // a no-op, embedded only to satisfy the interface
 	set                   func(*Options)
 }
 
@@ -26,11 +26,11 @@ func newOption(set func(*Options)) eventstore.CallOption {
 	return option{CallOption: eventstore.Options(), set: set}
 }
 
-// Strict is for a caller that derives state from the events. The subscription keeps its trail in t, and ends with
-// eventstore.ErrHistoryChanged if the history has changed. Config.From must be the checkpoint of t.
+// Strict is for a caller that derives state from the events. The subscription verifies the history with t, and stops
+// with eventstore.ErrHistoryChanged if it has changed. Config.From must be the checkpoint of t.
 //
-// On a new connection, the subscription moves back to the point of the trail, because the gap after it may have new
-// events. So the caller must call t.Extend from time to time, between two calls of Recv.
+// On a new connection, the subscription moves back to the point that t has recorded, because the gap after it may have
+// new events. So the caller must call t.Extend from time to time, between two calls of Recv.
 func Strict(t *history.Trail) eventstore.CallOption {
 	return newOption(func(o *Options) { o.Trail = t })
 }
