@@ -22,8 +22,8 @@ func All[T any](values []T) []any {
 	return boxed
 }
 
-// Variable returns a new variable of type t with the content of a box. Reflection must begin here, and not at the box, which does
-// not show whether t is an interface.
+// Variable returns a new variable of type t with the content of a box. Start reflection from this variable, because the
+// box does not show whether t is an interface.
 func Variable(t reflect.Type, boxed any) reflect.Value {
 	v := reflect.New(t).Elem()
 	if boxed != nil {

@@ -12,7 +12,7 @@ var ErrErased = errors.New("the personal data were erased after they were read")
 // Error reports that new events were derived from data whose key has been erased. It matches ErrErased.
 type Error struct {
 	Person string
-	trace  *Trace // the outermost one that has the key; may be nil
+	trace  *Trace // the outermost trace that recorded the erased key; may be nil
 }
 
 func (e *Error) Error() string {
@@ -21,15 +21,15 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return ErrErased }
 
-// Attempt returns a context for one attempt to read, decide and encode. Unlike Begin, its trace keeps its keys to itself, so
-// that the next attempt begins without them. Encoding still checks the keys that ctx has.
+// Attempt returns a context for one attempt to read, decide and encode. Its trace does not pass keys on to the outer
+// trace, so that the next attempt starts without them. Encoding still checks the keys that ctx has.
 func Attempt(ctx context.Context) (context.Context, *Trace) {
 	t := &Trace{outer: From(ctx), isAttempt: true}
 	return context.WithValue(ctx, traceKey{}, t), t
 }
 
-// IsStale reports whether err says that a key of this trace was erased, and no outer trace has it. The states that were computed
-// with the key have expired then, so another attempt reads them without the data.
+// IsStale reports whether err says that a key of this trace was erased, and no outer trace has it. The states that were
+// computed with the key have expired then, so another attempt reads them without the data.
 func (t *Trace) IsStale(err error) bool {
 	if t == nil || err == nil {
 		return false
@@ -56,12 +56,14 @@ func (t *Trace) Check(ctx context.Context, person string, stored map[KeyID]bool)
 	if err := t.outer.Check(ctx, person, stored); err != nil {
 		return err
 	}
+
 	var keys []*Key
 	if set := t.Expiry().set(); set.len() <= MostChecked {
 		keys = set.appendAll(nil)
 	} else {
 		keys = set.appendOf(nil, person)
 	}
+
 	for _, k := range keys {
 		if stored[k.ID] {
 			continue
@@ -82,11 +84,13 @@ func (t *Trace) CheckEncoded(ctx context.Context, encoded *Expiry) error {
 	if t == nil || encoded == nil {
 		return nil
 	}
+
 	keys := encoded.keys.appendAll(nil)
 	stored := make(map[KeyID]bool)
 	for _, k := range keys {
 		stored[k.ID] = true
 	}
+
 	for _, k := range keys {
 		if err := t.Check(ctx, k.Person, stored); err != nil {
 			return err

@@ -19,13 +19,14 @@ import (
 type Expiry struct {
 	// Until is when the first of the keys must be read again. It is zero for data that no key protects.
 	Until time.Time
-	// Erasures counts the erasures of this process, and Seen is its value from before the keys were read. It may be nil.
+	// Erasures counts this process's erasures, and may be nil. Seen is its value from before the keys were read.
 	Erasures *atomic.Int64
 	Seen     int64
 
 	keys *keySet
 }
 
+// set returns the encryption keys that the value depends on. It accepts a nil receiver.
 func (e *Expiry) set() *keySet {
 	if e == nil {
 		return nil
@@ -47,9 +48,10 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 		return other
 	case other.Until.IsZero():
 		return e
-	case e.Erasures != other.Erasures: // one counter cannot stand for two caches
+	case e.Erasures != other.Erasures: // two key caches, but only one counter can be watched, so expire now
 		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
 	}
+
 	both := Expiry{Until: e.Until, Erasures: e.Erasures, Seen: min(e.Seen, other.Seen), keys: e.keys.union(other.keys)}
 	if other.Until.Before(e.Until) {
 		both.Until = other.Until
@@ -62,17 +64,18 @@ type Find func(ctx context.Context) (found bool, err error)
 
 // Trace collects the keys that are used with a context. It is safe for concurrent use. A nil trace stays empty.
 type Trace struct {
-	outer     *Trace // may be nil
-	isAttempt bool   // outer does not get the same keys
+	outer     *Trace // the trace of the enclosing context, or nil
+	isAttempt bool   // if true, keys added here are not passed on to the enclosing trace
 
 	mu        sync.Mutex // guards the fields below
 	expiry    *Expiry
 	keys      map[KeyID]Find
-	isPartial bool      // keys lacks those of a value that was computed earlier
-	rest      time.Time // Renew reads no keys before it
+	isPartial bool      // a cached value was used whose encryption keys cannot be looked up again from here
+	rest      time.Time // until this time, Renew trusts the keys without reading them again
 }
 
-// fewKeys is how many keys without a cache Renew reads at each call.
+// fewKeys is the largest number of uncached encryption keys that Renew rereads on every call. With more, it pauses
+// between rereads.
 const fewKeys = 16
 
 type traceKey struct{}
@@ -89,7 +92,7 @@ func From(ctx context.Context) *Trace {
 	return t
 }
 
-// next returns the trace that gets the same keys, or nil.
+// next returns the enclosing trace to which added keys are passed on, or nil if they stay in this trace.
 func (t *Trace) next() *Trace {
 	if t.isAttempt {
 		return nil
@@ -97,7 +100,7 @@ func (t *Trace) next() *Trace {
 	return t.outer
 }
 
-// AddKey notes that data were decrypted with a key, which may be used until an expiry.
+// AddKey records that data were decrypted with a key, which may be used until an expiry.
 func (t *Trace) AddKey(k Key, until *Expiry, find Find) {
 	e := &Expiry{until.Until, until.Erasures, until.Seen, setOf(&k)}
 	for ; t != nil; t = t.next() {
@@ -110,7 +113,7 @@ func (t *Trace) AddKey(k Key, until *Expiry, find Find) {
 	}
 }
 
-// AddValue notes that a value from memory was used.
+// AddValue records that a value from memory was used.
 func (t *Trace) AddValue(e *Expiry) {
 	for ; t != nil && e != nil; t = t.next() {
 		t.mu.Lock()
@@ -142,6 +145,7 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 	if !expiry.IsOver() || time.Now().Before(rest) {
 		return true, nil
 	}
+
 	began := time.Now()
 	keys, isPartial := t.take()
 	if isPartial {
@@ -153,6 +157,7 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 			return false, err
 		}
 	}
+
 	if len(keys) > fewKeys && expiry.Erasures == nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -161,7 +166,7 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// take empties the trace.
+// take empties the trace. It returns the key lookups that the trace held, and whether that list was incomplete.
 func (t *Trace) take() (keys map[KeyID]Find, isPartial bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

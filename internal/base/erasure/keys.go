@@ -24,10 +24,10 @@ func (k *Key) compare(other *Key) int {
 	return cmp.Or(strings.Compare(k.Person, other.Person), bytes.Compare(k.ID[:], other.ID[:]))
 }
 
-// keySet is a set of keys that never changes. Nil is the empty set.
+// keySet is an immutable set of encryption keys. Nil is the empty set.
 //
-// It is a treap whose priorities are hashes of the keys. So equal sets have the same shape, and the state after an event shares
-// all but O(log n) nodes with the state before it.
+// It is a treap whose priorities are hashes of the keys, so equal sets have the same shape. Adding a key copies only
+// O(log n) nodes, and shares the rest with the old set.
 type keySet struct {
 	key         *Key
 	priority    uint64
@@ -49,7 +49,7 @@ func (s *keySet) len() int {
 	return s.size
 }
 
-// with returns the root of s with other children.
+// with returns a node with the key of s and the given children. It reuses s if the children are unchanged.
 func (s *keySet) with(left, right *keySet) *keySet {
 	if left == s.left && right == s.right {
 		return s
@@ -57,7 +57,7 @@ func (s *keySet) with(left, right *keySet) *keySet {
 	return &keySet{s.key, s.priority, left.len() + 1 + right.len(), left, right}
 }
 
-// union returns the keys of both sets. It skips the nodes that they share, and prefers those of other.
+// union returns the keys of both sets. It skips shared subtrees, and reuses the argument's nodes where it has a choice.
 func (s *keySet) union(other *keySet) *keySet {
 	switch {
 	case s == nil || s == other:
@@ -68,11 +68,12 @@ func (s *keySet) union(other *keySet) *keySet {
 		left, right := other.split(s.key)
 		return s.with(s.left.union(left), s.right.union(right))
 	}
+
 	left, right := s.split(other.key)
 	return other.with(left.union(other.left), right.union(other.right))
 }
 
-// split returns the keys before k and those after it.
+// split divides the set into the keys that sort before k and the keys that sort after k. Neither part contains k.
 func (s *keySet) split(k *Key) (before, after *keySet) {
 	if s == nil {
 		return nil, nil
@@ -96,7 +97,7 @@ func (s *keySet) appendAll(list []*Key) []*Key {
 	return s.right.appendAll(append(s.left.appendAll(list), s.key))
 }
 
-// appendOf appends the keys of a person to a list.
+// appendOf appends the keys that belong to the given person to a list.
 func (s *keySet) appendOf(list []*Key, person string) []*Key {
 	if s == nil {
 		return list

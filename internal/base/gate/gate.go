@@ -11,7 +11,7 @@ import (
 // Gate blocks connections, and callers of Wait, while it is closed.
 type Gate struct {
 	mu     sync.Mutex
-	opened chan struct{} // nil while the gate is open, else closed by Open
+	opened chan struct{} // nil while the gate is open; otherwise Open closes this channel to release the waiters
 	conns  map[*gatedConn]struct{}
 }
 
@@ -50,6 +50,7 @@ func (g *Gate) Wait(stop <-chan struct{}) {
 		g.mu.Lock()
 		opened := g.opened
 		g.mu.Unlock()
+
 		if opened == nil {
 			return
 		}
@@ -66,6 +67,7 @@ func (g *Gate) Cut() {
 	g.mu.Lock()
 	conns := slices.Collect(maps.Keys(g.conns))
 	g.mu.Unlock()
+
 	for _, c := range conns {
 		if socket, ok := c.Conn.(interface{ SetLinger(sec int) error }); ok {
 			_ = socket.SetLinger(0)
@@ -96,6 +98,7 @@ func (l *gatedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	gated := &gatedConn{Conn: c, gate: l.gate, closed: make(chan struct{})}
 	l.gate.mu.Lock()
 	defer l.gate.mu.Unlock()
@@ -103,6 +106,7 @@ func (l *gatedListener) Accept() (net.Conn, error) {
 	return gated, nil
 }
 
+// gatedConn is a connection whose reads and writes block while its gate is closed.
 type gatedConn struct {
 	net.Conn
 	gate   *Gate
@@ -141,7 +145,8 @@ func (c *gatedConn) Close() error {
 	c.gate.mu.Lock()
 	delete(c.gate.conns, c)
 	c.gate.mu.Unlock()
-	err := c.Conn.Close() // first, so that a Write that waits cannot send
+
+	err := c.Conn.Close() // close the socket first, so that a blocked Write cannot send once it wakes up
 	c.once.Do(func() { close(c.closed) })
 	return err
 }

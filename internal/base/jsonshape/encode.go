@@ -21,10 +21,12 @@ func Encode(v any, decode func(data []byte) (any, error)) ([]byte, error) {
 	if err == nil && isPlain(reflect.ValueOf(v), 0) {
 		return data, nil
 	}
+
 	value := Addressable(reflect.ValueOf(v))
 	if err == nil && readBack(value, data, decode, place{byValue: true}) == nil {
 		return data, nil
 	}
+
 	if data, err = json.Marshal(value.Addr().Interface()); err != nil {
 		return nil, err
 	}
@@ -34,8 +36,9 @@ func Encode(v any, decode func(data []byte) (any, error)) ([]byte, error) {
 	return data, nil
 }
 
+// readBack decodes data and returns an error if that fails, or if the result lacks part of the original value v.
 func readBack(v reflect.Value, data []byte, decode func([]byte) (any, error), at place) error {
-	back, err := decode(data) // after an error it has the fields before the one that has failed
+	back, err := decode(data) // even after an error, the fields before the failing one are filled in
 	var c comparison
 	switch loss := c.lost(v, Addressable(reflect.ValueOf(back)), at); {
 	case loss != nil && err != nil:
@@ -79,16 +82,17 @@ func Field(v reflect.Value, i int) reflect.Value {
 	return reflect.NewAt(f.Type(), unsafe.Pointer(f.UnsafeAddr())).Elem() //nolint:gosec // the type is that of the field
 }
 
-// EncodesItself reports whether a type or its pointer has a method that encoding/json calls to encode it, such as MarshalJSON.
+// EncodesItself reports whether a type or its pointer has a method that encoding/json calls to encode it, such as
+// MarshalJSON.
 func EncodesItself(t reflect.Type) bool { return traitsOf(t).encodes }
 
-// traits are the facts about a type that take long to find out.
+// traits describes how encoding/json treats a type. It is cached, because computing it with reflection is slow.
 type traits struct {
-	encodes, decodes bool // the type or its pointer has a method for this
-	needsPointer     bool // only the pointer has the method that encodes
-	bare             bool
-	plain            bool                  // it has no such methods, and each field has a key of its own in JSON
-	fields           []reflect.StructField // those that have content
+	encodes, decodes bool                  // the type or its pointer has a custom marshaling or unmarshaling method
+	needsPointer     bool                  // the marshaling method has a pointer receiver
+	bare             bool                  // the type is a Bare wrapper, which encodes as the value inside
+	plain            bool                  // no custom method affects its JSON, and each field has its own key
+	fields           []reflect.StructField // the fields that hold data, leaving out locks and fields tagged "-"
 }
 
 var (
@@ -100,6 +104,7 @@ func traitsOf(t reflect.Type) *traits {
 	if known, ok := knownTraits.Load(t); ok {
 		return known.(*traits)
 	}
+
 	pointer := reflect.PointerTo(t)
 	tr := &traits{
 		encodes: hasMethods(t) && marshals(pointer),
@@ -107,8 +112,9 @@ func traitsOf(t reflect.Type) *traits {
 		bare:    t.Kind() == reflect.Struct && t.Implements(reflect.TypeFor[interface{ bare() }]()),
 	}
 	tr.needsPointer = tr.encodes && !marshals(t)
-	_, omits := pointer.MethodByName("IsZero") // for the option omitzero
+	_, omits := pointer.MethodByName("IsZero") // encoding/json calls this method for fields tagged omitzero
 	tr.plain = !tr.encodes && !tr.decodes && !omits
+
 	if t.Kind() == reflect.Struct {
 		_, message := pointer.MethodByName("ProtoReflect")
 		keys := make(map[string]bool)
@@ -118,6 +124,7 @@ func traitsOf(t reflect.Type) *traits {
 			if tag == "-" || f.Name == "_" || isLock(f.Type) || message && (f.Name == "state" || f.Name == "sizeCache") {
 				continue
 			}
+
 			tr.fields = append(tr.fields, f)
 			key, _, _ := strings.Cut(tag, ",")
 			if key == "" {
@@ -129,6 +136,7 @@ func traitsOf(t reflect.Type) *traits {
 			keys[key] = true
 		}
 	}
+
 	knownTraits.Store(t, tr)
 	return tr
 }
@@ -137,27 +145,31 @@ func isLock(t reflect.Type) bool {
 	return t == reflect.TypeFor[sync.Mutex]() || t == reflect.TypeFor[sync.RWMutex]() || t == reflect.TypeFor[sync.Once]()
 }
 
-// maxPlainDepth is far below the depth that encoding/json refuses to decode.
+// maxPlainDepth is how deeply a value may nest and still skip the decoding check. It is far below the nesting limit of
+// encoding/json's decoder.
 const maxPlainDepth = 100
 
-// isPlain reports whether a value that json.Marshal has accepted is so simple that it need not be read back.
+// isPlain reports whether a value that json.Marshal has accepted is simple enough to be sure to survive decoding.
 func isPlain(v reflect.Value, depth int) bool {
 	t := v.Type()
 	if t == timeType {
 		_, offset := v.Interface().(time.Time).Zone()
-		return offset%60 == 0 // JSON has only the minutes
+		return offset%60 == 0 // JSON stores a time zone offset in whole minutes
 	}
+
 	var tr *traits
-	if v.Kind() == reflect.Struct || t.PkgPath() != "" { // no other type has methods of its own
+	if v.Kind() == reflect.Struct || t.PkgPath() != "" { // only structs and named types can have methods
 		if tr = traitsOf(t); tr.bare {
 			return isPlain(v.Field(0), depth)
 		} else if !tr.plain {
 			return false
 		}
 	}
+
 	if depth++; depth > maxPlainDepth {
 		return false
 	}
+
 	switch v.Kind() {
 	case reflect.String:
 		return utf8.ValidString(v.String())

@@ -23,13 +23,13 @@ func Exact(t reflect.Type, original, restored any) error {
 
 type difference struct{ path, problem string }
 
-// in returns the difference as the value around it has it.
+// in prepends a field name or "[]" to the path of the difference.
 func (d *difference) in(step string) *difference {
 	d.path = step + d.path
 	return d
 }
 
-// compared has the pairs of pointers, maps and slices that were reached, so that a cycle ends.
+// compared records the pairs of pointers, maps and slices already visited, so that comparing cyclic values terminates.
 type compared map[references]bool
 
 type references struct {
@@ -76,11 +76,12 @@ func (c compared) findInFields(a, b reflect.Value) *difference {
 		if d == nil {
 			continue
 		}
+
 		field := a.Type().Field(i)
 		switch {
 		case a.Type() == reflect.TypeFor[time.Time]():
 			return &difference{problem: "loses its time zone or its monotonic clock: use UTC, and keep the name of the zone in another field"}
-		case hasMethods(a.Type()) && !field.IsExported(): // advice about the inside of such a type cannot be followed
+		case hasMethods(a.Type()) && !field.IsExported(): // the user cannot act on advice about private fields
 			return &difference{problem: "decodes to a different value or form, as a decimal does from 3.00 to 3: " +
 				"keep it in the form that its marshaling methods give back, or use an integer or a string"}
 		}
@@ -89,9 +90,10 @@ func (c compared) findInFields(a, b reflect.Value) *difference {
 	return nil
 }
 
-// findBehind is find for values that can be nil.
+// findBehind returns the first difference between two pointers, interfaces, maps, slices or functions, or nil.
 func (c compared) findBehind(a, b reflect.Value) *difference {
-	isDigits := a.Kind() == reflect.Slice && a.Type().PkgPath() == "math/big" // zero has no digits, either nil or empty
+	// A math/big zero has a digit slice that is either nil or empty, and both mean the same.
+	isDigits := a.Kind() == reflect.Slice && a.Type().PkgPath() == "math/big"
 	switch {
 	case a.IsNil() && !b.IsNil() && a.Type() == rawMessageType:
 		return &difference{problem: "is nil but decodes as the literal null: add omitempty"}
@@ -100,6 +102,7 @@ func (c compared) findBehind(a, b reflect.Value) *difference {
 	case a.IsNil() && b.IsNil():
 		return nil
 	}
+
 	switch a.Kind() {
 	case reflect.Interface:
 		if was, is := a.Elem().Type(), b.Elem().Type(); was != is {
@@ -133,6 +136,7 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 		}
 		return nil
 	}
+
 	for entries := a.MapRange(); entries.Next(); {
 		other := b.MapIndex(entries.Key())
 		if !other.IsValid() {
@@ -146,18 +150,21 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 }
 
 // WasExact reports whether JSON data is certain to decode to the value that it was encoded from. It is for data that
-// was stored without calling Exact, so it can judge only by the type. The type must pass Check.
+// was stored without calling Exact, so it cannot compare with the original. The type must pass Check.
 func WasExact(t reflect.Type, data []byte) bool {
-	// JSON replaces bytes that are not UTF-8 with this character. From Go 1.27 on, it does not escape it.
+	// encoding/json replaces invalid UTF-8 with U+FFFD. Before Go 1.27 it escapes that character, so look for both
+	// forms.
 	isReplaced := bytes.Contains(data, []byte(`\ufffd`)) || bytes.Contains(data, []byte("\ufffd"))
 	return !isReplaced && isAlwaysExact(t, make(map[reflect.Type]bool))
 }
 
+// isAlwaysExact reports whether every value of a type survives a JSON round trip, provided its strings are valid UTF-8.
 func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] {
 		return true
 	}
 	seen[t] = true
+
 	if hasMethods(t) || t == numberType {
 		return false
 	}
@@ -175,7 +182,7 @@ func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 		return true
 	case reflect.Map:
 		return isAlwaysExact(t.Key(), seen) && isAlwaysExact(t.Elem(), seen)
-	case reflect.Pointer: // a pointer to nil comes back as nil
+	case reflect.Pointer: // a pointer to a nil value would be decoded as a nil pointer
 		to := t.Elem().Kind()
 		return to != reflect.Pointer && to != reflect.Map && to != reflect.Slice && isAlwaysExact(t.Elem(), seen)
 	case reflect.Slice, reflect.Array:
@@ -196,10 +203,12 @@ func Describe(t reflect.Type) string {
 			return
 		}
 		seen[t] = len(seen)
+
 		fmt.Fprintf(&text, "(%s", t.Kind())
-		if hasMethodsBeforeV2(t) { // the newer methods would change stored checksums
+		if hasMethodsBeforeV2(t) { // counting the methods that Go 1.27 added would change stored checksums
 			fmt.Fprintf(&text, " %s", Name(t))
 		}
+
 		switch t.Kind() {
 		case reflect.Struct:
 			for i := range t.NumField() {
@@ -220,6 +229,7 @@ func Describe(t reflect.Type) string {
 		}
 		text.WriteByte(')')
 	}
+
 	add(t)
 	return text.String()
 }

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// Of returns a checksum of the fields that encoding/json stores of a type. It changes with the type. Of returns an error
-// if a value can lose something when it is encoded and decoded again.
+// Of returns a checksum of the fields that encoding/json stores of a type. It changes with the type. Of returns an
+// error if a value can lose something when it is encoded and decoded again.
 //
 // former is the checksum that earlier releases computed on Go 1.27; see [WithV2Names].
 func Of(t reflect.Type) (sum, former string, err error) {
@@ -35,19 +35,21 @@ func Check(t reflect.Type) error {
 	return shape{out: io.Discard, open: make(map[reflect.Type]bool), interfaces: true}.add(t, t.String(), true)
 }
 
+// shape walks a type, checks that JSON can store it, and writes a description of its structure to out.
 type shape struct {
 	out  io.Writer
-	open map[reflect.Type]bool // the structs around the current field, for types that contain themselves
+	open map[reflect.Type]bool // the structs currently being walked, to stop at recursive types
 
-	interfaces bool // are allowed
+	interfaces bool // whether values of interface type are allowed
 }
 
-// add adds a type. path says where it is, for the error. addressable is false for the keys and elements of maps: JSON does
-// not call those of their methods that have a pointer receiver.
+// add checks a type and appends its description. path locates the type in error messages. addressable is false for map
+// keys and values, on which encoding/json does not call methods with a pointer receiver.
 func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	if err := checkEmbedded(t, path); err != nil {
 		return err
 	}
+
 	own, err := checkMethods(t, path, addressable)
 	switch {
 	case err != nil:
@@ -57,19 +59,21 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	case marshalsBeforeV2(reflect.PointerTo(t)):
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 	default:
-		// Stored checksums describe a type with MarshalJSONTo or AppendText by its content, because releases up to c9b1ce90 did not
-		// know these methods. The method decides what is stored, so the content need not suit JSON.
+		// The type encodes itself with MarshalJSONTo or AppendText. Releases up to c9b1ce90 did not know these methods
+		// and described such a type by its content, so we do too, to keep stored checksums valid. Errors do not matter
+		// here, because the method decides what is stored.
 		_ = s.addContent(t, path, addressable)
 	}
 	return nil
 }
 
-// addContent adds the fields or elements of a type.
+// addContent checks and describes the fields or elements of a type.
 func (s shape) addContent(t reflect.Type, path string, addressable bool) error {
 	if s.open[t] {
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 		return nil
 	}
+
 	_, _ = fmt.Fprintf(s.out, "(%s", t.Kind())
 	defer func() { _, _ = fmt.Fprint(s.out, ")") }()
 	switch t.Kind() {
@@ -97,10 +101,11 @@ func (s shape) addContent(t reflect.Type, path string, addressable bool) error {
 	}
 }
 
-// addFields adds the fields of a struct. names has the names in the JSON object until now.
+// addFields checks and describes the fields of a struct. names collects the JSON keys used so far, to find duplicates.
 func (s shape) addFields(t reflect.Type, path string, addressable bool, names map[string]bool) error {
 	s.open[t] = true
 	defer delete(s.open, t)
+
 	for i := range t.NumField() {
 		f := t.Field(i)
 		tag := f.Tag.Get("json")
@@ -109,6 +114,7 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 		if tag == "-" || !f.IsExported() && !embedded {
 			return fmt.Errorf("JSON does not contain the field %s.%s: export it, or give %v the methods MarshalJSON and UnmarshalJSON", path, f.Name, t)
 		}
+
 		_, _ = fmt.Fprintf(s.out, "%s %q%s", f.Name, tag, tagVersion(f))
 		if own, _ := checkMethods(f.Type, path, true); embedded && !own {
 			if err := s.addFields(f.Type, path+"."+f.Name, addressable, names); err != nil {
@@ -116,6 +122,7 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 			}
 			continue
 		}
+
 		if name == "" {
 			name = f.Name
 		}
@@ -147,8 +154,8 @@ func isStringOrInteger(t reflect.Type) bool {
 	}
 }
 
-// checkEmbedded finds a struct that embeds a type with methods for JSON. The struct has these methods too, and they leave
-// out its other fields.
+// checkEmbedded rejects a struct that embeds a type with its own marshaling method beside other fields. The method is
+// promoted to the struct, so the other fields would not be stored.
 func checkEmbedded(t reflect.Type, path string) error {
 	if t.Kind() != reflect.Struct || t.NumField() < 2 {
 		return nil
@@ -162,11 +169,13 @@ func checkEmbedded(t reflect.Type, path string) error {
 	return nil
 }
 
-// checkMethods reports whether a type has methods that encode it as JSON. They need a counterpart that decodes it.
+// checkMethods reports whether a type has its own marshaling method. It returns an error if encoding/json could not
+// call that method, or if the matching unmarshaling method is missing.
 func checkMethods(t reflect.Type, path string, addressable bool) (own bool, err error) {
 	if !hasMethods(t) {
 		return false, nil
 	}
+
 	pointer := reflect.PointerTo(t)
 	for _, m := range []struct {
 		encodes, decodes func(reflect.Type) bool

@@ -37,7 +37,7 @@ const (
 		`pointer methods are not called), or tag it json:"-" if it need not be stored`
 )
 
-// in adds a step to the beginning of the path. e may be nil.
+// in prepends a field name or "[]" to the path of the lost value. It accepts a nil receiver.
 func (e *LossError) in(step string) *LossError {
 	if e != nil {
 		e.path = step + e.path
@@ -45,17 +45,17 @@ func (e *LossError) in(step string) *LossError {
 	return e
 }
 
-// place says what is around a value.
+// place describes where a value sits inside its parents, which affects how JSON encodes and decodes it.
 type place struct {
-	byValue bool // encoding/json has no address of it, and does not call the methods of its pointer
-	methods bool // methods of the program have encoded or decoded it. They may change it, but not drop it
-	untyped bool // it is in an interface, and the program reads it as maps, slices and strings
+	byValue bool // the value is not addressable, so encoding/json does not call its pointer-receiver methods
+	methods bool // custom marshaling methods handle the value; they may change it, but not drop it
+	untyped bool // the value is inside an interface, so it is decoded as generic maps, slices and strings
 }
 
-// comparison compares a value with what was read back.
+// comparison compares a value with the result of encoding it to JSON and decoding it again.
 type comparison struct {
-	seen    map[visit]bool // ends cycles
-	changes int            // how many values methods of the program have changed
+	seen    map[visit]bool // the pointer and map pairs that need no further visit, so that cycles terminate
+	changes int            // how many values were altered by custom marshaling methods
 }
 
 type visit struct {
@@ -63,7 +63,8 @@ type visit struct {
 	t    reflect.Type
 }
 
-// lost returns the first content of a that b does not have. Both are addressable and have the same type.
+// lost returns an error for the first part of the original a that is missing from its decoded copy b, or nil. Both must
+// be addressable and have the same type.
 func (c *comparison) lost(a, b reflect.Value, at place) *LossError {
 	t := a.Type()
 	tr := traitsOf(t)
@@ -82,6 +83,7 @@ func (c *comparison) lost(a, b reflect.Value, at place) *LossError {
 	case at.untyped && !tr.decodes, t == reflect.TypeFor[big.Float](): // a big.Float has all its digits, but another precision
 		return nil
 	}
+
 	at.methods, at.byValue = true, at.byValue && !tr.encodes
 	if loss := c.lostInside(a, b, tr, at); loss != nil && !saysEqual(a, b) {
 		return loss
@@ -89,6 +91,7 @@ func (c *comparison) lost(a, b reflect.Value, at place) *LossError {
 	return nil
 }
 
+// lostInside compares the original a with its decoded copy b according to their kind, and returns the first loss.
 func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss *LossError) {
 	if k := a.Kind(); (k == reflect.Pointer || k == reflect.Map) && !a.IsNil() {
 		v := visit{a.Pointer(), b.Pointer(), a.Type()}
@@ -100,11 +103,13 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss 
 		c.seen[v] = true
 		defer func() { c.seen[v] = loss == nil }()
 	}
+
 	switch a.Kind() {
 	case reflect.Struct:
 		if !a.CanConvert(timeType) {
 			return c.lostField(a, b, tr, at)
 		}
+
 		x, y := a.Convert(timeType).Interface().(time.Time), b.Convert(timeType).Interface().(time.Time)
 		switch _, offset := x.Zone(); {
 		case x.Equal(y) || x.IsZero():
@@ -119,12 +124,14 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss 
 		if a.IsNil() {
 			return nil
 		}
+
 		at.byValue = false
 		if !b.IsNil() {
 			return c.lost(a.Elem(), b.Elem(), at)
 		}
+
 		if k := a.Elem().Kind(); (k <= reflect.Float64 || k == reflect.String) && a.Elem().IsZero() && !EncodesItself(a.Type().Elem()) {
-			return &LossError{} // false, 0 and "" say more than nil
+			return &LossError{} // a pointer to false, 0 or "" came back as nil, which means something else
 		}
 		if raw, ok := a.Interface().(*json.RawMessage); ok && string(*raw) == "null" {
 			return nil
@@ -152,7 +159,8 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss 
 	}
 }
 
-// changed judges a value that has come back as another one.
+// changed handles a value that differs after decoding. That is a loss, unless custom marshaling methods handled the
+// value, in which case it is only counted.
 func (c *comparison) changed(at place) *LossError {
 	if !at.methods {
 		return &LossError{}
@@ -161,6 +169,7 @@ func (c *comparison) changed(at place) *LossError {
 	return nil
 }
 
+// lostField returns the first loss among the fields of a struct. A loss in an exported or embedded field comes first.
 func (c *comparison) lostField(a, b reflect.Value, tr *traits, at place) *LossError {
 	var hidden *LossError
 	changes := c.changes
@@ -177,13 +186,14 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at place) *LossEr
 			hidden = &LossError{path: "." + f.Name, cure: cureHidden}
 		}
 	}
+
 	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
-		return nil // its methods have chosen another form, such as 1 for 100 hundredths
+		return nil // the type's own methods chose an equivalent form, such as 1 for 100 hundredths
 	}
 	return hidden
 }
 
-// embedsMethods reports whether the methods of a struct may be those of one of its fields.
+// embedsMethods reports whether a struct embeds a type with a marshaling method, which the struct may have inherited.
 func embedsMethods(tr *traits) bool {
 	for _, f := range tr.fields {
 		if f.Anonymous && traitsOf(f.Type).encodes {
@@ -197,17 +207,21 @@ func (c *comparison) lostInInterface(a, b reflect.Value, at place) *LossError {
 	if a.IsNil() {
 		return nil
 	}
+
 	a, at.byValue = Addressable(a.Elem()), true
 	if !b.IsNil() && b.Elem().Type() == a.Type() {
 		return c.lost(a, Addressable(b.Elem()), at)
 	}
-	// JSON does not have the Go type. The content is whole if it can be read into that type.
+
+	// JSON does not record the concrete type inside an interface. So count the content as preserved if it can be
+	// decoded into the original type.
 	data, err := json.Marshal(a.Interface())
 	if b.IsNil() && !at.untyped && string(data) != "null" || err != nil && !at.methods {
 		return &LossError{}
 	}
+
 	back := reflect.New(a.Type())
-	_ = json.Unmarshal(data, back.Interface()) // it reads what it can, and the comparison finds the rest
+	_ = json.Unmarshal(data, back.Interface()) // decode as much as possible; the comparison finds what is missing
 	at.untyped = true
 	return c.lost(a, back.Elem(), at)
 }
@@ -227,6 +241,7 @@ func (c *comparison) lostElement(a, b reflect.Value, at place) *LossError {
 	case a.Kind() == reflect.Map:
 		return c.lostEntry(a, b, at)
 	}
+
 	at.byValue = at.byValue && a.Kind() == reflect.Array
 	list := unordered{Value: b}
 	for i := range a.Len() {
@@ -237,24 +252,26 @@ func (c *comparison) lostElement(a, b reflect.Value, at place) *LossError {
 	return nil
 }
 
-// unordered is a list that methods of the program may have sorted.
+// unordered is a decoded slice or array whose elements may have been reordered by custom marshaling methods.
 type unordered struct {
 	reflect.Value
-	byJSON map[string]int // where a search begins; nil until the first one
+	byJSON map[string]int // maps an element's JSON to its index, as a search hint; built on first use
 }
 
-// contains reports whether a list has an element at any index.
+// contains reports whether the list has a lossless copy of the element, at any index.
 func (c *comparison) contains(list *unordered, element reflect.Value) bool {
 	text := func(v reflect.Value) string {
-		data, _ := json.Marshal(v.Addr().Interface()) // after an error, the search only takes longer
+		data, _ := json.Marshal(v.Addr().Interface()) // only a search hint, so an error just slows the search
 		return string(data)
 	}
+
 	if list.byJSON == nil {
 		list.byJSON = make(map[string]int, list.Len())
 		for i := range list.Len() {
 			list.byJSON[text(list.Index(i))] = i
 		}
 	}
+
 	first := list.byJSON[text(element)]
 	for i := range list.Len() {
 		if c.lost(element, list.Index((first+i)%list.Len()), place{}) == nil {
@@ -270,6 +287,7 @@ func (c *comparison) lostEntry(a, b reflect.Value, at place) *LossError {
 	for entries := b.MapRange(); entries.Next(); {
 		values[keyOf(entries.Key())] = entries.Value()
 	}
+
 	for entries := a.MapRange(); entries.Next(); {
 		key := entries.Key()
 		value, found := values[keyOf(key)]
@@ -289,7 +307,7 @@ func (c *comparison) lostEntry(a, b reflect.Value, at place) *LossError {
 	return nil
 }
 
-// keyOf returns what identifies the key of a map in JSON.
+// keyOf returns a comparable identity for a map key: its marshaled text if it has any, and otherwise the key itself.
 func keyOf(key reflect.Value) any {
 	if m, ok := key.Interface().(encoding.TextAppender); ok && isV2 && !key.IsZero() {
 		if text, err := m.AppendText(nil); err == nil {
@@ -304,12 +322,13 @@ func keyOf(key reflect.Value) any {
 	return key.Interface()
 }
 
-// saysEqual reports whether a method Equal or Cmp of the type takes the values for the same.
+// saysEqual reports whether the type's own Equal or Cmp method considers the two values equal.
 func saysEqual(a, b reflect.Value) bool {
 	return result(a.Addr().MethodByName("Equal"), b) == true || result(a.Addr().MethodByName("Cmp"), b) == 0
 }
 
-// result calls a method with v or its address. It returns nil if there is no such method.
+// result calls a one-argument method with v or its address, whichever fits, and returns the result. It returns nil if
+// the method does not exist or has another signature.
 func result(method, v reflect.Value) any {
 	if !method.IsValid() || method.Type().NumIn() != 1 || method.Type().NumOut() != 1 {
 		return nil

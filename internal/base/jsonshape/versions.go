@@ -9,14 +9,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
-// This file knows which methods and tags encoding/json honors. From Go 1.27 on, that package is built on encoding/json/v2,
-// and honors more of both.
+// This file knows which methods and tags encoding/json honors. From Go 1.27 on, that package is built on
+// encoding/json/v2, and honors more of both.
 
 var (
 	rawMessageType = reflect.TypeFor[json.RawMessage]()
 	numberType     = reflect.TypeFor[json.Number]()
 
-	// isV2 says that encoding/json is built on v2. The version of Go does not tell, because GOEXPERIMENT can select either.
+	// isV2 is true if encoding/json is built on encoding/json/v2. The Go version does not tell, because GOEXPERIMENT
+	// can select either implementation.
 	isV2 = rawMessageType.PkgPath() == jsontextPath
 )
 
@@ -43,8 +44,8 @@ func marshals(t reflect.Type) bool { return marshalsJSON(t) || marshalsText(t) }
 
 func unmarshals(t reflect.Type) bool { return unmarshalsJSON(t) || unmarshalsText(t) }
 
-// takesJSONText reports whether a method exists and takes an encoder or decoder of package jsontext, which we cannot import
-// before Go 1.27.
+// takesJSONText reports whether a method exists and takes an encoder or decoder of package jsontext. It compares the
+// package path, because jsontext cannot be imported before Go 1.27.
 func takesJSONText(m reflect.Method, exists bool) bool {
 	if !exists || m.Type.NumIn() == 0 {
 		return false
@@ -53,16 +54,18 @@ func takesJSONText(m reflect.Method, exists bool) bool {
 	return last.Kind() == reflect.Pointer && last.Elem().PkgPath() == jsontextPath
 }
 
-// hasMethods reports whether a type or its pointer has a method that encodes or decodes it. Those of json.Number do not
-// count: it has them only from Go 1.27 on, although its JSON is the same, so they would change the checksums.
+// hasMethods reports whether a type or its pointer has a custom marshaling or unmarshaling method. json.Number is
+// exempt: it gained such methods in Go 1.27 without a change to its JSON, and counting them would change stored
+// checksums.
 func hasMethods(t reflect.Type) bool {
 	pointer := reflect.PointerTo(t)
 	hasAny := marshals(pointer) || unmarshals(pointer)
 	return hasAny && t != numberType
 }
 
-// HasOwnFormat reports whether methods of a type or its pointer decide what is stored. Unlike [EncodesItself], it has the same
-// result on every version of Go. So AppendText counts before Go 1.27 too, but only with the method that reads its text back.
+// HasOwnFormat reports whether methods of a type or its pointer decide what is stored. Unlike [EncodesItself], it has
+// the same result on every version of Go. So AppendText counts before Go 1.27 too, but only with the method that reads
+// its text back.
 func HasOwnFormat(t reflect.Type) bool {
 	pointer := reflect.PointerTo(t)
 	isAppendedText := pointer.Implements(reflect.TypeFor[encoding.TextAppender]()) && unmarshalsText(pointer)
@@ -73,7 +76,8 @@ func marshalsBeforeV2(t reflect.Type) bool {
 	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
-// hasMethodsBeforeV2 is hasMethods for the methods that every version of Go calls.
+// hasMethodsBeforeV2 reports whether a type or its pointer has a marshaling or unmarshaling method that encoding/json
+// calls in every Go version.
 func hasMethodsBeforeV2(t reflect.Type) bool {
 	pointer := reflect.PointerTo(t)
 	return marshalsBeforeV2(pointer) || pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) || unmarshalsText(pointer)
@@ -81,8 +85,9 @@ func hasMethodsBeforeV2(t reflect.Type) bool {
 
 var plainTag = lazy.Regexp(`^[\w$@.-]*(,omitempty|,omitzero|,string)*$`)
 
-// HasOwnKey reports whether a field is certain to be stored as one value, under the name in its tag or else its Go name.
-// Any option that we do not know makes this false, because a later Go may give it a meaning, as 1.27 did for embed.
+// HasOwnKey reports whether a field is certain to be stored as one value, under the name in its tag or else its Go
+// name. Any option that we do not know makes this false, because a later Go may give it a meaning, as 1.27 did for
+// embed.
 func HasOwnKey(f reflect.StructField) bool {
 	return !f.Anonymous && plainTag().MatchString(f.Tag.Get("json"))
 }
@@ -92,15 +97,16 @@ var (
 	embedOption  = lazy.Regexp(`,embed\b`)
 )
 
-// isMovedByV2 reports whether this program may store a field under other keys than Go 1.26, which ignores the option embed
-// and names such as "€". Each would read the field in the other's snapshot as zero, so their checksums must differ.
+// isMovedByV2 reports whether this build may store a field under other JSON keys than Go 1.26, which ignores the embed
+// option and names such as "€". Each build would read that field as zero from the other's snapshots, so the checksums
+// of the type must differ.
 func isMovedByV2(f reflect.StructField) bool {
 	tag := f.Tag.Get("json")
 	isNew := embedOption().MatchString(tag) || !nameBeforeV2().MatchString(tag)
 	return isV2 && isNew
 }
 
-// tagVersion returns what a checksum has after the tag of a field.
+// tagVersion returns "v2" if this build may give a field other JSON keys than Go 1.26, so that the checksum differs.
 func tagVersion(f reflect.StructField) string {
 	if isMovedByV2(f) {
 		return "v2"
@@ -108,11 +114,13 @@ func tagVersion(f reflect.StructField) string {
 	return ""
 }
 
-// rawMessageInV2 matches the name of json.RawMessage, which has the whole path of its package if it is a type argument.
+// rawMessageInV2 matches jsontext.Value, the name that json.RawMessage has from Go 1.27 on. As a type argument, the
+// name includes the full package path.
 var rawMessageInV2 = lazy.Regexp(`\b(?:(encoding/)json/)?jsontext\.Value\b`)
 
-// Name returns the name of a type for a checksum. Go 1.27 has made json.RawMessage an alias of jsontext.Value. Name keeps the
-// old name, because otherwise an upgrade of Go would invalidate the snapshots and epochs of all types that contain one.
+// Name returns the name of a type for a checksum. Go 1.27 has made json.RawMessage an alias of jsontext.Value. Name
+// keeps the old name, because otherwise an upgrade of Go would invalidate the snapshots and epochs of all types that
+// contain one.
 func Name(t reflect.Type) string { return withoutV2Names(t.String()) }
 
 // DeclaredAs returns t.PkgPath() and t.Name(), but keeps those of json.RawMessage, like [Name].
@@ -130,8 +138,8 @@ func withoutV2Names(name string) string {
 	return rawMessageInV2().ReplaceAllString(name, "${1}json.RawMessage")
 }
 
-// WithV2Names converts the description of a type into the one that releases without Name computed on Go 1.27. A snapshot with
-// its checksum must stay readable, because the events may have been deleted.
+// WithV2Names converts the description of a type into the one that releases without Name computed on Go 1.27. A
+// snapshot with its checksum must stay readable, because the events may have been deleted.
 func WithV2Names(description string) string {
 	return strings.NewReplacer("encoding/json.RawMessage", jsontextPath+".Value", "json.RawMessage", "jsontext.Value").Replace(description)
 }

@@ -1,8 +1,9 @@
-// Package linked is a doubly linked list whose items contain their own links. Unlike container/list it allocates nothing,
-// which matters for the queues that every append and every message passes through.
+// Package linked is a doubly linked list whose items contain their own links. Unlike container/list it allocates
+// nothing, which matters for the queues that every append and every message passes through.
 package linked
 
-// Link is the field of a T that puts it into a List. The zero value is in no list. An item must not be copied while it is in one.
+// Link is the field of a T that puts it into a List. The zero value is in no list. An item must not be copied while it
+// is in one.
 type Link[T any] struct {
 	prev, next *Link[T]
 	item       *T // nil unless the link is in a list
@@ -45,6 +46,7 @@ func (l *List[T]) insertAfter(prev *Link[T], item *T, k *Link[T]) {
 	} else {
 		k.next, prev.next = prev.next, k
 	}
+
 	if k.next == nil {
 		l.last = k
 	} else {
@@ -57,6 +59,7 @@ func (l *List[T]) Remove(k *Link[T]) bool {
 	if k.item == nil {
 		return false
 	}
+
 	if k.prev == nil {
 		l.first = k.next
 	} else {

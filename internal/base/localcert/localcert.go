@@ -38,6 +38,7 @@ func New(dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ca, err := filepath.Abs(filepath.Join(dir, "ca.pem")) // clients may run in another directory
 	if err != nil {
 		return nil, err
@@ -45,6 +46,7 @@ func New(dir string) (*Identity, error) {
 	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Leaf.Raw}), 0o600); err != nil {
 		return nil, err
 	}
+
 	trust := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost", MinVersion: tls.VersionTLS12}
 	trust.RootCAs.AddCert(authority.Leaf)
 	return &Identity{Server: &tls.Config{Certificates: []tls.Certificate{*own}}, Client: trust, CAFile: ca}, nil
@@ -61,12 +63,13 @@ func ofServer() *x509.Certificate {
 	}
 }
 
-// newCertificate makes a certificate with a new key. Without a signer, it signs itself.
+// newCertificate creates a certificate with a new key. If signer is nil, the certificate is self-signed.
 func newCertificate(template *x509.Certificate, signer *tls.Certificate) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("create a key: %w", err)
 	}
+
 	now := time.Now()
 	template.NotBefore, template.NotAfter, template.BasicConstraintsValid = now.Add(-time.Hour), now.AddDate(100, 0, 0), true
 	if signer == nil {

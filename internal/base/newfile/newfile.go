@@ -16,21 +16,24 @@ func Write(name string, fill func(*os.File) error) error {
 	if _, err := os.Lstat(name); err == nil {
 		return exists
 	}
+
 	part, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".incomplete-*")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.Remove(part.Name()) }()
+
 	if err = fill(part); err == nil {
 		err = part.Sync()
 	}
 	if err := errors.Join(err, part.Close()); err != nil {
 		return err
 	}
+
 	switch err := os.Link(part.Name(), name); {
 	case errors.Is(err, fs.ErrExist):
 		return exists
-	case err != nil: // the file system has no hard links
+	case err != nil: // assume that the file system has no hard links
 		return os.Rename(part.Name(), name)
 	}
 	return nil

@@ -1,5 +1,6 @@
-// Package panics passes a panic from a helper goroutine on to the goroutine that waits for it. Helpers run functions of the
-// application, such as hooks and storages, and the application can recover from their panics only in its own goroutine.
+// Package panics passes a panic from a helper goroutine on to the goroutine that waits for it. Helpers run functions of
+// the application, such as hooks and storages, and the application can recover from their panics only in its own
+// goroutine.
 package panics
 
 import "runtime"
@@ -7,7 +8,7 @@ import "runtime"
 // Relay remembers how a function ended. The zero value stands for a normal return.
 type Relay struct {
 	value  any
-	exited bool // the function did not return
+	exited bool // the function panicked or called runtime.Goexit instead of returning
 }
 
 // Run calls f and recovers from its panic. If f calls runtime.Goexit, Run does not return, so signal the end of the

@@ -9,11 +9,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/panics"
 )
 
-// Range calls f for the numbers from 0 to n-1, until a call fails or ctx is done. It returns the first error, after which the
-// context of the other calls is canceled. A panic of f reaches the caller.
+// Range calls f for the numbers from 0 to n-1, until a call fails or ctx is done. It returns the first error, after
+// which the context of the other calls is canceled. A panic of f reaches the caller.
 func Range(ctx context.Context, workers, n int, f func(context.Context, int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var taken atomic.Int64
 	work := func() {
 		for i := int(taken.Add(1)); i <= n && ctx.Err() == nil; i = int(taken.Add(1)) {
@@ -22,12 +23,14 @@ func Range(ctx context.Context, workers, n int, f func(context.Context, int) err
 			}
 		}
 	}
+
 	var running sync.WaitGroup
 	ends := make([]panics.Relay, min(workers, n))
 	for i := range ends {
 		running.Go(func() { ends[i].Run(work) })
 	}
 	running.Wait()
+
 	for _, end := range ends {
 		end.Raise()
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/cenkalti/backoff/v4"
 )
 
-// Longest stands for all longer durations of a configuration, such as math.MaxInt64. It means practically never, and
-// leaves room for sums, small multiples and jitter.
+// Longest is the cap for configured durations, such as math.MaxInt64. It means practically never, and is small enough
+// that sums, small multiples and jitter do not overflow.
 const Longest = 10 * 365 * 24 * time.Hour
 
 // For sleeps for d and returns nil, or returns the context's error if ctx is done first.
@@ -19,6 +19,7 @@ func For(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
 	}
+
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -32,7 +33,7 @@ func For(ctx context.Context, d time.Duration) error {
 // ErrStopped says that a backoff allows no further attempt.
 var ErrStopped = errors.New("the backoff allows no more retries")
 
-// Next waits for the next interval of waits. It returns an error if ctx is done first or waits returns backoff.Stop.
+// Next sleeps for the backoff's next interval. It returns an error if ctx is done first or the backoff says Stop.
 func Next(ctx context.Context, waits backoff.BackOff) error {
 	d := waits.NextBackOff()
 	if d == backoff.Stop {
@@ -65,7 +66,7 @@ func Doubling(first, longest time.Duration) backoff.BackOff {
 		backoff.WithMultiplier(2),
 		backoff.WithRandomizationFactor(0.5),
 		backoff.WithMaxInterval(max(first, longest)),
-		backoff.WithMaxElapsedTime(0), // the library's default ends the attempts after 15 minutes
+		backoff.WithMaxElapsedTime(0), // by default, the backoff library gives up after 15 minutes
 	)
 }
 
@@ -80,12 +81,12 @@ const (
 // for a long time. Retries is not safe for concurrent use.
 type Retries struct {
 	waits     backoff.BackOff
-	waited    bool      // since the last return to the first wait
+	waited    bool      // the backoff has advanced since the last call of Reset
 	confirmed time.Time // when the server confirmed the subscription
-	due       time.Time // when the present wait is over; zero once it has been served
+	due       time.Time // when the current sleep is over; zero once it has been completed
 }
 
-// NewRetries returns Retries that begin at the first wait.
+// NewRetries returns Retries that start at the shortest delay.
 func NewRetries() Retries { return Retries{waits: Doubling(firstRetry, longestRetry)} }
 
 // Wait sleeps before the next attempt. It returns ContextError if ctx is done first.
@@ -95,8 +96,8 @@ func (r *Retries) Wait(ctx context.Context) error {
 	return r.Finish(ctx)
 }
 
-// IsInterrupted reports whether a context has ended the last wait early. Call Finish before the next attempt then, so
-// that a caller with short deadlines makes no more attempts than any other.
+// IsInterrupted reports whether a done context interrupted the last wait. If so, call Finish before the next attempt,
+// so that a caller with short deadlines makes no more attempts than any other.
 func (r *Retries) IsInterrupted() bool { return !r.due.IsZero() }
 
 // Finish sleeps for the rest of an interrupted wait. It returns ContextError if ctx is done first.
@@ -121,8 +122,8 @@ func (r *Retries) Reset() {
 	}
 }
 
-// WaitAfterDrop is Wait after the server has dropped the subscription. If that had lasted for stableAfter, the backoff
-// starts over.
+// WaitAfterDrop sleeps before the next attempt after the server has dropped the subscription. If the subscription had
+// lasted at least 10 s, the backoff starts over.
 func (r *Retries) WaitAfterDrop(ctx context.Context) error {
 	if time.Since(r.confirmed) >= stableAfter {
 		r.waits.Reset()

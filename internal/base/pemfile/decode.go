@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// The first and the last line of a block start with these.
+// The prefixes of the first and the last line of a PEM block.
 const (
 	begin = "-----BEGIN"
 	end   = "-----END"
 )
 
-// content is a decoded file.
+// content is a PEM file that has been cleaned up and split into blocks.
 type content struct {
-	text    []byte // as package pem accepts it
+	text    []byte // the file, cleaned up so that encoding/pem accepts it
 	blocks  []*pem.Block
-	damaged bool // text has a further block, which cannot be decoded
+	damaged bool // the file has at least one block that cannot be decoded
 }
 
 func decode(data []byte) content {
@@ -28,7 +28,7 @@ func decode(data []byte) content {
 	return c
 }
 
-// first returns the block of a kind that crypto/tls would use, or nil.
+// first returns the first PEM block of the given type, which is the block that crypto/tls would use, or nil.
 func (c content) first(kind string) *pem.Block {
 	for _, block := range c.blocks {
 		isKey := strings.HasSuffix(block.Type, " "+privateKey)
@@ -40,7 +40,7 @@ func (c content) first(kind string) *pem.Block {
 	return nil
 }
 
-// clean removes what editors and shells add and package pem does not accept.
+// clean normalizes a PEM file. It removes what editors and shells add but encoding/pem rejects, such as indentation.
 func clean(data []byte) (text []byte) {
 	isLineEnd := func(r rune) bool { return r == '\r' || r == '\n' }
 	for line := range strings.FieldsFuncSeq(onlyASCII(data), isLineEnd) {
@@ -48,23 +48,24 @@ func clean(data []byte) (text []byte) {
 		if line == "" {
 			continue
 		}
+
 		if isComment(line) { // a certificate that is commented out must not be trusted, nor count as damaged
 			line = "#"
 		}
-		text = append(text, strings.ReplaceAll(line, begin, "\n"+begin)...) // joined files may lack a line end between them
+		text = append(text, strings.ReplaceAll(line, begin, "\n"+begin)...) // concatenated files may lack a newline
 		text = append(text, '\n')
 	}
 	return text
 }
 
 func isComment(line string) bool {
-	isSlashes := strings.HasPrefix(line, "//") && strings.Contains(line, "-----") // a line of base64 can begin with // too
+	isSlashes := strings.HasPrefix(line, "//") && strings.Contains(line, "-----") // a base64 line can start with // too
 	return line[0] == '#' || line[0] == ';' || isSlashes
 }
 
-// onlyASCII returns the printable ASCII characters and the line ends of data. PEM needs no others, so this removes
-// byte-order marks and converts UTF-16 of both byte orders. Unlike a decoder, it also handles joined files with different
-// encodings, which >> makes in PowerShell.
+// onlyASCII strips everything but printable ASCII and line breaks, which is all that PEM needs. This removes byte-order
+// marks and converts UTF-16 of either byte order. It even works for a file that mixes encodings, as appending with >>
+// in PowerShell can produce.
 func onlyASCII(data []byte) string {
 	text := make([]byte, 0, len(data))
 	for _, b := range data {
@@ -76,7 +77,7 @@ func onlyASCII(data []byte) string {
 	return string(text)
 }
 
-// isUnfinished reports whether a block has no end, as in a file that is still being written.
+// isUnfinished reports whether a PEM block lacks its END line, as in a file that is still being written.
 func isUnfinished(data []byte) bool {
 	text := clean(data)
 	return bytes.Count(text, []byte(begin)) > bytes.Count(text, []byte(end))

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// The types of blocks. That of a key can have a prefix, as in "EC PRIVATE KEY".
+// The PEM block types. A key's type can have a prefix, as in "EC PRIVATE KEY".
 const (
 	certificate = "CERTIFICATE"
 	privateKey  = "PRIVATE KEY"
@@ -25,17 +25,20 @@ type File struct {
 	Strict  bool // reject a file with a damaged block. Otherwise the block is skipped, as in crypto/tls
 }
 
-// Authorities returns the certificates in the file. It also accepts one certificate in DER, as the official .NET client does.
+// Authorities returns the certificates in the file. It also accepts one certificate in DER, as the official .NET client
+// does.
 func (f File) Authorities(read ReadFunc) (*x509.CertPool, error) {
 	data, err := f.read(read, certificate)
 	if err != nil {
 		return nil, err
 	}
+
 	pool := x509.NewCertPool()
 	if c, err := x509.ParseCertificate(data); err == nil {
 		pool.AddCert(c)
 		return pool, nil
 	}
+
 	c, err := f.parse(data, certificate)
 	if err != nil {
 		return nil, err
@@ -52,6 +55,7 @@ func KeyPair(read ReadFunc, cert, key File) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	keys, err := key.load(read, privateKey)
 	if err != nil {
 		return nil, err
@@ -59,11 +63,13 @@ func KeyPair(read ReadFunc, cert, key File) (*tls.Certificate, error) {
 	if isEncrypted(keys.first(privateKey)) {
 		return nil, key.errorf("has a password-protected key: remove the password with openssl pkey -in FILE -out NEWFILE")
 	}
+
 	pair, err := tls.X509KeyPair(chain.text, keys.text)
 	if err == nil {
 		return &pair, nil
 	}
-	if chain.damaged { // the next certificate of the chain has taken the place of the first
+
+	if chain.damaged { // if the first certificate is damaged, crypto/tls skips it and compares the key with the next
 		return nil, cert.errorf(corrupt)
 	}
 	if _, err := x509.ParseCertificate(chain.first(certificate).Bytes); err != nil {
@@ -73,7 +79,8 @@ func KeyPair(read ReadFunc, cert, key File) (*tls.Certificate, error) {
 		"first in its file", cert.Setting, cert.Path, key.Setting, key.Path, err)
 }
 
-// IsPlain reports whether path is a regular PEM file that other programs can read too, without the repairs of this package.
+// IsPlain reports whether path is a regular PEM file that other programs can read too, without the repairs of this
+// package.
 func IsPlain(path string) bool {
 	data, err := readAgain(path)
 	block, _ := pem.Decode(data)
@@ -98,27 +105,30 @@ func (f File) read(read ReadFunc, kind string) ([]byte, error) {
 	if f.Path == "" {
 		return nil, fmt.Errorf("%s is not set: it must be a PEM file with the %s", f.Setting, strings.ToLower(kind))
 	}
+
 	data, err := read(f.Path)
 	switch {
 	case err == nil:
 		return data, nil
-	case looksLikeContent(f.Path): // err would print the key
+	case looksLikeContent(f.Path): // the "path" may be a private key, which err would print
 		return nil, fmt.Errorf("%s must be the path of a file, not its content", f.Setting)
 	}
 	return nil, fmt.Errorf("%s: %w", f.Setting, err)
 }
 
-// looksLikeContent reports whether a path is PEM, some of its lines, or PEM in base64 as in a Kubernetes secret.
+// looksLikeContent detects a file's content that was passed in place of its path: PEM text, a few lines of it, or
+// base64-encoded PEM as in a Kubernetes secret.
 func looksLikeContent(path string) bool {
 	const beginInBase64 = "LS0tLS1CRUdJT"
 	return strings.Contains(path, begin) || strings.Contains(path, beginInBase64) || strings.Contains(strings.TrimSpace(path), "\n")
 }
 
-// parse returns the content of the file, which has at least one block of this kind.
+// parse decodes a PEM file and checks that it has a block of the given type. If not, the error says what to do.
 func (f File) parse(data []byte, kind string) (content, error) {
 	c, name := decode(data), strings.ToLower(kind)
 	found := c.first(kind) != nil
 	tolerated := found && !f.Strict
+
 	switch {
 	case c.damaged && !tolerated:
 		return c, f.errorf(corrupt)
@@ -142,7 +152,8 @@ func isEncrypted(key *pem.Block) bool {
 	return strings.HasPrefix(key.Type, "ENCRYPTED") || strings.HasSuffix(key.Headers["Proc-Type"], "ENCRYPTED")
 }
 
-// isASN1 reports whether data begins with a sequence and has the tag of an integer, as each binary certificate and key does.
+// isASN1 guesses whether data is a binary certificate or key. Those always start with an ASN.1 sequence tag and contain
+// an integer tag.
 func isASN1(data []byte) bool {
 	const sequence, integer = 0x30, 0x02
 	return len(data) > 0 && data[0] == sequence && bytes.IndexByte(data, integer) >= 0

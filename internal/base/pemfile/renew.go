@@ -22,6 +22,7 @@ func ReadFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close() //nolint:errcheck // it was only read
+
 	b, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	if err == nil && len(b) > maxFileSize {
 		err = fmt.Errorf("%s is larger than %d bytes: give a PEM file with only the certificates or the key that you need", path, maxFileSize)
@@ -39,9 +40,9 @@ type Renewable[T any] struct {
 	load func(ReadFunc) (T, error)
 
 	mu     sync.Mutex
-	value  T               // from the last load that has succeeded
-	seen   map[string]file // what the last load has read, by path
-	warned string          // the error of the last load, or ""
+	value  T               // the result of the last successful load
+	seen   map[string]file // the files as they were last read, by path
+	warned string          // the text of the last load error, so that it is logged only once; "" after a success
 }
 
 // file is the result of reading a file.
@@ -51,8 +52,8 @@ type file struct {
 	regular bool
 }
 
-// NewRenewable calls load for the first value. load must always read the same files, with the function that it gets. Its
-// errors must name the file.
+// NewRenewable calls load for the first value. load must always read the same files, with the function that it gets.
+// Its errors must name the file.
 func NewRenewable[T any](load func(ReadFunc) (T, error)) (*Renewable[T], error) {
 	r := &Renewable[T]{load: load, seen: make(map[string]file)}
 	var err error
@@ -66,6 +67,7 @@ func NewRenewable[T any](load func(ReadFunc) (T, error)) (*Renewable[T], error) 
 		}
 		return f.data, f.err
 	})
+
 	if err != nil {
 		return nil, err
 	}
@@ -83,13 +85,15 @@ func (r *Renewable[T]) Current(log *slog.Logger) T {
 	return value
 }
 
-// renew returns the current value, and an error if the load before has not had the same one.
+// renew reloads the value if a file has changed, and returns the latest good value. It returns a load error only if the
+// previous load did not fail with the same message.
 func (r *Renewable[T]) renew() (T, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	changed := false
 	for path, old := range r.seen {
-		if !old.regular { // a pipe has its content only once, and opening it again can wait for ever
+		if !old.regular { // a pipe yields its content only once, and opening it again can block forever
 			continue
 		}
 		f := file{regular: true}
@@ -101,14 +105,17 @@ func (r *Renewable[T]) renew() (T, error) {
 	if !changed {
 		return r.value, nil
 	}
+
 	value, err := r.load(func(path string) ([]byte, error) {
 		f := r.seen[path]
-		// Package pem skips a block without an end, so a chain that is still being written would lose its last certificate.
+		// The pem package silently skips an unterminated block, so a half-written chain would lose its last
+		// certificate.
 		if f.err == nil && isUnfinished(f.data) {
 			return nil, fmt.Errorf("%s is incomplete: finish writing it", path)
 		}
 		return f.data, f.err
 	})
+
 	switch {
 	case err == nil:
 		r.value, r.warned = value, ""
@@ -119,6 +126,7 @@ func (r *Renewable[T]) renew() (T, error) {
 	return r.value, nil
 }
 
+// readAgain reads a file only if it is a regular file, because opening a pipe can block forever.
 func readAgain(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file: replace it with one", path)

@@ -1,7 +1,7 @@
 // Package pinned makes a series of dials reach one server, although its name stands for several or moves to another.
 //
 // The pin travels in the context of a dial, and only [Dial] looks at it. So it passes through the functions that wrap
-// Dial, while a program's own dialer still gets the name. That one may know only names, or lead through a tunnel.
+// Dial, while a program's own dialer still gets the name. Such a dialer may know only names, or use a tunnel.
 package pinned
 
 import (
@@ -29,15 +29,18 @@ func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if !hasPin {
 		return dialer.DialContext(ctx, network, addr)
 	}
+
 	for {
 		remote := pin.remote.Load()
 		if remote != nil {
 			return dialer.DialContext(ctx, network, *remote)
 		}
+
 		c, err := dialer.DialContext(ctx, network, addr)
 		if err != nil {
 			return nil, err
 		}
+
 		reached := c.RemoteAddr().String()
 		isFirst := pin.remote.CompareAndSwap(nil, &reached)
 		if isFirst {

@@ -7,15 +7,15 @@ import (
 )
 
 var (
-	// afterKey matches the value of a key for a password. It takes all the rest, because a password can have the
-	// character that separates keys.
+	// afterKey captures what follows a key such as "password=". It takes the whole rest of the string, because a
+	// password can contain the character that separates keys.
 	afterKey = lazy.Regexp(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
-	// beforeLogin matches a string up to where a login can begin: after a scheme, also a mistyped one. Without a scheme, only
-	// the users that each server has tell a login from other strings with a colon.
+	// beforeLogin captures the text before a possible user:password, which ends with a URL scheme, even a mistyped one.
+	// Without a scheme, any colon could be a login, so only the server's default users admin and ops are recognized.
 	beforeLogin = lazy.Regexp(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
-	// address matches a host with a port that is clearly not a user with a password of digits.
+	// address matches text that is clearly a host:port, so that it is not mistaken for a user with a numeric password.
 	address = lazy.Regexp(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)
-	// hosts matches the text after an @ if it is clearly not the rest of a password.
+	// hosts matches a host with a well-known port. After an @, that shows that the @ is not part of the password.
 	hosts = lazy.Regexp(`^[\w.-]+:(?:\d113|5432)(?:$|[/?,;"'])`)
 )
 
@@ -35,6 +35,7 @@ func HidePassword(text string) string {
 	return text
 }
 
+// passwordRange returns the byte offsets of a possible password in text. They are equal if there is none.
 func passwordRange(text string) (start, end int) {
 	start, end = loginRange(text)
 	if found := afterKey().FindStringSubmatchIndex(text); found != nil {
@@ -43,17 +44,20 @@ func passwordRange(text string) (start, end int) {
 	return start, end
 }
 
-// loginRange returns where the password of user:password is. Without one, both results are the length of the text.
+// loginRange returns the byte offsets of the password in a user:password login. If there is none, both are len(text).
 func loginRange(text string) (start, end int) {
 	if i := strings.IndexByte(text, ':'); i >= 0 && strings.HasPrefix(text[i:], "://") {
 		start = i + len("://")
 	}
+
 	if colon, at := strings.IndexByte(text[start:], ':'), strings.LastIndexByte(text, '@'); colon >= 0 && at > start+colon {
 		if hosts().MatchString(text[at+1:]) {
 			return start + colon + 1, at
 		}
 		return start + colon + 1, len(text)
 	}
+
+	// There is no user:password@, but the @ may be missing by mistake. Look for a colon that is not part of an address.
 	if found := beforeLogin().FindStringSubmatch(text); found != nil {
 		before := found[1] + found[2]
 		rest := address().ReplaceAllStringFunc(text[len(before):], func(s string) string { return strings.ReplaceAll(s, ":", " ") })

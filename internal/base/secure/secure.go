@@ -52,18 +52,19 @@ func Client(ctx context.Context, nc net.Conn, cfg *tls.Config) (*Conn, error) {
 	return c, nil
 }
 
-// Conn is for one goroutine that reads, and for others that write one at a time. A writer waits for the handshake with
-// a channel. Waiting for the mutex in tls.Conn would stop the virtual time of testing/synctest.
+// Conn is a TLS connection for one goroutine that reads, and for others that write one at a time. Writers wait for the
+// handshake on a channel, because waiting for the mutex in tls.Conn would stop the virtual time of testing/synctest.
 type Conn struct {
 	*tls.Conn
 	once          sync.Once
-	handshakeDone chan struct{} // closed when the handshake has ended, successfully or not
+	handshakeDone chan struct{} // closed when the handshake is over, whether or not it succeeded
 }
 
 // Read makes the handshake if it is the first call.
 func (c *Conn) Read(b []byte) (int, error) {
 	c.once.Do(func() {
-		_ = c.HandshakeContext(context.Background()) // closing the socket ends it, and the Read below returns its error
+		// Closing the socket aborts the handshake. If it fails, the Read below returns the same error.
+		_ = c.HandshakeContext(context.Background())
 		close(c.handshakeDone)
 	})
 	return c.Conn.Read(b)
@@ -84,6 +85,7 @@ func (c *Conn) CloseWrite() error {
 		err = c.Conn.CloseWrite()
 	default:
 	}
+
 	if half, ok := c.NetConn().(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}

@@ -18,6 +18,7 @@ func Sniff(nc net.Conn) (_ net.Conn, isTLS bool, err error) {
 	return &sniffedConn{nc, first}, first[0] == handshakeRecord, nil
 }
 
+// sniffedConn is a connection that first replays the byte that was consumed to detect TLS.
 type sniffedConn struct {
 	net.Conn
 	unread []byte

@@ -20,7 +20,7 @@ func Token(token string) (string, error) {
 
 // CheckPlainToken returns an error unless a token may be sent to addr, host:port, without TLS.
 func CheckPlainToken(addr string) error {
-	host, _, _ := net.SplitHostPort(addr) // an invalid address has no host, and is refused
+	host, _, _ := net.SplitHostPort(addr) // an invalid address yields an empty host, which is rejected below
 	if ip, err := netip.ParseAddr(host); err == nil && ip.IsLoopback() || strings.EqualFold(host, "localhost") {
 		return nil
 	}

@@ -1,7 +1,7 @@
 // Package sockerr recognizes the errors of sockets on every system.
 //
-// On Windows, constants such as syscall.ECONNREFUSED are values that Go has invented, and a real socket never returns them.
-// A network in memory does, so each function accepts both.
+// On Windows, constants such as syscall.ECONNREFUSED are values that Go has invented, and a real socket never returns
+// them. A network in memory does, so each function accepts both.
 package sockerr
 
 import (
@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// The errors of Windows Sockets. No other system uses these numbers. Package syscall lacks some of them, and the root package
-// must not link golang.org/x/sys.
+// The Windows socket error codes, which no other system uses. They are defined here because package syscall lacks some
+// of them, and the client must not depend on golang.org/x/sys.
 const (
 	windowsAddressInUse = syscall.Errno(10048) // WSAEADDRINUSE
 	windowsAborted      = syscall.Errno(10053) // WSAECONNABORTED
@@ -23,8 +23,8 @@ func IsRefused(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, windowsRefused)
 }
 
-// IsReset reports whether the peer has reset the connection. Windows calls the connection aborted if the reset answers data that
-// was sent after the peer had closed.
+// IsReset reports whether the peer has reset the connection. Windows calls the connection aborted if the reset answers
+// data that was sent after the peer had closed.
 func IsReset(err error) bool {
 	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, windowsReset) || errors.Is(err, windowsAborted)
 }

@@ -1,7 +1,7 @@
 // Package testhook gives the tests of this module switches of the embedded server that are not part of its API.
 package testhook
 
-// KeepOldLeader makes the followers of a *server.Cluster act like real ones when they are cut off from the other nodes.
-// They keep naming their old leader and forwarding writes to it, and only their gossip shows the loss. Without it, they
-// reply "not ready" after a few seconds. The package server sets this variable.
+// KeepOldLeader makes the followers of a *server.Cluster act like real ones when they are partitioned from the other
+// nodes. They keep naming their old leader and forwarding writes to it, and only their gossip shows the loss. Without
+// it, they reply "not ready" after a few seconds. The package server sets this variable.
 var KeepOldLeader func(cluster any)

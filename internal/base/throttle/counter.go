@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Pauses between two messages of a Counter.
+// The shortest and the longest interval between two log messages of a Counter.
 const (
 	firstPause   = time.Second
 	longestPause = 10 * time.Minute
@@ -17,7 +17,7 @@ type Counter struct {
 	mu    sync.Mutex
 	next  time.Time // when the next message may be logged
 	pause time.Duration
-	times int // since the last message
+	times int // occurrences since the last logged message
 }
 
 // Happened is called each time. If due is true, the caller logs a message. times says how often it happened since the
@@ -25,11 +25,13 @@ type Counter struct {
 func (c *Counter) Happened() (times int, due bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	now := time.Now()
 	c.times++
 	if now.Before(c.next) {
 		return c.times, false
 	}
+
 	if now.Sub(c.next) >= c.pause {
 		c.pause = 0
 	}

@@ -1,4 +1,5 @@
-// Package throttle decides when a message that would flood the log is written. It has one type for each kind of message:
+// Package throttle decides when a message that would flood the log is written. It has one type for each kind of
+// message:
 //
 //   - [Limiter] allows a fixed number of messages per interval for each key.
 //   - [Reminder] is for a problem with a beginning and an end, and repeats its message at growing intervals.
@@ -20,9 +21,10 @@ type Limiter struct {
 	windows map[string]window
 }
 
+// window counts the messages of one key during the current interval.
 type window struct {
 	began    time.Time
-	messages int // including those that were not allowed
+	messages int // all messages in the interval, including the suppressed ones
 }
 
 // NewLimiter returns a Limiter that allows burst messages per interval.
@@ -40,6 +42,7 @@ func (l *Limiter) Allow(key string) bool {
 func (l *Limiter) Count(key string) (allowed bool, dropped int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	w := l.windows[key]
 	if time.Since(w.began) >= l.interval {
 		w, dropped = window{began: time.Now()}, max(0, w.messages-l.burst)

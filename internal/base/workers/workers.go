@@ -13,7 +13,7 @@ type Group struct {
 	mu      sync.Mutex
 	changed *sync.Cond // nil until the first Wait
 	running int
-	calling int // of running: those that are in Call
+	calling int // how many of the running goroutines are inside a user callback
 }
 
 // Go runs f in a goroutine.
@@ -28,7 +28,7 @@ func (g *Group) Go(f func()) {
 // Add adds goroutines that will call Done.
 func (g *Group) Add(n int) { g.change(n, 0) }
 
-// Done says that a goroutine has ended.
+// Done records that a goroutine has exited.
 func (g *Group) Done() { g.change(-1, 0) }
 
 // Call calls a function of the user on a goroutine that was added.
@@ -47,10 +47,11 @@ func (g *Group) CallFrom(ctx context.Context, f func()) {
 	g.Call(f)
 }
 
-// workerKey marks the contexts of the goroutines of a Group. A callback may pass such a context to another client.
+// workerKey is the context key that marks a goroutine as a member of a Group. It includes the group, because a callback
+// may pass its context to another client, which has its own group.
 type workerKey struct{ of *Group }
 
-// Context returns a context for the goroutines of the group. It has the values of ctx, and does not end with it.
+// Context returns a context for the goroutines of the group. It has the values of ctx, but is not canceled with it.
 func (g *Group) Context(ctx context.Context) context.Context {
 	return context.WithValue(context.WithoutCancel(ctx), workerKey{g}, true)
 }
@@ -58,6 +59,7 @@ func (g *Group) Context(ctx context.Context) context.Context {
 func (g *Group) change(running, calling int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.running += running
 	g.calling += calling
 	if g.changed != nil {
@@ -65,10 +67,11 @@ func (g *Group) change(running, calling int) {
 	}
 }
 
-// Wait waits until all goroutines have ended or are in Call.
+// Wait waits until all goroutines have exited or are in Call.
 func (g *Group) Wait() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.changed == nil {
 		g.changed = sync.NewCond(&g.mu)
 	}
@@ -80,6 +83,7 @@ func (g *Group) Wait() {
 // Logger returns a logger that calls the handler of l with Call, because that handler may close the client.
 func (g *Group) Logger(l *slog.Logger) *slog.Logger { return slog.New(userHandler{l.Handler(), g}) }
 
+// userHandler wraps the application's log handler, so that each call of Handle counts as a user callback.
 type userHandler struct {
 	slog.Handler
 	group *Group
