@@ -20,16 +20,16 @@ func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
 	}
 
 	for _, prefix := range systemLinks {
-		if strings.HasPrefix(e.Link.Stream, prefix) && !names(f, strings.TrimSuffix(prefix, "-")) {
+		if strings.HasPrefix(e.Link.Stream, prefix) && !asksForLinks(f, strings.TrimSuffix(prefix, "-")) {
 			e.Event, e.Link = e.Link, nil
 			return
 		}
 	}
 }
 
-// names reports whether a filter explicitly selects links. It does if one of its prefixes or its pattern contains the
+// asksForLinks reports whether a filter explicitly selects links. It does if one of its prefixes or its pattern contains the
 // given stream name, or "$>", the event type of links.
-func names(f *eventstore.Filter, stream string) bool {
+func asksForLinks(f *eventstore.Filter, stream string) bool {
 	if f == nil || f.IsZero() {
 		return false
 	}

@@ -196,13 +196,13 @@ func Read(ctx context.Context, c *eventstore.Client, opts ...eventstore.CallOpti
 
 // Find returns one group, or nil if the server has not stored it.
 func Find(ctx context.Context, c *eventstore.Client, stream, name string, opts ...eventstore.CallOption) (*Group, error) {
-	places := []string{Stream}
+	configStreams := []string{Stream}
 	if stream == eventstore.AllStreams {
-		places = append(places, StreamOfAll)
+		configStreams = append(configStreams, StreamOfAll)
 	}
 
-	for _, place := range places {
-		groups, err := read(ctx, c, place, opts)
+	for _, configStream := range configStreams {
+		groups, err := read(ctx, c, configStream, opts)
 		if err != nil {
 			return nil, err
 		}

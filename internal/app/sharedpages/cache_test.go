@@ -25,7 +25,7 @@ func TestKeptPages(t *testing.T) {
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
 		c := NewCache(srv.Client(t), eventstore.AllStreams)
 		position := func(n int64) eventstore.Position { return eventstore.Position{Commit: n, Prepare: n} }
-		data := make([]byte, keptBytes/8)
+		data := make([]byte, maxCacheBytes/8)
 		// get reads pages of two events, and returns whether it has needed the server.
 		get := func(from int64, size int) (p eventstore.Page, hasRead bool) {
 			c.pager = pagerFunc(func() eventstore.Page {
@@ -53,14 +53,14 @@ func TestKeptPages(t *testing.T) {
 
 		for i := range int64(9) {
 			get(10+2*i, len(data))
-			require.LessOrEqual(t, c.bytes, keptBytes)
+			require.LessOrEqual(t, c.bytes, maxCacheBytes)
 		}
-		require.Len(t, c.kept, 7)
+		require.Len(t, c.pages, 7)
 		go c.Run(t.Context())
-		time.Sleep(keptTime + keptTime/10 + time.Second)
+		time.Sleep(maxIdleTime + maxIdleTime/10 + time.Second)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		require.Empty(t, c.kept)
+		require.Empty(t, c.pages)
 		require.Zero(t, c.bytes)
 	})
 }

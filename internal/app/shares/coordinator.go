@@ -97,16 +97,16 @@ func (c *Coordinator[K, J]) Fail(err error) {
 
 // relay calls f. If f panics or calls runtime.Goexit, relay stops the coordinator, whose Run method then does the same.
 func (c *Coordinator[K, J]) relay(ctx context.Context, f func(context.Context)) {
-	var end panics.Relay
+	var outcome panics.Relay
 	defer func() {
-		if end.IsAbnormal() {
+		if outcome.IsAbnormal() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.panicked = end
+			c.panicked = outcome
 			c.stop()
 		}
 	}()
-	end.Run(func() { f(ctx) })
+	outcome.Run(func() { f(ctx) })
 }
 
 // Assign gives a share a worker with this job. If its worker has another job, Assign only tells that worker to stop,
@@ -116,7 +116,7 @@ func (c *Coordinator[K, J]) Assign(ctx context.Context, share K, job J, start fu
 	switch {
 	case c.IsRunning(share):
 		if c.workers[share].job != job {
-			c.workers[share].end()
+			c.workers[share].requestStop()
 		}
 	case job != none:
 		c.workers[share] = c.start(ctx, job, start())
@@ -149,7 +149,7 @@ func (c *Coordinator[K, J]) start(ctx context.Context, job J, work Work) *worker
 	return w
 }
 
-func (w *worker[J]) end() {
+func (w *worker[J]) requestStop() {
 	if !isClosed(w.finish) {
 		close(w.finish)
 	}
@@ -172,7 +172,7 @@ func (c *Coordinator[K, J]) IsRunning(share K) bool {
 // EndAll tells all workers to stop.
 func (c *Coordinator[K, J]) EndAll() {
 	for _, w := range c.workers {
-		w.end()
+		w.requestStop()
 	}
 }
 

@@ -36,14 +36,14 @@ func TestHelpersOutlastTheWorkersOfARunThatFails(t *testing.T) {
 		c := shares.NewCoordinator[string, int]()
 		for _, failure := range []error{errors.New("first run"), errors.New("second run")} {
 			var order []string
-			began := time.Now()
+			startedAt := time.Now()
 			err := runBeside(t.Context(), c, &order, func(context.Context) {
 				c.Fail(failure)
 				c.Fail(errors.New("later"))
 			})
 			require.Equal(t, failure, err)
 			require.Equal(t, []string{"worker", "helper"}, order)
-			require.Equal(t, stopLimit, time.Since(began))
+			require.Equal(t, stopLimit, time.Since(startedAt))
 		}
 	})
 }

@@ -15,25 +15,25 @@ func Plan(shares int, claims [][]int) [][]int {
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(len(claims[b]), len(claims[a])) })
 
-	plan, room := make([][]int, len(claims)), make([]int, len(claims))
+	plan, capacity := make([][]int, len(claims)), make([]int, len(claims))
 	isGiven := make(map[int]bool)
 	give := func(process, share int) {
-		if len(plan[process]) < room[process] && !isGiven[share] && share >= 0 && share < shares {
+		if len(plan[process]) < capacity[process] && !isGiven[share] && share >= 0 && share < shares {
 			plan[process], isGiven[share] = append(plan[process], share), true
 		}
 	}
 
 	for rank, process := range order {
-		room[process] = (shares - rank + len(order) - 1) / len(order)
+		capacity[process] = (shares - rank + len(order) - 1) / len(order)
 		for _, share := range claims[process] {
 			give(process, share)
 		}
 	}
 
-	turn := 0
+	next := 0
 	for share := range shares {
-		for ; len(order) > 0 && !isGiven[share]; turn++ {
-			give(turn%len(order), share)
+		for ; len(order) > 0 && !isGiven[share]; next++ {
+			give(next%len(order), share)
 		}
 	}
 	return plan
