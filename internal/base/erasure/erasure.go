@@ -67,11 +67,11 @@ type Trace struct {
 	outer     *Trace // the trace of the enclosing context, or nil
 	isAttempt bool   // if true, keys added here are not passed on to the enclosing trace
 
-	mu        sync.Mutex // guards the fields below
-	expiry    *Expiry
-	keys      map[KeyID]Find
-	isPartial bool      // a cached value was used whose encryption keys cannot be looked up again from here
-	rest      time.Time // until this time, Renew trusts the keys without reading them again
+	mu           sync.Mutex // guards the fields below
+	expiry       *Expiry
+	keys         map[KeyID]Find
+	isPartial    bool      // a cached value was used whose encryption keys cannot be looked up again from here
+	trustedUntil time.Time // until this time, Renew trusts the keys without reading them again
 }
 
 // fewKeys is the largest number of uncached encryption keys that Renew rereads on every call. With more, it pauses
@@ -140,13 +140,13 @@ func (t *Trace) Expiry() *Expiry {
 // returned.
 func (t *Trace) Renew(ctx context.Context) (bool, error) {
 	t.mu.Lock()
-	expiry, rest := t.expiry, t.rest
+	expiry, trustedUntil := t.expiry, t.trustedUntil
 	t.mu.Unlock()
-	if !expiry.IsOver() || time.Now().Before(rest) {
+	if !expiry.IsOver() || time.Now().Before(trustedUntil) {
 		return true, nil
 	}
 
-	began := time.Now()
+	start := time.Now()
 	keys, isPartial := t.take()
 	if isPartial {
 		return false, nil
@@ -161,7 +161,7 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 	if len(keys) > fewKeys && expiry.Erasures == nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.rest = time.Now().Add(time.Since(began))
+		t.trustedUntil = time.Now().Add(time.Since(start))
 	}
 	return true, nil
 }

@@ -23,21 +23,21 @@ func Encode(v any, decode func(data []byte) (any, error)) ([]byte, error) {
 	}
 
 	value := Addressable(reflect.ValueOf(v))
-	if err == nil && readBack(value, data, decode, place{byValue: true}) == nil {
+	if err == nil && readBack(value, data, decode, location{byValue: true}) == nil {
 		return data, nil
 	}
 
 	if data, err = json.Marshal(value.Addr().Interface()); err != nil {
 		return nil, err
 	}
-	if err := readBack(value, data, decode, place{}); err != nil {
+	if err := readBack(value, data, decode, location{}); err != nil {
 		return nil, err
 	}
 	return data, nil
 }
 
 // readBack decodes data and returns an error if that fails, or if the result lacks part of the original value v.
-func readBack(v reflect.Value, data []byte, decode func([]byte) (any, error), at place) error {
+func readBack(v reflect.Value, data []byte, decode func([]byte) (any, error), at location) error {
 	back, err := decode(data) // even after an error, the fields before the failing one are filled in
 	var c comparison
 	switch loss := c.lost(v, Addressable(reflect.ValueOf(back)), at); {

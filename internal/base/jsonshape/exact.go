@@ -57,7 +57,7 @@ func (c compared) find(a, b reflect.Value) *difference {
 	case reflect.Array:
 		return c.findInElements(a, b)
 	case reflect.Pointer, reflect.Interface, reflect.Map, reflect.Slice, reflect.Func:
-		return c.findBehind(a, b)
+		return c.findInNilable(a, b)
 	case reflect.Float32, reflect.Float64:
 		if math.Float64bits(a.Float()) == math.Float64bits(b.Float()) {
 			return nil
@@ -90,8 +90,8 @@ func (c compared) findInFields(a, b reflect.Value) *difference {
 	return nil
 }
 
-// findBehind returns the first difference between two pointers, interfaces, maps, slices or functions, or nil.
-func (c compared) findBehind(a, b reflect.Value) *difference {
+// findInNilable returns the first difference between two pointers, interfaces, maps, slices or functions, or nil.
+func (c compared) findInNilable(a, b reflect.Value) *difference {
 	// A math/big zero has a digit slice that is either nil or empty, and both mean the same.
 	isDigits := a.Kind() == reflect.Slice && a.Type().PkgPath() == "math/big"
 	switch {

@@ -15,8 +15,8 @@ import (
 
 // LossError reports which part of a value is lost in JSON. It includes none of the value's content, not even map keys.
 type LossError struct {
-	path string // such as .Lines[].price
-	cure string
+	path   string // such as .Lines[].price
+	advice string
 }
 
 // Error returns the field and what to do.
@@ -25,15 +25,15 @@ func (e *LossError) Error() string {
 	if e.path != "" {
 		what = "the field " + strings.TrimPrefix(e.path, ".")
 	}
-	return fmt.Sprintf("%s would not be read back from JSON: %s", what, cmp.Or(e.cure, cureOther))
+	return fmt.Sprintf("%s would not be read back from JSON: %s", what, cmp.Or(e.advice, adviceOther))
 }
 
 const (
-	cureHidden  = `export it, give its struct the methods MarshalJSON and UnmarshalJSON, or tag it json:"-" if it need not be stored`
-	cureText    = "it is not valid UTF-8: use []byte"
-	cureZone    = "the offset of its time zone has seconds: use UTC"
-	curePointer = "in a map or an interface, use a pointer, because only the pointer has the method that encodes it"
-	cureOther   = `give it a key of its own, check the MarshalJSON and UnmarshalJSON methods of it and its parents (in a map, ` +
+	adviceHidden  = `export it, give its struct the methods MarshalJSON and UnmarshalJSON, or tag it json:"-" if it need not be stored`
+	adviceText    = "it is not valid UTF-8: use []byte"
+	adviceZone    = "the offset of its time zone has seconds: use UTC"
+	advicePointer = "in a map or an interface, use a pointer, because only the pointer has the method that encodes it"
+	adviceOther   = `give it a key of its own, check the MarshalJSON and UnmarshalJSON methods of it and its parents (in a map, ` +
 		`pointer methods are not called), or tag it json:"-" if it need not be stored`
 )
 
@@ -45,8 +45,8 @@ func (e *LossError) in(step string) *LossError {
 	return e
 }
 
-// place describes where a value sits inside its parents, which affects how JSON encodes and decodes it.
-type place struct {
+// location describes where a value sits inside its parents, which affects how JSON encodes and decodes it.
+type location struct {
 	byValue bool // the value is not addressable, so encoding/json does not call its pointer-receiver methods
 	methods bool // custom marshaling methods handle the value; they may change it, but not drop it
 	untyped bool // the value is inside an interface, so it is decoded as generic maps, slices and strings
@@ -65,17 +65,17 @@ type visit struct {
 
 // lost returns an error for the first part of the original a that is missing from its decoded copy b, or nil. Both must
 // be addressable and have the same type.
-func (c *comparison) lost(a, b reflect.Value, at place) *LossError {
+func (c *comparison) lost(a, b reflect.Value, at location) *LossError {
 	t := a.Type()
 	tr := traitsOf(t)
 	switch {
 	case tr.bare:
-		return c.lost(Field(a, 0), Field(b, 0), place{})
+		return c.lost(Field(a, 0), Field(b, 0), location{})
 	case tr.needsPointer && at.byValue:
 		at.methods = false
 		loss := c.lostInside(a, b, tr, at)
 		if loss != nil {
-			loss.cure = curePointer
+			loss.advice = advicePointer
 		}
 		return loss
 	case t == timeType || !tr.encodes && !tr.decodes:
@@ -92,7 +92,7 @@ func (c *comparison) lost(a, b reflect.Value, at place) *LossError {
 }
 
 // lostInside compares the original a with its decoded copy b according to their kind, and returns the first loss.
-func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss *LossError) {
+func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (loss *LossError) {
 	if k := a.Kind(); (k == reflect.Pointer || k == reflect.Map) && !a.IsNil() {
 		v := visit{a.Pointer(), b.Pointer(), a.Type()}
 		if c.seen[v] {
@@ -117,7 +117,7 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss 
 		case y.IsZero():
 			return &LossError{}
 		case y.Sub(x) == time.Duration(offset%60)*time.Second:
-			return &LossError{cure: cureZone}
+			return &LossError{advice: adviceZone}
 		}
 		return c.changed(at)
 	case reflect.Pointer:
@@ -153,7 +153,7 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss 
 		case b.IsZero():
 			return &LossError{}
 		case a.Kind() == reflect.String && !utf8.ValidString(a.String()) && strings.ContainsRune(b.String(), utf8.RuneError):
-			return &LossError{cure: cureText}
+			return &LossError{advice: adviceText}
 		}
 		return c.changed(at)
 	}
@@ -161,7 +161,7 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss 
 
 // changed handles a value that differs after decoding. That is a loss, unless custom marshaling methods handled the
 // value, in which case it is only counted.
-func (c *comparison) changed(at place) *LossError {
+func (c *comparison) changed(at location) *LossError {
 	if !at.methods {
 		return &LossError{}
 	}
@@ -170,7 +170,7 @@ func (c *comparison) changed(at place) *LossError {
 }
 
 // lostField returns the first loss among the fields of a struct. A loss in an exported or embedded field comes first.
-func (c *comparison) lostField(a, b reflect.Value, tr *traits, at place) *LossError {
+func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *LossError {
 	var hidden *LossError
 	changes := c.changes
 	for i := range tr.fields {
@@ -183,7 +183,7 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at place) *LossEr
 		case tr.encodes:
 			hidden = cmp.Or(hidden, loss.in("."+f.Name))
 		case hidden == nil:
-			hidden = &LossError{path: "." + f.Name, cure: cureHidden}
+			hidden = &LossError{path: "." + f.Name, advice: adviceHidden}
 		}
 	}
 
@@ -203,7 +203,7 @@ func embedsMethods(tr *traits) bool {
 	return false
 }
 
-func (c *comparison) lostInInterface(a, b reflect.Value, at place) *LossError {
+func (c *comparison) lostInInterface(a, b reflect.Value, at location) *LossError {
 	if a.IsNil() {
 		return nil
 	}
@@ -226,7 +226,7 @@ func (c *comparison) lostInInterface(a, b reflect.Value, at place) *LossError {
 	return c.lost(a, back.Elem(), at)
 }
 
-func (c *comparison) lostElement(a, b reflect.Value, at place) *LossError {
+func (c *comparison) lostElement(a, b reflect.Value, at location) *LossError {
 	switch {
 	case a.Len() == 0:
 		return nil
@@ -274,14 +274,14 @@ func (c *comparison) contains(list *unordered, element reflect.Value) bool {
 
 	first := list.byJSON[text(element)]
 	for i := range list.Len() {
-		if c.lost(element, list.Index((first+i)%list.Len()), place{}) == nil {
+		if c.lost(element, list.Index((first+i)%list.Len()), location{}) == nil {
 			return true
 		}
 	}
 	return false
 }
 
-func (c *comparison) lostEntry(a, b reflect.Value, at place) *LossError {
+func (c *comparison) lostEntry(a, b reflect.Value, at location) *LossError {
 	at.byValue = true
 	values := make(map[any]reflect.Value, b.Len())
 	for entries := b.MapRange(); entries.Next(); {
@@ -296,7 +296,7 @@ func (c *comparison) lostEntry(a, b reflect.Value, at place) *LossError {
 		case found:
 			loss = c.lost(Addressable(entries.Value()), Addressable(value), at)
 		case key.Kind() == reflect.String && !utf8.ValidString(key.String()):
-			loss = &LossError{cure: "its key is not valid UTF-8: encode the key, for example in base64"}
+			loss = &LossError{advice: "its key is not valid UTF-8: encode the key, for example in base64"}
 		case !traitsOf(key.Type()).decodes:
 			loss = c.changed(at)
 		}

@@ -34,7 +34,7 @@ func New(dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := newCertificate(ofServer(), authority)
+	own, err := newCertificate(serverTemplate(), authority)
 	if err != nil {
 		return nil, err
 	}
@@ -53,9 +53,9 @@ func New(dir string) (*Identity, error) {
 }
 
 // SelfSigned generates a certificate for the same hosts as New, but without a CA and without a file.
-func SelfSigned() (*tls.Certificate, error) { return newCertificate(ofServer(), nil) }
+func SelfSigned() (*tls.Certificate, error) { return newCertificate(serverTemplate(), nil) }
 
-func ofServer() *x509.Certificate {
+func serverTemplate() *x509.Certificate {
 	return &x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "eventstoretest"},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},

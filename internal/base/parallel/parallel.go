@@ -25,14 +25,14 @@ func Range(ctx context.Context, workers, n int, f func(context.Context, int) err
 	}
 
 	var running sync.WaitGroup
-	ends := make([]panics.Relay, min(workers, n))
-	for i := range ends {
-		running.Go(func() { ends[i].Run(work) })
+	outcomes := make([]panics.Relay, min(workers, n))
+	for i := range outcomes {
+		running.Go(func() { outcomes[i].Run(work) })
 	}
 	running.Wait()
 
-	for _, end := range ends {
-		end.Raise()
+	for _, outcome := range outcomes {
+		outcome.Raise()
 	}
 	return context.Cause(ctx)
 }

@@ -15,14 +15,14 @@ import (
 func TestEachItemIsVisitedOnceByFewWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		visits := make([]int, 5)
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, parallel.Each(t.Context(), 2, []int{0, 1, 2, 3, 4}, func(_ context.Context, i int) error {
 			visits[i]++
 			time.Sleep(time.Second)
 			return nil
 		}))
 		require.Equal(t, []int{1, 1, 1, 1, 1}, visits)
-		require.Equal(t, 3*time.Second, time.Since(began))
+		require.Equal(t, 3*time.Second, time.Since(startedAt))
 	})
 }
 

@@ -34,8 +34,8 @@ func For(ctx context.Context, d time.Duration) error {
 var ErrStopped = errors.New("the backoff allows no more retries")
 
 // Next sleeps for the backoff's next interval. It returns an error if ctx is done first or the backoff says Stop.
-func Next(ctx context.Context, waits backoff.BackOff) error {
-	d := waits.NextBackOff()
+func Next(ctx context.Context, b backoff.BackOff) error {
+	d := b.NextBackOff()
 	if d == backoff.Stop {
 		return ErrStopped
 	}
@@ -80,19 +80,19 @@ const (
 // event arrives, and also when the server drops a subscription that lasted at least 10 s, because a stream may be idle
 // for a long time. Retries is not safe for concurrent use.
 type Retries struct {
-	waits     backoff.BackOff
+	backoff   backoff.BackOff
 	waited    bool      // the backoff has advanced since the last call of Reset
 	confirmed time.Time // when the server confirmed the subscription
 	due       time.Time // when the current sleep is over; zero once it has been completed
 }
 
 // NewRetries returns Retries that start at the shortest delay.
-func NewRetries() Retries { return Retries{waits: Doubling(firstRetry, longestRetry)} }
+func NewRetries() Retries { return Retries{backoff: Doubling(firstRetry, longestRetry)} }
 
 // Wait sleeps before the next attempt. It returns ContextError if ctx is done first.
 func (r *Retries) Wait(ctx context.Context) error {
 	r.waited = true
-	r.due = time.Now().Add(r.waits.NextBackOff())
+	r.due = time.Now().Add(r.backoff.NextBackOff())
 	return r.Finish(ctx)
 }
 
@@ -118,7 +118,7 @@ func (r *Retries) RecordConfirmation() { r.confirmed = time.Now() }
 func (r *Retries) Reset() {
 	if r.waited {
 		r.waited = false
-		r.waits.Reset()
+		r.backoff.Reset()
 	}
 }
 
@@ -126,7 +126,7 @@ func (r *Retries) Reset() {
 // lasted at least 10 s, the backoff starts over.
 func (r *Retries) WaitAfterDrop(ctx context.Context) error {
 	if time.Since(r.confirmed) >= stableAfter {
-		r.waits.Reset()
+		r.backoff.Reset()
 	}
 	return r.Wait(ctx)
 }

@@ -15,15 +15,15 @@ import (
 
 func TestFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, pause.For(t.Context(), time.Minute))
-		require.Equal(t, time.Minute, time.Since(began))
+		require.Equal(t, time.Minute, time.Since(startedAt))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.Equal(t, context.DeadlineExceeded, pause.For(ctx, time.Minute))
 		require.NoError(t, pause.For(t.Context(), 0))
 		require.Equal(t, context.DeadlineExceeded, pause.For(ctx, -time.Second))
-		require.Equal(t, time.Minute+time.Second, time.Since(began))
+		require.Equal(t, time.Minute+time.Second, time.Since(startedAt))
 	})
 }
 
@@ -55,9 +55,9 @@ func TestRetries(t *testing.T) {
 	const short, long = 75 * time.Millisecond, 2500 * time.Millisecond // the first wait at most, and the longest at least
 	took := func(t *testing.T, wait func(context.Context) error) time.Duration {
 		t.Helper()
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, wait(t.Context()))
-		return time.Since(began)
+		return time.Since(startedAt)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		r := pause.NewRetries()

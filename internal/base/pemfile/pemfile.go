@@ -82,7 +82,7 @@ func KeyPair(read ReadFunc, cert, key File) (*tls.Certificate, error) {
 // IsPlain reports whether path is a regular PEM file that other programs can read too, without the repairs of this
 // package.
 func IsPlain(path string) bool {
-	data, err := readAgain(path)
+	data, err := readRegular(path)
 	block, _ := pem.Decode(data)
 	return err == nil && block != nil
 }

@@ -97,7 +97,7 @@ func (r *Renewable[T]) renew() (T, error) {
 			continue
 		}
 		f := file{regular: true}
-		f.data, f.err = readAgain(path)
+		f.data, f.err = readRegular(path)
 		if !bytes.Equal(f.data, old.data) || (f.err == nil) != (old.err == nil) {
 			r.seen[path], changed = f, true
 		}
@@ -126,8 +126,8 @@ func (r *Renewable[T]) renew() (T, error) {
 	return r.value, nil
 }
 
-// readAgain reads a file only if it is a regular file, because opening a pipe can block forever.
-func readAgain(path string) ([]byte, error) {
+// readRegular reads a file only if it is a regular file, because opening a pipe can block forever.
+func readRegular(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file: replace it with one", path)
 	}

@@ -13,13 +13,13 @@ import (
 func TestReminder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r throttle.Reminder
-		began := time.Now()
+		startedAt := time.Now()
 		var reported []time.Duration
-		for time.Since(began) < 5*time.Hour {
+		for time.Since(startedAt) < 5*time.Hour {
 			due, since := r.Due()
-			require.Equal(t, began, since)
+			require.Equal(t, startedAt, since)
 			if due {
-				reported = append(reported, time.Since(began))
+				reported = append(reported, time.Since(startedAt))
 			}
 			time.Sleep(time.Minute)
 		}
@@ -31,7 +31,7 @@ func TestReminder(t *testing.T) {
 
 		since, due := r.Over()
 		require.True(t, due)
-		require.Equal(t, began, since)
+		require.Equal(t, startedAt, since)
 		_, due = r.Over()
 		require.False(t, due)
 		time.Sleep(time.Minute)
@@ -45,8 +45,8 @@ func TestReminder(t *testing.T) {
 func TestReminderOfAProblemThatComesAndGoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r throttle.Reminder
-		began, problems, ends := time.Now(), 0, 0
-		for time.Since(began) < time.Hour {
+		startedAt, problems, ends := time.Now(), 0, 0
+		for time.Since(startedAt) < time.Hour {
 			if due, _ := r.Due(); due {
 				problems++
 			}

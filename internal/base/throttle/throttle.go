@@ -23,8 +23,8 @@ type Limiter struct {
 
 // window counts the messages of one key during the current interval.
 type window struct {
-	began    time.Time
-	messages int // all messages in the interval, including the suppressed ones
+	startedAt time.Time
+	messages  int // all messages in the interval, including the suppressed ones
 }
 
 // NewLimiter returns a Limiter that allows burst messages per interval.
@@ -44,8 +44,8 @@ func (l *Limiter) Count(key string) (allowed bool, dropped int) {
 	defer l.mu.Unlock()
 
 	w := l.windows[key]
-	if time.Since(w.began) >= l.interval {
-		w, dropped = window{began: time.Now()}, max(0, w.messages-l.burst)
+	if time.Since(w.startedAt) >= l.interval {
+		w, dropped = window{startedAt: time.Now()}, max(0, w.messages-l.burst)
 	}
 	w.messages++
 	l.windows[key] = w
