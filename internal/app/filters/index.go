@@ -60,11 +60,16 @@ func (x Index) InLog(
 			if err == nil {
 				order, err = e.Checkpoint().Compare(until)
 			}
-			switch {
-			case err != nil:
+			if err != nil {
 				yield(eventstore.ResolvedEvent{}, err)
 				return
-			case order > 0, index.MayHave(x.Name, e.Original().Stream, e.Original().Type) && !yield(e, nil), order == 0:
+			}
+			if order > 0 {
+				return
+			}
+
+			isStopped := index.MayHave(x.Name, e.Original().Stream, e.Original().Type) && !yield(e, nil)
+			if isStopped || order == 0 {
 				return
 			}
 		}

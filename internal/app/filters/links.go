@@ -27,12 +27,14 @@ func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
 	}
 }
 
-// asksForLinks reports whether a filter explicitly selects links. It does if one of its prefixes or its pattern contains the
-// given stream name, or "$>", the event type of links.
+// asksForLinks reports whether a filter explicitly selects links. It does if one of its prefixes or its pattern
+// contains the given stream name, or "$>", the event type of links.
 func asksForLinks(f *eventstore.Filter, stream string) bool {
 	if f == nil || f.IsZero() {
 		return false
 	}
 	m, _ := f.Message()
-	return slices.ContainsFunc(m.GetData(), func(text string) bool { return strings.Contains(text, stream) || strings.Contains(text, "$>") })
+	return slices.ContainsFunc(m.GetData(), func(text string) bool {
+		return strings.Contains(text, stream) || strings.Contains(text, "$>")
+	})
 }

@@ -29,11 +29,20 @@ func Current(ctx context.Context, c *eventstore.Client, stream, name string, opt
 	}
 
 	g := &Group{Settings: Settings{
-		Stream: stream, Name: name, ResolveLinks: info.GetResolveLinks(), Statistics: info.GetStatistics(),
-		MessageTimeout: int64(info.GetTimeoutMs()), MaxRetries: int(info.GetMaxRetries()),
-		LiveBuffer: int(info.GetLiveBuffer()), Buffer: int(info.GetBuffer()), ReadBatch: int(info.GetReadBatch()),
-		CheckpointAfter: int64(info.GetCheckpointAfterMs()), CheckpointMin: int(info.GetCheckpointMin()), CheckpointMax: int(info.GetCheckpointMax()),
-		MaxSubscribers: int(info.GetMaxConsumers()), Strategy: info.GetStrategy(),
+		Stream:          stream,
+		Name:            name,
+		ResolveLinks:    info.GetResolveLinks(),
+		Statistics:      info.GetStatistics(),
+		MessageTimeout:  int64(info.GetTimeoutMs()),
+		MaxRetries:      int(info.GetMaxRetries()),
+		LiveBuffer:      int(info.GetLiveBuffer()),
+		Buffer:          int(info.GetBuffer()),
+		ReadBatch:       int(info.GetReadBatch()),
+		CheckpointAfter: int64(info.GetCheckpointAfterMs()),
+		CheckpointMin:   int(info.GetCheckpointMin()),
+		CheckpointMax:   int(info.GetCheckpointMax()),
+		MaxSubscribers:  int(info.GetMaxConsumers()),
+		Strategy:        info.GetStrategy(),
 	}}
 	g.Busy = len(info.GetConsumers()) > 0 || info.GetTotal() > 0
 	g.Unfinished = int(info.GetRetrying() + max(info.GetInFlight(), info.GetOutstanding()))

@@ -132,21 +132,24 @@ type entry struct {
 func (e *entry) group() Group {
 	g := Group{Settings: e.Settings}
 	if g.Strategy == "" {
-		if g.Strategy = "DispatchToSingle"; e.RoundRobin {
+		g.Strategy = "DispatchToSingle"
+		if e.RoundRobin {
 			g.Strategy = "RoundRobin"
 		}
 	}
 
 	start := cmp.Or(e.StartPosition, strconv.FormatInt(e.StartFrom, 10))
 	if e.Log != nil {
-		start, g.Filter = e.Log.Start.String(), e.Log.Filter
+		start = e.Log.Start.String()
+		g.Filter = e.Log.Filter
 	}
 	g.From, g.Err = ParseStart(start)
 
 	if f := e.Filter; f != nil {
 		g.Filter = &Filter{ByType: strings.EqualFold(f.Context, "eventtype")}
+		isKnownContext := g.Filter.ByType || strings.EqualFold(f.Context, "streamid")
 		switch kind := strings.ToLower(f.Type); {
-		case !g.Filter.ByType && !strings.EqualFold(f.Context, "streamid"), kind != "regex" && kind != "prefix":
+		case !isKnownContext || (kind != "regex" && kind != "prefix"):
 			g.Err = fmt.Errorf("its filter has unknown type %q or context %q", f.Type, f.Context)
 		case kind == "regex":
 			g.Filter.Regexp = f.Data
@@ -164,7 +167,9 @@ func ParseStart(text string) (from eventstore.Checkpoint, err error) {
 		return eventstore.End, nil
 	case text == "0" || text == eventstore.Position{}.String():
 		return eventstore.Start, nil
-	case from.UnmarshalText([]byte("at "+text)) != nil:
+	}
+
+	if from.UnmarshalText([]byte("at "+text)) != nil {
 		return from, fmt.Errorf("its start %.50q is neither an event number nor a position", text)
 	}
 	return from, nil

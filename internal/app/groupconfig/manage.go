@@ -25,12 +25,22 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 
 	n := func(n int) *int32 { return proto.Int32(int32(n)) } // #nosec G115 -- see above
 	m := &pb.CreatePersistentSubscription{                   // an update has the same fields
-		SubscriptionGroupName: &s.Name, EventStreamId: &s.Stream, ResolveLinkTos: &s.ResolveLinks, StartFrom: &start,
-		MessageTimeoutMilliseconds: n(int(s.MessageTimeout)), RecordStatistics: &s.Statistics,
-		LiveBufferSize: n(s.LiveBuffer), ReadBatchSize: n(s.ReadBatch), BufferSize: n(s.Buffer), MaxRetryCount: n(s.MaxRetries),
-		PreferRoundRobin:    proto.Bool(s.Strategy == "RoundRobin"), // for servers without named strategies
-		CheckpointAfterTime: n(int(s.CheckpointAfter)), CheckpointMaxCount: n(s.CheckpointMax), CheckpointMinCount: n(s.CheckpointMin),
-		SubscriberMaxCount: n(s.MaxSubscribers), NamedConsumerStrategy: &s.Strategy,
+		SubscriptionGroupName:      &s.Name,
+		EventStreamId:              &s.Stream,
+		ResolveLinkTos:             &s.ResolveLinks,
+		StartFrom:                  &start,
+		MessageTimeoutMilliseconds: n(int(s.MessageTimeout)),
+		RecordStatistics:           &s.Statistics,
+		LiveBufferSize:             n(s.LiveBuffer),
+		ReadBatchSize:              n(s.ReadBatch),
+		BufferSize:                 n(s.Buffer),
+		MaxRetryCount:              n(s.MaxRetries),
+		PreferRoundRobin:           proto.Bool(s.Strategy == "RoundRobin"), // for servers without named strategies
+		CheckpointAfterTime:        n(int(s.CheckpointAfter)),
+		CheckpointMaxCount:         n(s.CheckpointMax),
+		CheckpointMinCount:         n(s.CheckpointMin),
+		SubscriberMaxCount:         n(s.MaxSubscribers),
+		NamedConsumerStrategy:      &s.Strategy,
 	}
 
 	if s.Stream == eventstore.AllStreams {
@@ -46,7 +56,8 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 
 // Removal returns the request that deletes a group.
 func Removal(stream, name string) messages.Request {
-	return messages.Of(messages.DeletePersistentSubscription, &pb.DeletePersistentSubscription{SubscriptionGroupName: &name, EventStreamId: &stream})
+	m := &pb.DeletePersistentSubscription{SubscriptionGroupName: &name, EventStreamId: &stream}
+	return messages.Of(messages.DeletePersistentSubscription, m)
 }
 
 // Send sends a request built by Change or Removal. It returns conflict if the group to create already exists, or if the

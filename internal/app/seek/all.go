@@ -19,7 +19,8 @@ func (f Finder) searchAll(ctx context.Context, t time.Time) (*eventstore.Resolve
 		return nil, err
 	}
 
-	from, examined, nextSkip := eventstore.End, 0, longStream
+	from := eventstore.End
+	examined, nextSkip := 0, longStream
 	if f.Resume != (eventstore.Position{}) {
 		from = eventstore.AfterPosition(f.Resume)
 	}
@@ -35,7 +36,8 @@ reading:
 				return &found, nil
 			}
 
-			if examined++; examined == f.MaxEvents {
+			examined++
+			if examined == f.MaxEvents {
 				return nil, &LimitError{Position: e.Position, Created: event.Created}
 			}
 			if examined < nextSkip || event.Number < longStream {

@@ -72,7 +72,9 @@ func (f Finder) LastBefore(ctx context.Context, stream string, t time.Time) (*ev
 
 // bisect does a binary search for time t over the event numbers from low to high. It returns the last event created
 // before t and the first event created at or after t. Either may be nil.
-func (f Finder) bisect(ctx context.Context, stream string, low, high int64, t time.Time) (before, next *eventstore.ResolvedEvent, err error) {
+func (f Finder) bisect(
+	ctx context.Context, stream string, low, high int64, t time.Time,
+) (before, next *eventstore.ResolvedEvent, err error) {
 	for low <= high {
 		middle := low + (high-low)/2
 		e, err := f.First(ctx, stream, eventstore.At(middle))
@@ -128,7 +130,9 @@ func (f Finder) Extent(ctx context.Context, stream string) (Extent, error) {
 
 	e, err := f.First(ctx, stream, eventstore.Start)
 	if e != nil && e.Original().Number <= x.Last {
-		x.First, x.Oldest, x.Newest = e.Original().Number, e.Original().Created, page.Events[0].Original().Created
+		x.First = e.Original().Number
+		x.Oldest = e.Original().Created
+		x.Newest = page.Events[0].Original().Created
 	}
 	return x, err
 }

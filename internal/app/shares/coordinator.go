@@ -52,8 +52,11 @@ func NewCoordinator[K, J comparable]() *Coordinator[K, J] {
 // Run calls step until ctx is done or something fails. Then it stops the workers, and cancels their contexts after
 // stopLimit at the latest. The helpers run until the last worker has exited. A panic in a worker or a helper stops Run,
 // and continues in its caller.
-func (c *Coordinator[K, J]) Run(ctx context.Context, step Step, stopLimit time.Duration, helpers ...func(context.Context)) (err error) {
-	c.failure, c.panicked = nil, panics.Relay{}
+func (c *Coordinator[K, J]) Run(
+	ctx context.Context, step Step, stopLimit time.Duration, helpers ...func(context.Context),
+) (err error) {
+	c.failure = nil
+	c.panicked = panics.Relay{}
 	ctx, c.stop = context.WithCancel(ctx)
 
 	helping, stopHelping := context.WithCancel(context.WithoutCancel(ctx))

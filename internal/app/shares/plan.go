@@ -19,7 +19,8 @@ func Plan(shares int, claims [][]int) [][]int {
 	isGiven := make(map[int]bool)
 	give := func(process, share int) {
 		if len(plan[process]) < capacity[process] && !isGiven[share] && share >= 0 && share < shares {
-			plan[process], isGiven[share] = append(plan[process], share), true
+			plan[process] = append(plan[process], share)
+			isGiven[share] = true
 		}
 	}
 
