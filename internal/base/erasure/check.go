@@ -68,10 +68,11 @@ func (t *Trace) Check(ctx context.Context, person string, stored map[KeyID]bool)
 		if stored[k.ID] {
 			continue
 		}
-		switch isStored, err := k.IsStored(ctx); {
-		case err != nil:
+		isStored, err := k.IsStored(ctx)
+		if err != nil {
 			return err
-		case !isStored:
+		}
+		if !isStored {
 			return &Error{k.Person, t}
 		}
 		stored[k.ID] = true

@@ -36,7 +36,11 @@ func (e *Expiry) set() *keySet {
 
 // IsOver reports whether a key may have been erased.
 func (e *Expiry) IsOver() bool {
-	return e != nil && (!e.Until.IsZero() && !time.Now().Before(e.Until) || e.Erasures != nil && e.Erasures.Load() != e.Seen)
+	if e == nil {
+		return false
+	}
+	isExpired := !e.Until.IsZero() && !time.Now().Before(e.Until)
+	return isExpired || (e.Erasures != nil && e.Erasures.Load() != e.Seen)
 }
 
 // And returns the expiry of a value that was computed from two others.
@@ -108,7 +112,8 @@ func (t *Trace) AddKey(k Key, until *Expiry, find Find) {
 		if t.keys == nil {
 			t.keys = make(map[KeyID]Find)
 		}
-		t.expiry, t.keys[k.ID] = t.expiry.And(e), find
+		t.expiry = t.expiry.And(e)
+		t.keys[k.ID] = find
 		t.mu.Unlock()
 	}
 }
@@ -117,7 +122,8 @@ func (t *Trace) AddKey(k Key, until *Expiry, find Find) {
 func (t *Trace) AddValue(e *Expiry) {
 	for ; t != nil && e != nil; t = t.next() {
 		t.mu.Lock()
-		t.expiry, t.isPartial = t.expiry.And(e), t.isPartial || !e.Until.IsZero()
+		t.expiry = t.expiry.And(e)
+		t.isPartial = t.isPartial || !e.Until.IsZero()
 		t.mu.Unlock()
 	}
 }
@@ -171,6 +177,8 @@ func (t *Trace) take() (keys map[KeyID]Find, isPartial bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	keys, isPartial = t.keys, t.isPartial
-	t.expiry, t.keys, t.isPartial = nil, nil, false
+	t.expiry = nil
+	t.keys = nil
+	t.isPartial = false
 	return keys, isPartial
 }

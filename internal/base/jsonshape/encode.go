@@ -27,7 +27,8 @@ func Encode(v any, decode func(data []byte) (any, error)) ([]byte, error) {
 		return data, nil
 	}
 
-	if data, err = json.Marshal(value.Addr().Interface()); err != nil {
+	data, err = json.Marshal(value.Addr().Interface())
+	if err != nil {
 		return nil, err
 	}
 	if err := readBack(value, data, decode, location{}); err != nil {
@@ -40,7 +41,8 @@ func Encode(v any, decode func(data []byte) (any, error)) ([]byte, error) {
 func readBack(v reflect.Value, data []byte, decode func([]byte) (any, error), at location) error {
 	back, err := decode(data) // even after an error, the fields before the failing one are filled in
 	var c comparison
-	switch loss := c.lost(v, Addressable(reflect.ValueOf(back)), at); {
+	loss := c.lost(v, Addressable(reflect.ValueOf(back)), at)
+	switch {
 	case loss != nil && err != nil:
 		return fmt.Errorf("%w (%w)", loss, err)
 	case loss != nil:
@@ -121,7 +123,8 @@ func traitsOf(t reflect.Type) *traits {
 		for i := range t.NumField() {
 			f := t.Field(i)
 			tag := f.Tag.Get("json")
-			if tag == "-" || f.Name == "_" || isLock(f.Type) || message && (f.Name == "state" || f.Name == "sizeCache") {
+			isProtoInternal := message && (f.Name == "state" || f.Name == "sizeCache")
+			if tag == "-" || f.Name == "_" || isLock(f.Type) || isProtoInternal {
 				continue
 			}
 
@@ -159,14 +162,17 @@ func isPlain(v reflect.Value, depth int) bool {
 
 	var tr *traits
 	if v.Kind() == reflect.Struct || t.PkgPath() != "" { // only structs and named types can have methods
-		if tr = traitsOf(t); tr.bare {
+		tr = traitsOf(t)
+		if tr.bare {
 			return isPlain(v.Field(0), depth)
-		} else if !tr.plain {
+		}
+		if !tr.plain {
 			return false
 		}
 	}
 
-	if depth++; depth > maxPlainDepth {
+	depth++
+	if depth > maxPlainDepth {
 		return false
 	}
 
@@ -180,7 +186,11 @@ func isPlain(v reflect.Value, depth int) bool {
 	case reflect.Struct:
 		for i := range tr.fields {
 			f := &tr.fields[i]
-			if value := v.Field(f.Index[0]); f.IsExported() && !isPlain(value, depth) || !f.IsExported() && !value.IsZero() {
+			value := v.Field(f.Index[0])
+			if f.IsExported() && !isPlain(value, depth) {
+				return false
+			}
+			if !f.IsExported() && !value.IsZero() {
 				return false
 			}
 		}

@@ -80,7 +80,8 @@ func (c compared) findInFields(a, b reflect.Value) *difference {
 		field := a.Type().Field(i)
 		switch {
 		case a.Type() == reflect.TypeFor[time.Time]():
-			return &difference{problem: "loses its time zone or its monotonic clock: use UTC, and keep the name of the zone in another field"}
+			return &difference{problem: "loses its time zone or its monotonic clock: use UTC, " +
+				"and keep the name of the zone in another field"}
 		case hasMethods(a.Type()) && !field.IsExported(): // the user cannot act on advice about private fields
 			return &difference{problem: "decodes to a different value or form, as a decimal does from 3.00 to 3: " +
 				"keep it in the form that its marshaling methods give back, or use an integer or a string"}
@@ -98,7 +99,8 @@ func (c compared) findInNilable(a, b reflect.Value) *difference {
 	case a.IsNil() && !b.IsNil() && a.Type() == rawMessageType:
 		return &difference{problem: "is nil but decodes as the literal null: add omitempty"}
 	case a.IsNil() != b.IsNil() && !isDigits:
-		return &difference{problem: "changes between nil and non-nil when it is stored: remove omitempty, or use nil for an empty value"}
+		return &difference{problem: "changes between nil and non-nil when it is stored: " +
+			"remove omitempty, or use nil for an empty value"}
 	case a.IsNil() && b.IsNil():
 		return nil
 	}
@@ -173,7 +175,8 @@ func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 		for i := range t.NumField() {
 			f := t.Field(i)
 			_, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-			isKept := options == "" || options == "omitempty" && f.Type.Kind() != reflect.Map && f.Type.Kind() != reflect.Slice
+			isCollection := f.Type.Kind() == reflect.Map || f.Type.Kind() == reflect.Slice
+			isKept := options == "" || (options == "omitempty" && !isCollection)
 			embedsPointer := f.Anonymous && f.Type.Kind() == reflect.Pointer
 			if !isKept || embedsPointer || isMovedByV2(f) || !isAlwaysExact(f.Type, seen) {
 				return false

@@ -95,7 +95,8 @@ func (s shape) addContent(t reflect.Type, path string, addressable bool) error {
 		}
 		return fmt.Errorf("JSON cannot read back the type of %s, which is the interface %v: use a concrete type", path, t)
 	case reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
-		return fmt.Errorf("JSON cannot store %s, which has type %v: use another type, or give it the methods MarshalJSON and UnmarshalJSON", path, t)
+		return fmt.Errorf("JSON cannot store %s, which has type %v: use another type, "+
+			"or give it the methods MarshalJSON and UnmarshalJSON", path, t)
 	default: // numbers, strings and booleans
 		return nil
 	}
@@ -111,8 +112,10 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 		tag := f.Tag.Get("json")
 		name, _, _ := strings.Cut(tag, ",")
 		embedded := f.Anonymous && f.Type.Kind() == reflect.Struct && name == ""
-		if tag == "-" || !f.IsExported() && !embedded {
-			return fmt.Errorf("JSON does not contain the field %s.%s: export it, or give %v the methods MarshalJSON and UnmarshalJSON", path, f.Name, t)
+		isHidden := !f.IsExported() && !embedded
+		if tag == "-" || isHidden {
+			return fmt.Errorf("JSON does not contain the field %s.%s: export it, "+
+				"or give %v the methods MarshalJSON and UnmarshalJSON", path, f.Name, t)
 		}
 
 		_, _ = fmt.Fprintf(s.out, "%s %q%s", f.Name, tag, tagVersion(f))

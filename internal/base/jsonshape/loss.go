@@ -78,13 +78,16 @@ func (c *comparison) lost(a, b reflect.Value, at location) *LossError {
 			loss.advice = advicePointer
 		}
 		return loss
-	case t == timeType || !tr.encodes && !tr.decodes:
+	case t == timeType || (!tr.encodes && !tr.decodes):
 		return c.lostInside(a, b, tr, at)
-	case at.untyped && !tr.decodes, t == reflect.TypeFor[big.Float](): // a big.Float has all its digits, but another precision
+	case at.untyped && !tr.decodes:
+		return nil
+	case t == reflect.TypeFor[big.Float](): // decoding keeps all digits, and changes only the precision
 		return nil
 	}
 
-	at.methods, at.byValue = true, at.byValue && !tr.encodes
+	at.methods = true
+	at.byValue = at.byValue && !tr.encodes
 	if loss := c.lostInside(a, b, tr, at); loss != nil && !saysEqual(a, b) {
 		return loss
 	}
@@ -97,7 +100,8 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 		v := visit{a.Pointer(), b.Pointer(), a.Type()}
 		if c.seen[v] {
 			return nil
-		} else if c.seen == nil {
+		}
+		if c.seen == nil {
 			c.seen = make(map[visit]bool)
 		}
 		c.seen[v] = true
@@ -130,7 +134,9 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 			return c.lost(a.Elem(), b.Elem(), at)
 		}
 
-		if k := a.Elem().Kind(); (k <= reflect.Float64 || k == reflect.String) && a.Elem().IsZero() && !EncodesItself(a.Type().Elem()) {
+		k := a.Elem().Kind()
+		isScalar := k <= reflect.Float64 || k == reflect.String
+		if isScalar && a.Elem().IsZero() && !EncodesItself(a.Type().Elem()) {
 			return &LossError{} // a pointer to false, 0 or "" came back as nil, which means something else
 		}
 		if raw, ok := a.Interface().(*json.RawMessage); ok && string(*raw) == "null" {
@@ -208,7 +214,8 @@ func (c *comparison) lostInInterface(a, b reflect.Value, at location) *LossError
 		return nil
 	}
 
-	a, at.byValue = Addressable(a.Elem()), true
+	a = Addressable(a.Elem())
+	at.byValue = true
 	if !b.IsNil() && b.Elem().Type() == a.Type() {
 		return c.lost(a, Addressable(b.Elem()), at)
 	}
@@ -216,7 +223,9 @@ func (c *comparison) lostInInterface(a, b reflect.Value, at location) *LossError
 	// JSON does not record the concrete type inside an interface. So count the content as preserved if it can be
 	// decoded into the original type.
 	data, err := json.Marshal(a.Interface())
-	if b.IsNil() && !at.untyped && string(data) != "null" || err != nil && !at.methods {
+	isDropped := b.IsNil() && !at.untyped && string(data) != "null"
+	cannotEncode := err != nil && !at.methods
+	if isDropped || cannotEncode {
 		return &LossError{}
 	}
 
@@ -245,7 +254,9 @@ func (c *comparison) lostElement(a, b reflect.Value, at location) *LossError {
 	at.byValue = at.byValue && a.Kind() == reflect.Array
 	list := unordered{Value: b}
 	for i := range a.Len() {
-		if loss := c.lost(a.Index(i), b.Index(i), at); loss != nil && (!at.methods || !c.contains(&list, a.Index(i))) {
+		loss := c.lost(a.Index(i), b.Index(i), at)
+		isReordered := loss != nil && at.methods && c.contains(&list, a.Index(i))
+		if loss != nil && !isReordered {
 			return loss.in("[]")
 		}
 	}

@@ -41,10 +41,14 @@ func (l *List[T]) AddInOrder(item *T, k *Link[T], isLater func(other *T) bool) {
 }
 
 func (l *List[T]) insertAfter(prev *Link[T], item *T, k *Link[T]) {
-	if k.item, k.prev = item, prev; prev == nil {
-		k.next, l.first = l.first, k
+	k.item = item
+	k.prev = prev
+	if prev == nil {
+		k.next = l.first
+		l.first = k
 	} else {
-		k.next, prev.next = prev.next, k
+		k.next = prev.next
+		prev.next = k
 	}
 
 	if k.next == nil {

@@ -28,8 +28,10 @@ type Identity struct {
 // single self-signed certificate would not do, because the official Node and Rust clients reject it.
 func New(dir string) (*Identity, error) {
 	authority, err := newCertificate(&x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "eventstoretest authority"},
-		KeyUsage: x509.KeyUsageCertSign, IsCA: true,
+		SerialNumber: big.NewInt(1),
+		Subject:      pkix.Name{CommonName: "eventstoretest authority"},
+		KeyUsage:     x509.KeyUsageCertSign,
+		IsCA:         true,
 	}, nil)
 	if err != nil {
 		return nil, err
@@ -57,9 +59,12 @@ func SelfSigned() (*tls.Certificate, error) { return newCertificate(serverTempla
 
 func serverTemplate() *x509.Certificate {
 	return &x509.Certificate{
-		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "eventstoretest"},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		SerialNumber: big.NewInt(2),
+		Subject:      pkix.Name{CommonName: "eventstoretest"},
+		IPAddresses:  []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback},
+		DNSNames:     []string{"localhost"},
+		KeyUsage:     x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 }
 

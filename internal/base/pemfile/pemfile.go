@@ -120,7 +120,8 @@ func (f File) read(read ReadFunc, kind string) ([]byte, error) {
 // base64-encoded PEM as in a Kubernetes secret.
 func looksLikeContent(path string) bool {
 	const beginInBase64 = "LS0tLS1CRUdJT"
-	return strings.Contains(path, begin) || strings.Contains(path, beginInBase64) || strings.Contains(strings.TrimSpace(path), "\n")
+	return strings.Contains(path, begin) || strings.Contains(path, beginInBase64) ||
+		strings.Contains(strings.TrimSpace(path), "\n")
 }
 
 // parse decodes a PEM file and checks that it has a block of the given type. If not, the error says what to do.

@@ -25,7 +25,8 @@ func ReadFile(path string) ([]byte, error) {
 
 	b, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	if err == nil && len(b) > maxFileSize {
-		err = fmt.Errorf("%s is larger than %d bytes: give a PEM file with only the certificates or the key that you need", path, maxFileSize)
+		err = fmt.Errorf("%s is larger than %d bytes: give a PEM file with only the certificates or the key that you need",
+			path, maxFileSize)
 	}
 	if info, statErr := f.Stat(); err != nil && statErr == nil && info.IsDir() {
 		err = fmt.Errorf("%w: give the path of a file, not of a directory", err)
@@ -99,7 +100,8 @@ func (r *Renewable[T]) renew() (T, error) {
 		f := file{regular: true}
 		f.data, f.err = readRegular(path)
 		if !bytes.Equal(f.data, old.data) || (f.err == nil) != (old.err == nil) {
-			r.seen[path], changed = f, true
+			r.seen[path] = f
+			changed = true
 		}
 	}
 	if !changed {
@@ -118,7 +120,8 @@ func (r *Renewable[T]) renew() (T, error) {
 
 	switch {
 	case err == nil:
-		r.value, r.warned = value, ""
+		r.value = value
+		r.warned = ""
 	case err.Error() != r.warned:
 		r.warned = err.Error()
 		return r.value, err

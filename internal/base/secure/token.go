@@ -21,7 +21,9 @@ func Token(token string) (string, error) {
 // CheckPlainToken returns an error unless a token may be sent to addr, host:port, without TLS.
 func CheckPlainToken(addr string) error {
 	host, _, _ := net.SplitHostPort(addr) // an invalid address yields an empty host, which is rejected below
-	if ip, err := netip.ParseAddr(host); err == nil && ip.IsLoopback() || strings.EqualFold(host, "localhost") {
+	ip, err := netip.ParseAddr(host)
+	isLoopback := err == nil && ip.IsLoopback()
+	if isLoopback || strings.EqualFold(host, "localhost") {
 		return nil
 	}
 	return fmt.Errorf("refusing to send a token to %s without TLS; use TLS or a loopback address", addr)

@@ -37,6 +37,7 @@ func (c *Counter) Happened() (times int, due bool) {
 	}
 	c.pause = min(max(2*c.pause, firstPause), longestPause)
 	times = c.times
-	c.next, c.times = now.Add(c.pause), 0
+	c.next = now.Add(c.pause)
+	c.times = 0
 	return times, true
 }

@@ -21,7 +21,8 @@ type Reminder struct {
 // Due records that the problem exists now. It reports whether it is time to log it, and since when it exists.
 func (r *Reminder) Due() (due bool, since time.Time) {
 	now := time.Now()
-	if r.since.IsZero() || !r.over.IsZero() && now.Sub(r.over) >= firstReminder {
+	hasStayedClear := !r.over.IsZero() && now.Sub(r.over) >= firstReminder
+	if r.since.IsZero() || hasStayedClear {
 		*r = Reminder{since: now, logged: now, wait: firstReminder, isOpen: true}
 		return true, now
 	}
@@ -30,7 +31,9 @@ func (r *Reminder) Due() (due bool, since time.Time) {
 	if now.Sub(r.logged) < r.wait {
 		return false, r.since
 	}
-	r.logged, r.wait, r.isOpen = now, min(2*r.wait, longestReminder), true
+	r.logged = now
+	r.wait = min(2*r.wait, longestReminder)
+	r.isOpen = true
 	return true, r.since
 }
 

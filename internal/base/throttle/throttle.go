@@ -45,7 +45,8 @@ func (l *Limiter) Count(key string) (allowed bool, dropped int) {
 
 	w := l.windows[key]
 	if time.Since(w.startedAt) >= l.interval {
-		w, dropped = window{startedAt: time.Now()}, max(0, w.messages-l.burst)
+		dropped = max(0, w.messages-l.burst)
+		w = window{startedAt: time.Now()}
 	}
 	w.messages++
 	l.windows[key] = w
