@@ -9,9 +9,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// wantsCauses is true once the program has a typed.Registry that records which event caused another. Other programs
-// should not pay an allocation for each event. It is global because a listener cannot tell which registries its handler
-// uses.
+// wantsCauses is true once the program has a typed.Registry that reads the causing event from a context. Other programs
+// should not pay an allocation for each event. The flag is global because a listener cannot tell which registries its
+// handler uses.
 var wantsCauses atomic.Bool
 
 // Enable makes HandlerContext add the event from now on.

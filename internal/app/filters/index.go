@@ -79,7 +79,8 @@ func (x Index) InLog(
 // Superset returns an ordinary filter that selects at least the events of the index.
 func (x Index) Superset() eventstore.Filter {
 	if category := index.Category(x.Name); category != "" && !index.IsName(category) {
-		return eventstore.StreamPrefix(category) // no dash: the index also covers a stream named just that
+		// The prefix has no dash, because the index also covers the stream whose whole name is the category.
+		return eventstore.StreamPrefix(category)
 	}
 	if eventType := index.EventType(x.Name); eventType != "" {
 		return eventstore.EventTypePrefix(eventType)

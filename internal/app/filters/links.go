@@ -12,7 +12,8 @@ import (
 var systemLinks = []string{"$ce-", "$et-", "$bc-", "$streams"}
 
 // Unresolve turns a system projection's link in $all into the plain record that RawLinks gives, because the consumer
-// gets the link's target too. It stays resolved if f, which may be nil, names its kind of stream or the link type.
+// gets the link's target too. The link stays resolved if f names its kind of stream, or the event type of links. f may
+// be nil.
 func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
 	// The server's projections start the metadata of their links with "$v". Other links come from an application.
 	if !e.All || e.Link == nil || !bytes.HasPrefix(e.Link.Metadata, []byte(`{"$v":"`)) {

@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// longStream is the stream length from which a binary search is likely to be cheaper than scanning past the stream's
+// longStream is the event number from which a binary search of a stream is likely to be cheaper than scanning past its
 // events. A scan of the log also reads this many events before it first tries to skip ahead.
 const longStream = 1000
 
@@ -44,9 +44,9 @@ reading:
 				continue
 			}
 
-			// Shortcut: this event belongs to a long stream, which does allow a binary search. Find that stream's
-			// oldest event at or after t, and continue the scan from there. Only gRPC reports the log position that
-			// this needs.
+			// Any event created at or after t is as good a start for the scan as the end of the log. This event belongs
+			// to a long stream, so find the oldest such event there by binary search, and skip to its log position.
+			// Only gRPC reports that position.
 			nextSkip = 2 * examined // try ever more rarely, so that useless attempts stay a small part of the work
 			if p, ok := f.oldestPosition(ctx, strings.Clone(event.Stream), event.Number, t); ok && p.Compare(e.Position) < 0 {
 				from = eventstore.AfterPosition(p)

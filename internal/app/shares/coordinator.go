@@ -16,7 +16,8 @@ import (
 // Work is what a worker does.
 type Work struct {
 	Run func(ctx context.Context)
-	// Finish returns once the handler is not being called, and never will be again. Run's context is canceled then.
+	// Finish returns once the handler is not being called, and never will be again. Run's context is canceled
+	// afterwards.
 	Finish func(ctx context.Context)
 	Limit  time.Duration // the timeout for Finish
 }

@@ -26,8 +26,8 @@ func newOption(set func(*Options)) eventstore.CallOption {
 	return option{CallOption: eventstore.Options(), set: set}
 }
 
-// Strict is for a caller that derives state from the events. The subscription verifies the history with t, and stops
-// with eventstore.ErrHistoryChanged if it has changed. Config.From must be the checkpoint of t.
+// Strict is for a caller that derives state from the events. The subscription records its progress in t, and stops with
+// eventstore.ErrHistoryChanged if the history has changed. Config.From must be the checkpoint of t.
 //
 // On a new connection, the subscription moves back to the point that t has recorded, because the gap after it may have
 // new events. So the caller must call t.Extend from time to time, between two calls of Recv.

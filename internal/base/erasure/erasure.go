@@ -78,8 +78,8 @@ type Trace struct {
 	trustedUntil time.Time // until this time, Renew trusts the keys without reading them again
 }
 
-// fewKeys is the largest number of uncached encryption keys that Renew rereads on every call. With more, it pauses
-// between rereads.
+// fewKeys is the largest number of uncached encryption keys that Renew rereads on every call. With more keys, it
+// trusts them for a while after each reread.
 const fewKeys = 16
 
 type traceKey struct{}

@@ -27,7 +27,7 @@ func (k *Key) compare(other *Key) int {
 // keySet is an immutable set of encryption keys. Nil is the empty set.
 //
 // It is a treap whose priorities are hashes of the keys, so equal sets have the same shape. Adding a key copies only
-// O(log n) nodes, and shares the rest with the old set.
+// O(log n) nodes, so the state after an event shares all other nodes with the state before that event.
 type keySet struct {
 	key         *Key
 	priority    uint64

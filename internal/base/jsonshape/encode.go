@@ -94,7 +94,7 @@ type traits struct {
 	needsPointer     bool                  // the marshaling method has a pointer receiver
 	bare             bool                  // the type is a Bare wrapper, which encodes as the value inside
 	plain            bool                  // no custom method affects its JSON, and each field has its own key
-	fields           []reflect.StructField // the fields that hold data, leaving out locks and fields tagged "-"
+	fields           []reflect.StructField // all but locks, protobuf internals, and fields named _ or tagged "-"
 }
 
 var (

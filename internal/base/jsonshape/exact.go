@@ -82,7 +82,8 @@ func (c compared) findInFields(a, b reflect.Value) *difference {
 		case a.Type() == reflect.TypeFor[time.Time]():
 			return &difference{problem: "loses its time zone or its monotonic clock: use UTC, " +
 				"and keep the name of the zone in another field"}
-		case hasMethods(a.Type()) && !field.IsExported(): // the user cannot act on advice about private fields
+		case hasMethods(a.Type()) && !field.IsExported():
+			// The user cannot act on advice about the private fields of a type that has its own marshaling methods.
 			return &difference{problem: "decodes to a different value or form, as a decimal does from 3.00 to 3: " +
 				"keep it in the form that its marshaling methods give back, or use an integer or a string"}
 		}
@@ -152,7 +153,8 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 }
 
 // WasExact reports whether JSON data is certain to decode to the value that it was encoded from. It is for data that
-// was stored without calling Exact, so it cannot compare with the original. The type must pass Check.
+// was stored without calling Exact, so it has no original to compare with, and must rely on the type. The type must
+// pass Check.
 func WasExact(t reflect.Type, data []byte) bool {
 	// encoding/json replaces invalid UTF-8 with U+FFFD. Before Go 1.27 it escapes that character, so look for both
 	// forms.
@@ -160,7 +162,8 @@ func WasExact(t reflect.Type, data []byte) bool {
 	return !isReplaced && isAlwaysExact(t, make(map[reflect.Type]bool))
 }
 
-// isAlwaysExact reports whether every value of a type survives a JSON round trip, provided its strings are valid UTF-8.
+// isAlwaysExact reports whether every value of a type is certain to survive a JSON round trip, provided its strings are
+// valid UTF-8.
 func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] {
 		return true
@@ -208,7 +211,7 @@ func Describe(t reflect.Type) string {
 		seen[t] = len(seen)
 
 		fmt.Fprintf(&text, "(%s", t.Kind())
-		if hasMethodsBeforeV2(t) { // counting the methods that Go 1.27 added would change stored checksums
+		if hasMethodsBeforeV2(t) { // counting methods that only Go 1.27 and later call would change stored checksums
 			fmt.Fprintf(&text, " %s", Name(t))
 		}
 

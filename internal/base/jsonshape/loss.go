@@ -194,7 +194,7 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *Los
 	}
 
 	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
-		return nil // the type's own methods chose an equivalent form, such as 1 for 100 hundredths
+		return nil // the type's own methods chose another form, such as 1 for 100 hundredths
 	}
 	return hidden
 }
@@ -318,7 +318,8 @@ func (c *comparison) lostEntry(a, b reflect.Value, at location) *LossError {
 	return nil
 }
 
-// keyOf returns a comparable identity for a map key: its marshaled text if it has any, and otherwise the key itself.
+// keyOf returns a comparable identity for a map key, so that it can be matched with its decoded copy. That is the
+// marshaled text of a nonzero key that has such text, and otherwise the key itself.
 func keyOf(key reflect.Value) any {
 	if m, ok := key.Interface().(encoding.TextAppender); ok && isV2 && !key.IsZero() {
 		if text, err := m.AppendText(nil); err == nil {

@@ -11,7 +11,8 @@ var (
 	// password can contain the character that separates keys.
 	afterKey = lazy.Regexp(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
 	// beforeLogin captures the text before a possible user:password, which ends with a URL scheme, even a mistyped one.
-	// Without a scheme, any colon could be a login, so only the server's default users admin and ops are recognized.
+	// Without a scheme, a login looks like any other text with a colon, so only the users that every server has, admin
+	// and ops, are recognized.
 	beforeLogin = lazy.Regexp(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
 	// address matches text that is clearly a host:port, so that it is not mistaken for a user with a numeric password.
 	address = lazy.Regexp(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)

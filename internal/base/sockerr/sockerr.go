@@ -10,7 +10,7 @@ import (
 )
 
 // The Windows socket error codes, which no other system uses. They are defined here because package syscall lacks some
-// of them, and the client must not depend on golang.org/x/sys.
+// of them, and the root package must not link golang.org/x/sys.
 const (
 	windowsAddressInUse = syscall.Errno(10048) // WSAEADDRINUSE
 	windowsAborted      = syscall.Errno(10053) // WSAECONNABORTED

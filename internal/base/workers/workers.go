@@ -47,8 +47,8 @@ func (g *Group) CallFrom(ctx context.Context, f func()) {
 	g.Call(f)
 }
 
-// workerKey is the context key that marks a goroutine as a member of a Group. It includes the group, because a callback
-// may pass its context to another client, which has its own group.
+// workerKey is the key that marks the contexts of a Group's goroutines. It includes the group, because a callback may
+// pass such a context to another client, which has its own group.
 type workerKey struct{ of *Group }
 
 // Context returns a context for the goroutines of the group. It has the values of ctx, but is not canceled with it.
