@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// metadataPrefix and the name of a stream are the name of its metastream.
+// metadataPrefix is put before a stream's name to form the name of its metastream, which holds its metadata.
 const metadataPrefix = "$$"
 
 // Control checks permissions.
@@ -15,7 +15,7 @@ type Control struct {
 	settings Options
 	lists    func(stream string) (*List, error) // returns the committed access list of a stream
 	log      *slog.Logger
-	defaults atomic.Pointer[Settings] // the lists in $settings
+	defaults atomic.Pointer[Settings] // the ACLs for streams that have none of their own
 	changes  atomic.Uint64
 }
 
@@ -33,7 +33,7 @@ func NewControl(o Options, lists func(stream string) (*List, error), log *slog.L
 	return a
 }
 
-// SetDefaults sets the lists for streams without their own.
+// SetDefaults sets the ACLs for streams that have none of their own.
 func (a *Control) SetDefaults(s *Settings) { a.defaults.Store(s) }
 
 // Changed is called when an ACL or the defaults have changed.
@@ -48,8 +48,9 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	if u == nil && a.settings.NoAnonymous {
 		return false
 	}
+
 	if of, ok := strings.CutPrefix(stream, metadataPrefix); ok {
-		// The permissions $mr and $mw of a stream apply to its metastream. Nobody can delete a metastream.
+		// Nobody can delete a stream that holds metadata. Access to metadata about metadata depends on the version.
 		if r == Delete || strings.HasPrefix(of, metadataPrefix) && !a.settings.MetaOfMeta {
 			return false
 		}
@@ -58,11 +59,13 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	if stream == AllStreams && (r == Write || r == Delete) {
 		return false
 	}
+
 	own, err := a.lists(stream)
 	if err != nil { // if the list cannot be read, nobody gets the permission
 		a.log.LogAttrs(context.Background(), slog.LevelError, "the store could not be read", slog.Any("err", err))
 		return false
 	}
+
 	list := own[r]
 	if list == nil {
 		list = a.defaults.Load().Of(stream)[r]
@@ -70,7 +73,7 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	return u.hasOneOf(list)
 }
 
-// metaRight returns the permission on a stream that is needed to use its metastream.
+// metaRight returns the permission that a user needs on a stream in order to read or write that stream's metadata.
 func metaRight(r Right) Right {
 	if r == Read {
 		return MetaRead

@@ -24,7 +24,7 @@ const AllStreams = "$all"
 
 // Roles with a special meaning.
 const (
-	roleAll    = "$all" // in an access list: everybody, even anonymous users
+	roleAll    = "$all" // in an ACL, grants the permission to everybody, even anonymous users
 	RoleAdmins = "$admins"
 	RoleOps    = "$ops"
 )
@@ -33,7 +33,7 @@ const (
 // restrict the permission to administrators.
 type List [rights][]string
 
-// aclKeys has the keys of $acl by permission.
+// aclKeys maps each permission to its key in the JSON form of an access control list.
 var aclKeys = [rights]string{"$r", "$w", "$d", "$mr", "$mw"}
 
 // Parse reads the value of $acl. If a key occurs twice, the last one counts. An unknown key makes the list invalid.
@@ -42,6 +42,7 @@ func (a *List) Parse(r *dotnet.JSONReader) bool {
 	if !r.Is(dotnet.Object) {
 		return false
 	}
+
 	for r.Is(dotnet.Member) {
 		of := slices.Index(aclKeys[:], r.Text)
 		if of < 0 || !parseRoles(r, &a[of]) {
@@ -56,6 +57,7 @@ func parseRoles(r *dotnet.JSONReader, list *[]string) bool {
 	if !r.Next() {
 		return false
 	}
+
 	switch r.Kind {
 	case dotnet.Text:
 		*list = []string{r.Text}

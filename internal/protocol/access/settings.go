@@ -33,13 +33,14 @@ func (d *Settings) Of(stream string) *List {
 	return &d.user
 }
 
-// ParseSettings reads the data of an event of $settings. One value of the wrong type makes all of it invalid. Whether
-// the event is marked as JSON does not matter.
+// ParseSettings reads the default ACLs from the data of an event of $settings. If any value has the wrong type, it
+// returns the built-in defaults. Whether the event is marked as JSON does not matter.
 func ParseSettings(data []byte) *Settings {
 	var given Settings
 	if !given.parse(dotnet.NewJSONReader(data)) {
 		return BuiltInSettings
 	}
+
 	given.user.complete(&BuiltInSettings.user)
 	given.system.complete(&BuiltInSettings.system)
 	return &given
@@ -49,6 +50,7 @@ func (d *Settings) parse(r *dotnet.JSONReader) bool {
 	if !r.Is(dotnet.Object) {
 		return false
 	}
+
 	for r.Is(dotnet.Member) {
 		var ok bool
 		switch r.Text {
@@ -66,7 +68,7 @@ func (d *Settings) parse(r *dotnet.JSONReader) bool {
 	return r.Kind == dotnet.ObjectEnd
 }
 
-// complete takes the missing permissions from another list.
+// complete fills in each permission that this ACL leaves unset with the roles from another ACL.
 func (a *List) complete(from *List) {
 	for r := range a {
 		if a[r] == nil {

@@ -16,7 +16,7 @@ import (
 // text after the last token that was read.
 type JSONReader struct {
 	rest  string // the text that is not read yet, in UTF-8
-	open  []byte // the objects and arrays around the next token: { or [
+	open  []byte // a stack with the { or [ of each object or array that is not closed yet
 	state jsonState
 
 	// Core makes the reader follow .NET Core, where a number that is too large for a float64 is infinite and no error.
@@ -24,9 +24,9 @@ type JSONReader struct {
 
 	// The current token.
 	Kind    Kind
-	Text    string // of a member name or a string
+	Text    string // the decoded member name or string
 	integer int64
-	literal string // how the library writes this number or word
+	literal string // the token as .NET would write it back, unless it is a name, string or comment
 }
 
 type jsonState uint8
@@ -34,7 +34,7 @@ type jsonState uint8
 const (
 	jsonValue jsonState = iota // a value follows
 	jsonName                   // a member name follows
-	jsonAfter                  // a comma follows, or the end of the object or array
+	jsonAfter                  // a value was read, so a comma or a closing bracket follows
 )
 
 // Kind is the kind of a token.
@@ -49,7 +49,7 @@ const (
 	ArrayEnd
 	Member // a member name
 	Text
-	Integer // that fits 64 bits
+	Integer // an integer that fits 64 bits
 	Number  // any other number
 	Boolean
 	Null
@@ -80,6 +80,7 @@ func (r *JSONReader) read() bool {
 		if r.rest == "" {
 			return false
 		}
+
 		c := r.rest[0]
 		switch {
 		case c == '/':
@@ -102,7 +103,7 @@ func (r *JSONReader) read() bool {
 	}
 }
 
-// skipSpace skips white space as .NET defines it, and zero characters.
+// skipSpace skips white space as .NET defines it, and NUL characters.
 func (r *JSONReader) skipSpace() {
 	r.rest = strings.TrimLeftFunc(r.rest, func(c rune) bool { return c == 0 || unicode.IsSpace(c) })
 }
@@ -119,7 +120,7 @@ func (r *JSONReader) Rest() string { return r.rest }
 // Is reads a token and reports whether it is of this kind.
 func (r *JSONReader) Is(kind Kind) bool { return r.Next() && r.Kind == kind }
 
-// accept makes the first n bytes of the rest the current token.
+// accept consumes the next n bytes of input as a token of the given kind. It always returns true.
 func (r *JSONReader) accept(n int, kind Kind) bool {
 	r.literal, r.rest = r.rest[:n], r.rest[n:]
 	r.Kind, r.state = kind, jsonAfter
@@ -145,6 +146,7 @@ func (r *JSONReader) closeContainer(c byte) bool {
 	if c == ']' {
 		kind, other = ArrayEnd, '['
 	}
+
 	last := len(r.open) - 1
 	if last < 0 || r.open[last] != other {
 		return false
@@ -153,6 +155,7 @@ func (r *JSONReader) closeContainer(c byte) bool {
 	return r.accept(1, kind)
 }
 
+// name reads an object's member name, quoted or not, and the colon after it. c is the name's first byte.
 func (r *JSONReader) name(c byte) bool {
 	if c == '"' || c == '\'' {
 		if !r.quoted() {
@@ -167,10 +170,12 @@ func (r *JSONReader) name(c byte) bool {
 		}
 		r.Text, r.rest = r.rest[:end], r.rest[end:]
 	}
+
 	r.skipSpace()
 	if !strings.HasPrefix(r.rest, ":") {
 		return false
 	}
+
 	r.rest = r.rest[1:]
 	r.Kind, r.state = Member, jsonValue
 	return true
@@ -194,11 +199,12 @@ func (r *JSONReader) value(c byte) bool {
 		return true
 	case ']':
 		return r.closeContainer(c)
-	case ',': // a missing value: the comma is not read
+	case ',': // the value is missing, as in [1,,2]; leave the comma for the next read
 		r.accept(0, Undefined)
 		r.literal = "undefined"
 		return true
 	}
+
 	for _, w := range jsonWords {
 		if strings.HasPrefix(r.rest, w.text) && endsToken(r.rest[len(w.text):]) {
 			r.accept(len(w.text), w.kind)
@@ -209,6 +215,7 @@ func (r *JSONReader) value(c byte) bool {
 	return r.number(c)
 }
 
+// jsonWords lists the keywords that .NET accepts as JSON values, and how it writes each of them back.
 var jsonWords = []struct {
 	text, written string
 	kind          Kind
@@ -222,7 +229,7 @@ var jsonWords = []struct {
 	{"-Infinity", `"-Infinity"`, Number},
 }
 
-// endsToken reports whether a word or a number can end before s.
+// endsToken reports whether s, the input after a keyword or number, is empty or starts with a valid delimiter.
 func endsToken(s string) bool {
 	c, _ := utf8.DecodeRuneInString(s)
 	return s == "" || strings.ContainsRune("}],/\x00", c) || unicode.IsSpace(c)
@@ -237,15 +244,17 @@ func (r *JSONReader) number(c byte) bool {
 	if c != '-' && c != '.' && (c < '0' || c > '9') {
 		return false
 	}
+
 	n := len(r.rest) - len(strings.TrimLeft(r.rest, "-+.0123456789abcdefABCDEFxX"))
 	digits := r.rest[:n]
 	if !endsToken(r.rest[n:]) {
 		return false
 	}
 	r.accept(n, Integer)
+
 	var err error
 	switch {
-	case n > 1 && c == '0' && !strings.Contains(".eE", digits[1:2]):
+	case n > 1 && c == '0' && !strings.Contains(".eE", digits[1:2]): // a leading zero means octal or hexadecimal
 		base := 8
 		if digits[1] == 'x' || digits[1] == 'X' {
 			base, digits = 16, digits[2:]
@@ -253,11 +262,13 @@ func (r *JSONReader) number(c byte) bool {
 		var bits uint64
 		bits, err = strconv.ParseUint(digits, base, 64)
 		r.integer = int64(bits)
+
 	case jsonInt().MatchString(digits):
 		if r.integer, err = strconv.ParseInt(digits, 10, 64); err != nil {
 			r.Kind = Number
 			return true
 		}
+
 	case jsonFloat().MatchString(digits):
 		var f float64
 		f, err = strconv.ParseFloat(digits, 64)
@@ -267,6 +278,7 @@ func (r *JSONReader) number(c byte) bool {
 			r.literal = formatFloat(f)
 		case f > 0:
 			r.literal = `"Infinity"`
+
 		default:
 			r.literal = `"-Infinity"`
 		}
@@ -287,6 +299,7 @@ func (r *JSONReader) quoted() bool {
 		if end < 0 {
 			return false
 		}
+
 		b.WriteString(rest[:end])
 		c := rest[end]
 		rest = rest[end+1:]
@@ -294,6 +307,7 @@ func (r *JSONReader) quoted() bool {
 			r.Text, r.rest = b.String(), rest
 			return true
 		}
+
 		n := unescape(&b, rest)
 		if n == 0 {
 			return false
@@ -302,7 +316,8 @@ func (r *JSONReader) quoted() bool {
 	}
 }
 
-// unescape decodes what follows a backslash, and returns its length, or 0 if it is invalid.
+// unescape decodes the JSON escape sequence at the start of s, whose backslash is already consumed, and writes the
+// character to b. It returns the number of bytes used, or 0 if the sequence is invalid.
 func unescape(b *strings.Builder, s string) int {
 	if s == "" {
 		return 0
@@ -311,10 +326,12 @@ func unescape(b *strings.Builder, s string) int {
 		b.WriteByte("\b\f\n\r\t\"'/\\"[i])
 		return 1
 	}
+
 	high, ok := escapedUnit(s)
 	if !ok {
 		return 0
 	}
+
 	if utf16.IsSurrogate(high) && strings.HasPrefix(s[5:], `\`) {
 		if low, ok := escapedUnit(s[6:]); ok {
 			if pair := utf16.DecodeRune(high, low); pair != unicode.ReplacementChar {
@@ -323,11 +340,12 @@ func unescape(b *strings.Builder, s string) int {
 			}
 		}
 	}
+
 	b.WriteRune(high) // half of a surrogate pair becomes the replacement character
 	return 5
 }
 
-// escapedUnit decodes uXXXX.
+// escapedUnit decodes the UTF-16 code unit of a \uXXXX escape. s starts after the backslash.
 func escapedUnit(s string) (rune, bool) {
 	if len(s) < 5 || s[0] != 'u' {
 		return 0, false
@@ -353,7 +371,7 @@ func (r *JSONReader) WholeNumber(n *int64) bool {
 	return ok
 }
 
-// maxSeconds is the longest time span of .NET.
+// maxSeconds is the longest duration that a .NET TimeSpan can hold, in seconds.
 const maxSeconds int64 = math.MaxInt64 / TicksPerSecond
 
 // Seconds reads a number of seconds that is a valid time span of .NET.

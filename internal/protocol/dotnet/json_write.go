@@ -8,13 +8,14 @@ import (
 	"unicode/utf8"
 )
 
-// AppendQuoted appends a string in quotes, escaped like the library does.
+// AppendQuoted appends a JSON string in quotes, with the escapes that a real server writes.
 func AppendQuoted(b []byte, s string) []byte {
 	b = append(b, '"')
 	if isPlain(s) {
 		b = append(b, s...)
 		return append(b, '"')
 	}
+
 	for _, c := range s {
 		switch i := strings.IndexRune("\b\f\n\r\t\"\\", c); {
 		case i >= 0:
@@ -39,7 +40,7 @@ func isPlain(s string) bool {
 	return true
 }
 
-// CopyValue reads the next value and appends it in the format of the library. It adds a comma if b needs one.
+// CopyValue reads the next value and appends it as a real server would format it. It adds a comma if b needs one.
 func (r *JSONReader) CopyValue(b []byte) ([]byte, bool) {
 	for depth := len(r.open); r.Next(); {
 		begins := r.Kind != ObjectEnd && r.Kind != ArrayEnd
@@ -49,6 +50,7 @@ func (r *JSONReader) CopyValue(b []byte) ([]byte, bool) {
 		case begins && !strings.Contains("{[:", string(b[len(b)-1])):
 			b = append(b, ',')
 		}
+
 		switch r.Kind {
 		case Member:
 			b = append(AppendQuoted(b, r.Text), ':')
@@ -57,6 +59,7 @@ func (r *JSONReader) CopyValue(b []byte) ([]byte, bool) {
 		default:
 			b = append(b, r.literal...)
 		}
+
 		if len(r.open) == depth {
 			return b, true
 		}
@@ -64,21 +67,25 @@ func (r *JSONReader) CopyValue(b []byte) ([]byte, bool) {
 	return b, false
 }
 
-// formatFloat formats a number like .NET: with 15 digits if they are exact, else with 17.
+// formatFloat formats a number like .NET: with up to 15 significant digits if they parse back to the same value, and
+// otherwise with up to 17.
 func formatFloat(f float64) string {
 	if f == 0 {
 		return "0.0"
 	}
+
 	precision := 15
 	text := strconv.FormatFloat(f, 'E', precision-1, 64)
 	if back, _ := strconv.ParseFloat(text, 64); back != f {
 		precision = 17
 		text = strconv.FormatFloat(f, 'E', precision-1, 64)
 	}
+
 	digits, exponent, _ := strings.Cut(text, "E")
 	whole, fraction, _ := strings.Cut(digits, ".")
 	fraction = strings.TrimRight(fraction, "0")
 	e, _ := strconv.Atoi(exponent)
+
 	switch {
 	case e > -5 && e < precision:
 		return strconv.FormatFloat(f, 'f', max(1, len(fraction)-e), 64)
@@ -88,7 +95,7 @@ func formatFloat(f float64) string {
 	return whole + fraction + "E" + exponent
 }
 
-// ReadText reads a value and converts it to a string like the library. The result for null is "".
+// ReadText reads any value and converts it to a string like a real server. The result for null is "".
 func (r *JSONReader) ReadText() string {
 	value, ok := r.CopyValue([]byte{':'})
 	switch {

@@ -9,29 +9,31 @@ import (
 	"unicode/utf8"
 )
 
-// ErrNoTranslation is matched by the error for a pattern that may be valid in .NET, but that a Regexp cannot apply, such as
-// one with a lookahead.
+// ErrNoTranslation is wrapped by the error for a pattern that may be valid in .NET, but that a Regexp cannot apply,
+// such as a pattern with a lookahead.
 var ErrNoTranslation = errors.New("has no equivalent in Go")
 
 // Regexp is a regular expression of .NET that is applied in linear time. It is safe for concurrent use.
 //
-// It differs from a regular expression of Go in these points: \w, \d, \s and \b know all of Unicode, $ also matches before
-// a final line feed, and a character above U+FFFF counts as two.
+// It differs from a regular expression of Go in these points: \w, \d, \s and \b know all of Unicode, $ also matches
+// before a final line feed, and a character above U+FFFF counts as two.
 type Regexp struct {
-	plain *regexp.Regexp // for the usual text, where these points do not matter
-	prog  *syntax.Prog   // for all others
+	plain *regexp.Regexp // matches ASCII text without line feeds, for which Go and .NET agree
+	prog  *syntax.Prog   // matches all other text, with our own interpreter
 }
 
-// CompileRegexp compiles a pattern. An error that does not match ErrNoTranslation means that .NET refuses the pattern too.
+// CompileRegexp compiles a pattern. If the error does not match ErrNoTranslation, .NET rejects the pattern too.
 func CompileRegexp(pattern string) (*Regexp, error) {
 	tree, err := parseRegexp(pattern)
 	if err != nil {
 		return nil, err
 	}
-	plain, err := regexp.Compile(forPlainText(tree).String()) // this also limits the size of prog
+
+	plain, err := regexp.Compile(forPlainText(tree).String()) // its size limit also protects the compilation below
 	if err != nil {
 		return nil, fmt.Errorf("this number of repetitions or nested groups %w", ErrNoTranslation)
 	}
+
 	prog, err := syntax.Compile(tree.Simplify())
 	if err != nil {
 		return nil, err
@@ -42,11 +44,13 @@ func CompileRegexp(pattern string) (*Regexp, error) {
 // Size returns the most steps that a match takes for each character.
 func (r *Regexp) Size() int { return len(r.prog.Inst) }
 
-// forPlainText returns a copy of a tree that has the same result for plain text.
+// forPlainText returns a copy of a parsed pattern that Go's regexp package can compile. The copy is equivalent only for
+// ASCII text without line feeds.
 func forPlainText(tree *syntax.Regexp) *syntax.Regexp {
 	if tree.Op == opEndOfLastLine {
 		return &syntax.Regexp{Op: syntax.OpEndText}
 	}
+
 	plain := &syntax.Regexp{Op: tree.Op, Min: tree.Min, Max: tree.Max}
 	for i := 0; i < len(tree.Rune) && tree.Rune[i] < utf8.RuneSelf; i += 2 {
 		plain.Rune = append(plain.Rune, tree.Rune[i], min(tree.Rune[i+1], utf8.RuneSelf-1))
@@ -88,11 +92,13 @@ func (r *Regexp) MatchString(text string) bool {
 	return r.simulate(UTF16(text))
 }
 
-// simulate follows all paths through the program at once, character by character. Package regexp cannot run it, because its \b
-// knows only ASCII, and it has no operator for the end of the last line.
+// simulate reports whether text contains a match. It interprets the compiled pattern as an NFA, following all paths at
+// once. Go's regexp package cannot do this job: its \b knows only ASCII, and it lacks .NET's $, which also matches
+// before a final line feed.
 func (r *Regexp) simulate(text []rune) bool {
-	visited := make([]int, len(r.prog.Inst)) // one more than the last position at which an instruction ran
+	visited := make([]int, len(r.prog.Inst)) // for each instruction, the last text position at which it ran, plus 1
 	var now, next []uint32
+
 	for at := range len(text) + 1 {
 		now, next = append(next, uint32(r.prog.Start)), now
 		for len(now) > 0 {
@@ -102,6 +108,7 @@ func (r *Regexp) simulate(text []rune) bool {
 				continue
 			}
 			visited[pc] = at + 1
+
 			inst := &r.prog.Inst[pc]
 			switch inst.Op {
 			case syntax.InstMatch:
@@ -123,12 +130,13 @@ func (r *Regexp) simulate(text []rune) bool {
 	return false
 }
 
-// holds reports whether the condition of an instruction that takes no character is true at a position.
+// holds reports whether a zero-width assertion, such as ^ or \b, is true at an index in the text.
 func holds(inst *syntax.Inst, text []rune, at int) bool {
-	if inst.Op == syntax.InstCapture { // see opEndOfLastLine
+	if inst.Op == syntax.InstCapture { // our parser uses captures only to represent $ and \Z
 		isBeforeFinalLineFeed := at == len(text)-1 && text[at] == '\n'
 		return at == len(text) || isBeforeFinalLineFeed
 	}
+
 	switch syntax.EmptyOp(inst.Arg) {
 	case syntax.EmptyBeginText:
 		return at == 0

@@ -1,6 +1,6 @@
 package dotnet
 
-// blocks has the Unicode blocks that .NET knows, by their names in \p{...}.
+// blocks maps the name of each Unicode block that .NET accepts in \p{...} to its range of characters.
 var blocks = map[string]charSet{
 	"IsAlphabeticPresentationForms":         {0xFB00, 0xFB4F},
 	"IsArabic":                              {0x0600, 0x06FF},

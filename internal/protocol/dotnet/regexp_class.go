@@ -14,12 +14,13 @@ import (
 // maxChar is the largest character of .NET, whose strings are in UTF-16.
 const maxChar = 0xffff
 
-// charSet has the first and the last character of each range. The ranges are sorted and do not touch. A set is never changed.
+// charSet is an immutable set of characters, stored as pairs of the first and last character of each range. The ranges
+// are sorted, and neither overlap nor touch.
 type charSet []rune
 
 func (s charSet) tree() *syntax.Regexp { return &syntax.Regexp{Op: syntax.OpCharClass, Rune: s} }
 
-// setOf returns the set of ranges that may overlap and be in any order.
+// setOf builds a character set by sorting and merging ranges, which are given as pairs of first and last character.
 func setOf(ranges []rune) (s charSet) {
 	for _, r := range slices.SortedFunc(slices.Chunk(ranges, 2), func(a, b []rune) int { return cmp.Compare(a[0], b[0]) }) {
 		last := len(s) - 1
@@ -40,13 +41,15 @@ func (s charSet) negated() (others charSet) {
 		}
 		next = r[1] + 1
 	}
+
 	if next <= maxChar {
 		others = append(others, next, maxChar)
 	}
 	return others
 }
 
-// lazySet returns a function that returns the set of the characters in some tables.
+// lazySet returns a function that converts Unicode tables to one character set on its first call, and caches the
+// result. Characters above U+FFFF are left out.
 func lazySet(tables ...*unicode.RangeTable) func() charSet {
 	return sync.OnceValue(func() charSet {
 		var ranges []rune
@@ -80,17 +83,20 @@ var (
 	setName = lazy.Regexp(`^(?:([wdsWDS])|[pP]\{([\w-]+)\})`)
 )
 
-// continuesWord reports whether a character is part of a word for \b. Unlike \w, this includes the joiners.
+// continuesWord reports whether \b treats c as part of a word. That is true for everything that \w matches, and for the
+// zero-width joiner and non-joiner.
 func continuesWord(c rune) bool {
 	return unicode.In(c, wordTables...) || c == '\u200c' || c == '\u200d'
 }
 
-// namedSet reads a set such as \w or \p{Lu} after its backslash, if there is one.
+// namedSet parses a predefined character class such as \w or \p{Lu}, if that is next in the pattern. The backslash is
+// already consumed.
 func (p *regexpParser) namedSet() (s charSet, found bool) {
 	m := p.take(setName())
 	if m == nil {
 		return nil, false
 	}
+
 	name := m[2]
 	block, isBlock := blocks[name]
 	isCased := name == "Lu" || name == "Ll" || name == "Lt"
@@ -108,13 +114,15 @@ func (p *regexpParser) namedSet() (s charSet, found bool) {
 	default:
 		p.fail("unknown Unicode category or block %s", name)
 	}
+
 	if unicode.IsUpper(rune(m[0][0])) {
 		s = s.negated()
 	}
 	return s, true
 }
 
-// otherCases has a pair of characters for each two that have the same lower case, in both orders and sorted.
+// otherCases returns the lookup table for case-insensitive matching. It pairs each character with every other character
+// that has the same lower case, and is sorted by the first element.
 var otherCases = sync.OnceValue(func() (pairs [][2]rune) {
 	for c := range rune(maxChar) {
 		for other := unicode.SimpleFold(c); other != c; other = unicode.SimpleFold(other) {
@@ -126,14 +134,15 @@ var otherCases = sync.OnceValue(func() (pairs [][2]rune) {
 	return pairs
 })
 
-// chars returns the characters that match a range.
+// chars returns the set of characters from first to last, with their other cases if the pattern ignores case.
 func (p *regexpParser) chars(first, last rune) charSet { return p.folded(charSet{first, last}) }
 
-// folded adds the other cases of the characters if the option i is on.
+// folded returns s extended by the other cases of its characters, if the pattern currently ignores case.
 func (p *regexpParser) folded(s charSet) charSet {
 	if !p.flags.ignoreCase {
 		return s
 	}
+
 	ranges, pairs := slices.Clone(s), otherCases()
 	for r := range slices.Chunk(s, 2) {
 		i, _ := slices.BinarySearchFunc(pairs, r[0], func(pair [2]rune, c rune) int { return cmp.Compare(pair[0], c) })
@@ -147,9 +156,10 @@ func (p *regexpParser) folded(s charSet) charSet {
 	return setOf(ranges)
 }
 
-// class reads what follows a [.
+// class parses a character class such as [^a-z], whose opening bracket is already consumed.
 func (p *regexpParser) class() charSet {
 	defer p.nest()()
+
 	var ranges []rune
 	var without charSet
 	negate := p.skip("^")
@@ -165,6 +175,7 @@ func (p *regexpParser) class() charSet {
 		}
 	}
 	p.skip("]")
+
 	s := setOf(ranges)
 	if negate {
 		s = s.negated()
@@ -185,12 +196,13 @@ func (p *regexpParser) subtraction() charSet {
 	return without
 }
 
-// classMember reads a character, a range or a named set in a class.
+// classMember parses one item between the brackets of a character class, such as a, a-z or \w.
 func (p *regexpParser) classMember() charSet {
-	if p.sees(`\-`) { // it cannot begin a range
+	if p.sees(`\-`) { // an escaped hyphen cannot start a range
 		p.skip(`\-`)
 		return charSet{'-', '-'}
 	}
+
 	first := p.char()
 	if first == '\\' {
 		s, found := p.namedSet()
@@ -202,6 +214,7 @@ func (p *regexpParser) classMember() charSet {
 	if !p.sees("-") || p.sees("-]") || p.sees("-[") {
 		return p.chars(first, first)
 	}
+
 	p.skip("-")
 	last := p.char()
 	if last == '\\' {

@@ -10,20 +10,22 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
-// token matches the parts of a pattern that rewrite needs to tell apart.
+// token matches the next escape sequence or single character of a regular expression.
 var token = lazy.Regexp(`(?s)^(?:\\[pP]\{[\w-]+\}|\\u[[:xdigit:]]{4}|\\c.|\\?.)`)
 
 var posixClass = lazy.Regexp(`^\[:\^?[a-z]+:\]`)
 
-// rewrite replaces each character, escape and POSIX class of a pattern by the result of a function.
+// rewrite returns a pattern in which each character, escape sequence and POSIX class is replaced by what the callback
+// returns for it. The callback is also told whether that part is inside a character class.
 func rewrite(pattern string, replace func(part string, inClass bool) string) string {
 	var b strings.Builder
-	depth, members, previous := 0, 0, "" // of classes; of the innermost class
+	depth, members, previous := 0, 0, "" // how many classes are open; items in the innermost class; the last part
 	for pattern != "" {
 		part := token().FindString(pattern)
 		if name := posixClass().FindString(pattern); name != "" && depth > 0 && replace(name, true) != name {
 			part = name
 		}
+
 		switch {
 		case part == "[" && (depth == 0 || previous == "-" && members > 1):
 			depth, members = depth+1, 0
@@ -35,13 +37,14 @@ func rewrite(pattern string, replace func(part string, inClass bool) string) str
 		default:
 			members++
 		}
+
 		b.WriteString(replace(part, depth > 0))
 		pattern, previous = pattern[len(part):], part
 	}
 	return b.String()
 }
 
-// inClass returns the ranges in the syntax of a class, without brackets.
+// inClass formats the set as the inside of a .NET character class, such as \u0041-\u005A, without the brackets.
 func (s charSet) inClass() string {
 	var b strings.Builder
 	for r := range slices.Chunk(s, 2) {
@@ -50,12 +53,13 @@ func (s charSet) inClass() string {
 	return b.String()
 }
 
-// ExpandPOSIXClasses replaces each POSIX class, such as the inner one of [[:alpha:]], by its ranges. .NET accepts such
-// a pattern but treats the name as a list of characters.
+// ExpandPOSIXClasses replaces each POSIX class, such as [:alpha:] in [[:alpha:]], by its ranges. .NET accepts such a
+// pattern but treats the name as a list of characters.
 func ExpandPOSIXClasses(pattern string) string {
 	if !strings.Contains(pattern, "[:") {
 		return pattern
 	}
+
 	return rewrite(pattern, func(part string, _ bool) string {
 		if strings.HasPrefix(part, "[:") {
 			if class, err := syntax.Parse("["+part+"]", syntax.Perl); err == nil {
@@ -66,19 +70,21 @@ func ExpandPOSIXClasses(pattern string) string {
 	})
 }
 
-// ExpandUnicode replaces named blocks such as \p{IsGreek} by their ranges, and characters above U+FFFF by their halves in
-// UTF-16. The result means the same in .NET, and suits a parser that knows neither.
+// ExpandUnicode replaces named blocks such as \p{IsGreek} by their ranges, and characters above U+FFFF by their halves
+// in UTF-16. The result means the same in .NET, and suits a parser that knows neither.
 func ExpandUnicode(pattern string) string {
 	return rewrite(pattern, func(part string, inClass bool) string {
 		if last, _ := utf8.DecodeLastRuneInString(part); last > maxChar {
 			halves := UTF16(string(last))
 			return fmt.Sprintf(`\u%04X\u%04X`, halves[0], halves[1])
 		}
+
 		_, name, _ := strings.Cut(strings.TrimSuffix(part, "}"), "{")
 		block, isBlock := blocks[name]
 		if !isBlock {
 			return part
 		}
+
 		if part[1] == 'P' {
 			block = block.negated()
 		}
@@ -91,8 +97,9 @@ func ExpandUnicode(pattern string) string {
 
 var surrogate = lazy.Regexp(`^\\u[dD][89a-fA-F]`)
 
-// ForRegexp2 is ExpandUnicode for the engine regexp2. That searches and compares literals and classes as strings of Go, in
-// which all halves of characters become U+FFFD. So each half joins a large range of its own, which no text in UTF-16 has.
+// ForRegexp2 prepares a pattern for the engine regexp2. It applies ExpandUnicode, and then protects UTF-16 surrogates.
+// The engine searches and compares literals and classes as Go strings, in which every surrogate becomes U+FFFD. So each
+// surrogate is put in a class with a large range of its own, whose characters never occur in UTF-16 text.
 func ForRegexp2(pattern string) string {
 	const first = 0xF0000
 	previous, last := "", first+1000
@@ -102,6 +109,7 @@ func ForRegexp2(pattern string) string {
 		if endsRange || !surrogate().MatchString(part) {
 			return part
 		}
+
 		last++
 		members := fmt.Sprintf("%c-%c%s", first, last, part)
 		if inClass {

@@ -9,7 +9,7 @@ import (
 // TicksPerSecond is the number of .NET ticks in a second.
 const TicksPerSecond = 10_000_000
 
-// DecodeUTF8 replaces each byte of a name that is not valid UTF-8, like a real server.
+// DecodeUTF8 replaces each byte that is not valid UTF-8 with U+FFFD, like a real server.
 func DecodeUTF8(name string) string {
 	if utf8.ValidString(name) {
 		return name
@@ -35,6 +35,7 @@ func EncodeIndented(v any) []byte {
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
-	_ = e.Encode(v) // values of this server can be encoded
+
+	_ = e.Encode(v) // callers pass only values that can be encoded
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
 }

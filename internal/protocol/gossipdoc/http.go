@@ -4,8 +4,8 @@ package gossipdoc
 
 import "strings"
 
-// IsLeader reports whether a node with this state leads its cluster. The document has it in title case, and GET /info in
-// lower case.
+// IsLeader reports whether a node with this state leads its cluster. The gossip document spells the state in title
+// case, and GET /info in lower case.
 func IsLeader(state string) bool {
 	return strings.EqualFold(state, "leader") || strings.EqualFold(state, "master")
 }

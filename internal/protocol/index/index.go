@@ -16,7 +16,7 @@ const (
 	typePrefix     = "$idx-et-"
 )
 
-// All is the index of all events that any index has.
+// All is the index that contains every indexed event.
 const All = "$idx-all"
 
 // IsName reports whether a stream prefix is the name of an index.
@@ -30,10 +30,10 @@ func NeedsGRPC(name string) error {
 // Advice says what to do on a server without indexes.
 const Advice = "filter by category, stream prefix or event type instead, which works on every server"
 
-// Category returns the category whose streams an index has, or "" for any other index.
+// Category returns the stream category that an index covers, or "" if it is not a category index.
 func Category(name string) string { return after(name, categoryPrefix) }
 
-// EventType returns the type whose events an index has, or "" for any other index.
+// EventType returns the event type that an index covers, or "" if it is not an event type index.
 func EventType(name string) string { return after(name, typePrefix) }
 
 func after(name, prefix string) string {
@@ -62,6 +62,7 @@ func MayHave(name, stream, eventType string) bool {
 	if IsLeftOut(stream, eventType) {
 		return false
 	}
+
 	if category, ok := strings.CutPrefix(name, categoryPrefix); ok {
 		own, _, _ := strings.Cut(stream, "-")
 		return own == category

@@ -10,7 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The keys of the map that each event has, and the two content types that servers send.
+// Over gRPC, each event carries a map of system properties. These are its keys, and the two content types that servers
+// send.
 const (
 	keyType        = "type"
 	keyContentType = "content-type"
@@ -19,7 +20,8 @@ const (
 	typeBytes      = "application/octet-stream"
 )
 
-// ticksAt1970 is where the times of gRPC begin. Those of TCP begin in the year 1.
+// ticksAt1970 converts timestamps between the two protocols. Both count ticks of 100 ns, but gRPC counts from 1970 and
+// the TCP protocol from the year 1.
 var ticksAt1970 = messages.Ticks(time.Unix(0, 0))
 
 // Record is a stored event with its position.
@@ -30,18 +32,18 @@ type Record struct {
 
 // Event is the message rpcpb.Event.
 type Event struct {
-	HasEvent, HasLink bool // a link whose target does not exist has no event
+	HasEvent, HasLink bool // a link is a pointer to another event; HasEvent is false if that is missing
 	Event, Link       Record
-	Commit            int64 // the position of the link, or else of the event; -1 for none
+	Commit            int64 // the log position of the link, or else of the event; -1 for none
 	HasRetries        bool
 	Retries           int32
 }
 
-// AppendTo appends the event as the field 1, which is its place in the replies to reads and to consumers. textIDs says
-// that ids are written as text.
+// AppendTo appends the event as field 1, where both read replies and consumer group replies carry it. If textIDs is
+// true, UUIDs are written as text.
 func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 	var event, link recordForm
-	size := 2 // of no position
+	size := 2 // an event without a position has an empty field instead
 	if e.Commit >= 0 {
 		size = wire.SizeInt(e.Commit)
 	}
@@ -56,6 +58,7 @@ func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 	if e.HasRetries {
 		size += wire.SizeInt(int64(e.Retries))
 	}
+
 	b = wire.AppendHead(b, 1, size)
 	if e.HasEvent {
 		b = event.appendTo(b, 1, &e.Event, textIDs)
@@ -74,11 +77,11 @@ func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 	return b
 }
 
-// recordForm has what is needed twice to encode a record: for its size, and for its bytes.
+// recordForm holds the values that are computed to measure a stored event, so that encoding it can reuse them.
 type recordForm struct {
 	size    int
-	created [20]byte // as decimal text
-	digits  int
+	created [20]byte // the creation time as decimal text
+	digits  int      // how many bytes of created are used
 }
 
 func (f *recordForm) measure(r *Record, textIDs bool) {
@@ -99,7 +102,7 @@ func (f *recordForm) appendTo(b []byte, num protowire.Number, r *Record, textIDs
 	return wire.AppendBytes(wire.AppendBytes(b, 7, r.Metadata), 8, r.Data)
 }
 
-// contentType returns the text for the content type of the TCP protocol.
+// contentType converts the TCP protocol's numeric content type to a MIME type.
 func contentType(number int32) string {
 	if number == 1 {
 		return typeJSON
@@ -107,7 +110,7 @@ func contentType(number int32) string {
 	return typeBytes
 }
 
-// appendStream appends an rpcpb.StreamName as the field num.
+// appendStream appends a stream name as a protobuf field, wrapped in an rpcpb.StreamName message.
 func appendStream(b []byte, num protowire.Number, stream string) []byte {
 	return wire.AppendString(wire.AppendHead(b, num, wire.SizeText(len(stream))), 3, stream)
 }
@@ -117,7 +120,7 @@ func sizeEntry(key string, n int) int {
 	return wire.SizeText(wire.SizeText(len(key)) + wire.SizeText(n))
 }
 
-// appendEntry appends an entry of the map in the field num.
+// appendEntry appends one key and value of a protobuf map field.
 func appendEntry[T string | []byte](b []byte, num protowire.Number, key string, value T) []byte {
 	b = wire.AppendHead(b, num, wire.SizeText(len(key))+wire.SizeText(len(value)))
 	return append(wire.AppendHead(wire.AppendString(b, 1, key), 2, len(value)), value...)

@@ -20,7 +20,7 @@ const ContentType = "application/grpc"
 // MethodGossip is the path of the method that returns the members of a cluster.
 const MethodGossip = "/event_store.client.gossip.Gossip/Read"
 
-// HeadSize is the size of what precedes each message: a flag for compression, and the length.
+// HeadSize is the size of the header before each message, which holds a compression flag and the message's length.
 const HeadSize = 5
 
 // BeginMessage appends the head of a message. The caller appends the message, and then calls EndMessage.
@@ -44,7 +44,7 @@ func AppendMessage(b []byte, m proto.Message) ([]byte, error) {
 // ErrCompressed says that a message is compressed. Neither our client nor our server offers that.
 var ErrCompressed = errors.New("the message is compressed")
 
-// ReadHead reads the head of the next message, and returns the length of the message. After the last one it returns
+// ReadHead reads the header of the next message, and returns the message's length. After the last message it returns
 // io.EOF.
 func ReadHead(r io.Reader, head *[HeadSize]byte) (int64, error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {

@@ -7,10 +7,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Content says what a reply to a read has. It is 0 for a reply that this package does not know.
+// Content is the kind of a reply to a read. It is 0 for a kind that this package does not know.
 type Content uint8
 
-// The contents have the numbers of their fields.
+// The value of each kind is its protobuf field number.
 const (
 	HasEvent        Content = 1
 	HasConfirmation Content = 2
@@ -25,13 +25,14 @@ const (
 type ReadReply struct {
 	Content         Content
 	Event           Event // only valid for HasEvent
-	Number          int64 // the first or the last number, or that in caught_up; -1 if there is none
-	Commit, Prepare int64 // of a checkpoint or in caught_up; -1 if there is none
+	Number          int64 // the event number for HasFirstNumber, HasLastNumber or HasCaughtUp; otherwise -1
+	Commit, Prepare int64 // the log position for HasCheckpoint or HasCaughtUp; -1 if there is none
 }
 
 // Decode decodes the message. The data of the event refer to the memory of b. names may be nil.
 func (m *ReadReply) Decode(b []byte, names *messages.Names) error {
 	m.reset(0)
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch f.Key {
@@ -140,7 +141,7 @@ func (r *Record) decodeEntry(b []byte, names *messages.Names) error {
 		if r.ContentType = 0; string(value) == typeJSON {
 			r.ContentType = 1
 		}
-		r.MetadataType = r.ContentType // as over TCP
+		r.MetadataType = r.ContentType // gRPC has one content type for both data and metadata
 	case keyCreated:
 		r.Created, r.CreatedEpoch = 0, 0
 		if ticks, err := strconv.ParseInt(string(value), 10, 64); err == nil {
@@ -150,7 +151,7 @@ func (r *Record) decodeEntry(b []byte, names *messages.Names) error {
 	return err
 }
 
-// decodeEntry decodes an entry of a map of strings.
+// decodeEntry decodes one key and value of a protobuf map of strings.
 func decodeEntry(b []byte) (key, value []byte, err error) {
 	f := wire.Fields{Rest: b}
 	for f.Next() {

@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// This file has the halves of BatchAppend and of acks that a client needs.
+// This file has the client's side of two gRPC exchanges: batched appends, and acknowledgments of consumed events.
 
 // BatchPart is the message rpcpb.BatchRequest as a client sends it.
 type BatchPart struct {
@@ -30,12 +30,14 @@ func (m *BatchPart) AppendTo(b []byte) []byte {
 	if m.Expect != 0 {
 		b = m.appendOptions(b)
 	}
+
 	for i := range m.Events {
 		e := &m.Events[i]
 		b = appendUUID(wire.AppendHead(b, 3, ProposedSize(e)), 1, e.ID, false)
 		b = appendEntry(appendEntry(b, 2, keyType, e.Type), 2, keyContentType, contentType(e.ContentType))
 		b = wire.AppendBytes(wire.AppendBytes(b, 3, e.Metadata), 4, e.Data)
 	}
+
 	return wire.AppendBool(b, 4, m.Final)
 }
 
@@ -45,6 +47,7 @@ func (m *BatchPart) appendOptions(b []byte) []byte {
 	if m.Expect == ExpectNumber {
 		expected = wire.SizeInt(m.Number)
 	}
+
 	b = wire.AppendHead(b, 2, wire.SizeText(wire.SizeText(len(m.Stream)))+expected+wire.SizeText(timeout))
 	b = appendStream(b, 1, m.Stream)
 	if m.Expect == ExpectNumber {
@@ -72,6 +75,7 @@ type BatchResult struct {
 // Decode decodes the message.
 func (m *BatchResult) Decode(b []byte) error {
 	*m = BatchResult{}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch f.Key {
@@ -88,6 +92,7 @@ func (m *BatchResult) Decode(b []byte) error {
 
 func (w *Written) decode(b []byte) error {
 	*w = Written{Last: -1, Commit: -1, Prepare: -1}
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch f.Key {
@@ -110,6 +115,7 @@ func AppendAck(b []byte, ids []uuid.UUID) []byte {
 	for _, id := range ids {
 		size += sizeUUID(id, false)
 	}
+
 	b = wire.AppendHead(b, 2, size)
 	for _, id := range ids {
 		b = appendUUID(b, 2, id, false)

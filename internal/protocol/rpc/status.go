@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 )
 
-// Code says how a call has ended.
+// Code is the outcome of a gRPC call.
 type Code int32
 
 // The codes of gRPC.
@@ -37,15 +37,15 @@ const (
 	Unauthenticated
 )
 
-// Status is the end of a call.
+// Status is the result with which a server finishes a gRPC call.
 type Status struct {
 	Code     Code
 	Message  string
-	Trailers []string // names and values in turn; official clients tell errors apart by the trailer "exception"
+	Trailers []string // alternating names and values; official clients tell errors apart by "exception"
 	Details  []*rpcpb.Status_Detail
 }
 
-// NewStatus returns a status. trailers has names and values in turn.
+// NewStatus returns a status. In trailers, names and values alternate.
 func NewStatus(code Code, message string, trailers ...string) *Status {
 	return &Status{Code: code, Message: message, Trailers: trailers}
 }
@@ -53,8 +53,8 @@ func NewStatus(code Code, message string, trailers ...string) *Status {
 // Error implements error.
 func (s *Status) Error() string { return fmt.Sprintf("gRPC status %d: %s", s.Code, s.Message) }
 
-// maxValue bounds a header that has a string from the client, such as the name of a stream. Clients drop a reply whose
-// headers have more than 8 KiB.
+// maxValue limits the length of a reply header, which may quote a long string from the request, such as a stream name.
+// Clients drop a reply whose headers exceed 8 KiB in total.
 const maxValue = 1 << 10
 
 // Write adds the status to a header. Each name gets a prefix, which is http.TrailerPrefix after the first message.
@@ -63,9 +63,11 @@ func (s *Status) Write(h http.Header, prefix string) {
 	if s.Message != "" {
 		h[prefix+"Grpc-Message"] = []string{escape(s.Message, true)}
 	}
+
 	for i := 0; i+1 < len(s.Trailers); i += 2 {
 		h[prefix+http.CanonicalHeaderKey(s.Trailers[i])] = []string{strings.TrimSpace(escape(s.Trailers[i+1], false))}
 	}
+
 	if len(s.Details) > 0 {
 		whole := &rpcpb.Status{Code: int32(s.Code), Message: strings.ToValidUTF8(s.Message, "?"), Details: s.Details}
 		encoded, _ := proto.Marshal(whole) // it fails only for a string that is not UTF-8
@@ -73,7 +75,8 @@ func (s *Status) Write(h http.Header, prefix string) {
 	}
 }
 
-// escape writes each byte that a header cannot have as %XX, and cuts a long string. percent says whether % is escaped too.
+// escape makes text safe for an HTTP header by writing each byte outside printable ASCII as %XX. It truncates long
+// text. The % sign itself is escaped only if percent is true.
 func escape(text string, percent bool) string {
 	var b strings.Builder
 	for _, r := range text {
@@ -97,16 +100,19 @@ func ReadStatus(h http.Header) *Status {
 	if err != nil {
 		return nil //nolint:nilerr // a header without a number is no status
 	}
+
 	s := &Status{Code: Code(code), Message: h.Get("Grpc-Message")}
 	if s.Code == OK {
 		return s
 	}
+
 	if text, err := url.PathUnescape(s.Message); err == nil {
 		s.Message = text
 	}
 	for name := range h {
 		s.Trailers = append(s.Trailers, strings.ToLower(name), h.Get(name))
 	}
+
 	var whole rpcpb.Status
 	encoded, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(h.Get("Grpc-Status-Details-Bin"), "="))
 	if err == nil && proto.Unmarshal(encoded, &whole) == nil {
@@ -125,8 +131,8 @@ func (s *Status) Trailer(name string) string {
 	return ""
 }
 
-// FinalStatus returns the status of a reply whose body was read to its end, or nil. A reply without messages may have it
-// in its headers.
+// FinalStatus returns the status of a reply whose body was read completely, or nil if there is none. A reply without
+// messages may carry its status in the headers instead of the trailers.
 func FinalStatus(reply *http.Response) *Status {
 	if s := ReadStatus(reply.Trailer); s != nil {
 		return s

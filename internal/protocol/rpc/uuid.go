@@ -16,7 +16,7 @@ func NewUUID(id uuid.UUID) *rpcpb.UUID {
 	return &rpcpb.UUID{Form: &rpcpb.UUID_Halves_{Halves: &rpcpb.UUID_Halves{High: high, Low: low}}}
 }
 
-// ParseUUID returns the id in a generated message. It is the zero id if the message has none, or an invalid one.
+// ParseUUID returns the ID in a generated message, or the zero ID if it is missing or invalid.
 func ParseUUID(m *rpcpb.UUID) uuid.UUID {
 	if h := m.GetHalves(); h != nil {
 		return fromHalves(uint64(h.GetHigh()), uint64(h.GetLow()))
@@ -42,7 +42,7 @@ func parseText(text []byte) uuid.UUID {
 	return id
 }
 
-// textSize is the length of an id as text.
+// textSize is the length of a UUID in its text form.
 const textSize = 36
 
 // sizeUUID returns the size of the field that appendUUID appends.
@@ -54,18 +54,19 @@ func sizeUUID(id uuid.UUID, asText bool) int {
 	return 4 + wire.SizeInt(high) + wire.SizeInt(low)
 }
 
-// appendUUID appends an id as the field num.
+// appendUUID appends a UUID as a protobuf field, either as text or as two 64-bit integers.
 func appendUUID(b []byte, num protowire.Number, id uuid.UUID, asText bool) []byte {
 	size := sizeUUID(id, asText)
 	b = wire.AppendHead(b, num, size-2)
 	if asText {
 		return wire.AppendString(b, 2, id.String())
 	}
+
 	high, low := halves(id)
 	return wire.AppendInt(wire.AppendInt(wire.AppendHead(b, 1, size-4), 1, high), 2, low)
 }
 
-// decodeUUID is ParseUUID for an encoded message.
+// decodeUUID decodes a protobuf UUID message. A missing or invalid UUID yields the zero ID.
 func decodeUUID(b []byte) (id uuid.UUID, err error) {
 	f := wire.Fields{Rest: b}
 	for f.Next() {

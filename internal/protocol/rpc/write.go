@@ -14,7 +14,7 @@ import (
 // Expectation says what a write expects of its stream. It is 0 if the request does not say.
 type Expectation uint8
 
-// The expectations have the numbers of their fields.
+// The value of each expectation is its protobuf field number.
 const (
 	ExpectNumber Expectation = iota + 2
 	ExpectNoStream
@@ -25,11 +25,11 @@ const (
 // WriteOptions is the message rpcpb.WriteOptions.
 type WriteOptions struct {
 	Stream    []byte
-	HasStream bool // the request has that field, though the name may be empty
+	HasStream bool // the stream field is present, though the name may be empty
 	Expect    Expectation
 	Number    int64 // for ExpectNumber
 
-	HasDeadline, HasTimeout bool // Seconds and Nanos are a time since 1970, or a duration
+	HasDeadline, HasTimeout bool // Seconds and Nanos hold a Unix time or a duration, respectively
 	Seconds                 int64
 	Nanos                   int32
 }
@@ -56,7 +56,7 @@ func (o *WriteOptions) decode(b []byte) error {
 	return f.Err
 }
 
-// decodePair decodes a message whose fields 1 and 2 are numbers.
+// decodePair decodes a protobuf message that consists of two integers, in fields 1 and 2.
 func decodePair(b []byte) (first, second uint64, err error) {
 	f := wire.Fields{Rest: b}
 	for f.Next() {
@@ -132,7 +132,7 @@ func (m *WriteRequest) Decode(b []byte, names *messages.Names) error {
 // BatchRequest is the message rpcpb.BatchRequest. NextEvent decodes its events.
 type BatchRequest struct {
 	ID         uuid.UUID
-	EncodedID  []byte // the reply repeats it
+	EncodedID  []byte // the ID as it was sent, for the reply to echo
 	HasOptions bool
 	Options    WriteOptions
 	Final      bool
@@ -157,7 +157,7 @@ func (m *BatchRequest) Decode(b []byte) error {
 	return malformed(f.Err, "BatchRequest")
 }
 
-// NextEvent decodes the next event into e. It returns false after the last one, and with an error. names may be nil.
+// NextEvent decodes the next event into e. It returns false after the last event or on an error. names may be nil.
 func (m *BatchRequest) NextEvent(e *ProposedEvent, names *messages.Names) (bool, error) {
 	for m.events.Next() {
 		if m.events.Key == 3<<3|wire.Text {
@@ -170,8 +170,8 @@ func (m *BatchRequest) NextEvent(e *ProposedEvent, names *messages.Names) (bool,
 
 // Written is the message rpcpb.Written.
 type Written struct {
-	Last            int64 // -1 for a stream without events
-	Commit, Prepare int64 // -1 if they are not known
+	Last            int64 // the number of the stream's last event; -1 if it has no events
+	Commit, Prepare int64 // the position of the write in the log; -1 if unknown
 }
 
 // AppendTo appends an rpcpb.WriteReply with this result.
@@ -180,18 +180,21 @@ func (w *Written) AppendTo(b []byte) []byte { return w.appendAs(b, 1) }
 func (w *Written) appendAs(b []byte, num protowire.Number) []byte {
 	b = wire.AppendHead(b, num, 0)
 	start := len(b)
+
 	if w.Last >= 0 {
 		b = wire.AppendInt(b, 1, w.Last)
 	} else {
 		b = wire.AppendHead(b, 2, 0)
 	}
+
 	if w.Commit >= 0 {
 		b = wire.AppendHead(b, 3, wire.SizeInt(w.Commit)+wire.SizeInt(w.Prepare))
 		b = wire.AppendInt(wire.AppendInt(b, 1, w.Commit), 2, w.Prepare)
 	} else {
 		b = wire.AppendHead(b, 4, 0)
 	}
-	b[start-1] = byte(len(b) - start) // three numbers are shorter than 128 bytes
+
+	b[start-1] = byte(len(b) - start) // fill in the length; three integers take under 128 bytes, so one byte holds it
 	return b
 }
 

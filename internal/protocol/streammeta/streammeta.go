@@ -1,7 +1,8 @@
 // Package streammeta parses stream metadata as servers do, and changes one key without touching the rest.
 //
-// Servers accept much that is not JSON, such as a trailing comma, and ignore all metadata if one value has the wrong type.
-// The embedded server and the commands that move data share this parser, so recordings of real servers check both.
+// Servers accept much that is not JSON, such as a trailing comma, and ignore all metadata if one value has the wrong
+// type. The embedded server and the commands that move data share this parser, so recordings of real servers check
+// both.
 package streammeta
 
 import (
@@ -17,7 +18,7 @@ import (
 )
 
 const (
-	// Prefix and the name of a stream are the name of the stream with its metadata.
+	// Prefix is put before a stream's name to form the name of the stream that holds its metadata.
 	Prefix = "$$"
 	// EventType is the type of a metadata event.
 	EventType = "$metadata"
@@ -53,12 +54,13 @@ func reader(data []byte) *dotnet.JSONReader {
 	return r
 }
 
-// Read is Parse with the reader of a certain version. It fails if the text is not an object, or if a known key has a value
-// of the wrong type. Text after the object is ignored.
+// Read parses metadata with a reader that the caller has set up for a server version. It fails if the text is not an
+// object, or if a known key has a value of the wrong type. Text after the object is ignored.
 func Read(r *dotnet.JSONReader) (m Rules, obeyed bool) {
 	if !r.Is(dotnet.Object) {
 		return Rules{}, false
 	}
+
 	for r.Is(dotnet.Member) {
 		if !m.readValue(r) {
 			return Rules{}, false
@@ -67,10 +69,12 @@ func Read(r *dotnet.JSONReader) (m Rules, obeyed bool) {
 	if r.Kind != dotnet.ObjectEnd {
 		return Rules{}, false
 	}
+
 	m.MaxCount, m.MaxAge, m.TruncateBefore = max(m.MaxCount, 0), max(m.MaxAge, 0), max(m.TruncateBefore, 0)
 	return m, true
 }
 
+// readValue reads the value of the metadata key that r has just read, and reports whether the value is valid.
 func (m *Rules) readValue(r *dotnet.JSONReader) bool {
 	switch r.Text {
 	case "$maxCount":
@@ -103,6 +107,7 @@ func Members(data []byte) (members []Member) {
 	if !r.Is(dotnet.Object) {
 		return nil
 	}
+
 	for r.Is(dotnet.Member) {
 		name, before := r.Text, r.Rest()
 		value, ok := r.CopyValue([]byte{':'})
@@ -147,7 +152,7 @@ func withoutTruncateBefore(data []byte) []Member {
 	return slices.DeleteFunc(Members(data), func(m Member) bool { return m.Name == KeyTruncateBefore })
 }
 
-// Values returns the value of each key as compact JSON. Of two equal keys the last one counts.
+// Values returns the value of each key as compact JSON. If a key occurs twice, its last value counts.
 func Values(data []byte) map[string]string {
 	values := make(map[string]string)
 	for _, m := range Members(data) {

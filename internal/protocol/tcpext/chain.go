@@ -7,15 +7,16 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Chained is an append of a chain. The bridge stores the appends of a chain in order, even across streams, and sends
-// none after one has failed.
+// Chained is an append that belongs to a chain, which is an ordered series of appends. The bridge stores the appends of
+// a chain in order, even across streams, and sends no more of them after a failure.
 type Chained struct {
 	*messages.Append
 
 	Chain uint64 // identifies the chain on its connection; not 0
 }
 
-// chainKey begins the body of such an append. It is the key of a field with the number 100 and 8 bytes.
+// chainKey is the prefix that marks an encoded append as part of an ordered series. It is the protobuf key of field
+// 100, whose 8-byte value identifies the series.
 var chainKey = []byte{0xa1, 0x06}
 
 // AppendTo implements messages.Request.

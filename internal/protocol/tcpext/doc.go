@@ -2,8 +2,8 @@
 // node, and package bridge serves them with gRPC calls. Whatever gRPC can do and TCP cannot therefore needs a private
 // command, field or error. Both sides use this package to encode and decode these, so that neither knows their format.
 //
-// No server understands the extensions. The gateway's clients see only the error messages of [Reason] and the positions of
-// [Position.Marker].
+// No server understands the extensions. The gateway's clients see only the error messages of [Reason] and the positions
+// of [Position.Marker].
 //
 // # Files
 //

@@ -13,15 +13,17 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Our client uses the usual commands for a group on $all. The requests that create or update it have these further
-// fields, and the events of all groups have the first two.
+// The TCP protocol has no consumer groups on $all, the log of all events, so our client adds protobuf fields with these
+// numbers. A request to create or update such a group uses all three. Each event that any group delivers uses the first
+// two for its log position.
 const (
 	fieldCommit = 3 + iota
 	fieldPrepare
 	fieldFilter
 )
 
-// fieldOfAll is the number of the field that holds the three above in a request. No version of the TCP protocol has it.
+// fieldOfAll is the number of the protobuf field in which a request carries a consumer group's start position and
+// filter. No version of the TCP protocol uses this number.
 const fieldOfAll = 1000
 
 // AddStartAndFilter completes a request that creates or updates a group on $all. from is -1/-1 for the end, and filter
@@ -29,9 +31,10 @@ const fieldOfAll = 1000
 func AddStartAndFilter(m proto.Message, from Position, filter *pb.Filter) {
 	fields := AppendPosition(nil, from)
 	if filter != nil {
-		encoded, _ := proto.Marshal(filter) // eventstore.Filter sets all required fields
+		encoded, _ := proto.Marshal(filter) // fails only without a required field, and our filters have them all
 		fields = wire.AppendBytes(fields, fieldFilter, encoded)
 	}
+
 	m.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, fieldOfAll, protowire.BytesType), fields))
 }
 
@@ -42,6 +45,7 @@ func StartAndFilter(m proto.Message) (from Position, filter *pb.Filter, err erro
 	if number != fieldOfAll {
 		return from, nil, fmt.Errorf("%w: a group on $all has no start position; use package persistent", messages.ErrMalformed)
 	}
+
 	fields, _ := protowire.ConsumeBytes(unknown[n:])
 	f := wire.Fields{Rest: fields}
 	for f.Next() {
@@ -58,7 +62,7 @@ func AppendPosition(b []byte, p Position) []byte {
 	return wire.AppendInt(wire.AppendInt(b, fieldCommit, p.Commit), fieldPrepare, p.Prepare)
 }
 
-// PositionIn returns the position in an event of a group, or in the further fields of a request.
+// PositionIn returns the position in an encoded event of a group, or in the fields that AddStartAndFilter adds.
 func PositionIn(body []byte) (p Position) {
 	for f := (wire.Fields{Rest: body}); f.Next(); {
 		switch {
@@ -71,8 +75,8 @@ func PositionIn(body []byte) (p Position) {
 	return p
 }
 
-// GetGroupInfo asks for the settings of a group. The request names the group as a delete does.
-// The reply has the next code, and an rpcpb.GroupInfo, which is empty if the group does not exist.
+// GetGroupInfo asks for the settings of a group. The request has the same fields as the request to delete a group. The
+// reply has the command GetGroupInfo+1. Its body is an rpcpb.GroupInfo, or empty if the group does not exist.
 const GetGroupInfo messages.Command = 0xE3
 
 // GroupInfoRequest returns the request GetGroupInfo.
@@ -85,11 +89,13 @@ func ParseGroupInfo(body []byte) (info *rpcpb.GroupInfo, denied bool, err error)
 	if len(body) == 0 || string(body) == groupInfoDenied {
 		return nil, len(body) > 0, nil
 	}
+
 	info = new(rpcpb.GroupInfo)
 	return info, false, proto.Unmarshal(body, info)
 }
 
-// groupInfoDenied is the reply to a user without permission. No protobuf message begins with this byte.
+// groupInfoDenied is the reply body for a user who may not see a consumer group's settings. It cannot be mistaken for
+// the settings, because no protobuf message begins with a zero byte.
 const groupInfoDenied = "\x00"
 
 // GroupInfoReply returns the reply to GetGroupInfo. info is nil if the group does not exist.

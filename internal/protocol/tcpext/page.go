@@ -10,10 +10,11 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// CloseCursor ends the gRPC call of a cursor. It has no reply.
+// CloseCursor cancels the gRPC call that serves the pages of one read. It has no reply.
 const CloseCursor messages.Command = 0xE2
 
-// The fields of a Part. No version of the TCP protocol has them.
+// These are the numbers of the protobuf fields that our client adds to a read request, so that several pages can share
+// one gRPC call. No version of the TCP protocol uses them.
 const (
 	fieldCursor     = 1001
 	fieldAhead      = 1002
@@ -23,7 +24,7 @@ const (
 	fieldPreviousID = 1006
 )
 
-// fieldLastID is in the reply to a PageRequest.
+// fieldLastID is the number of the protobuf field in which a page of events carries the ID of its last event.
 const fieldLastID = 1007
 
 // PageRequest is a request for a page that is part of a longer read.
@@ -32,16 +33,16 @@ type PageRequest struct {
 	Part
 }
 
-// Part has the further fields of a PageRequest.
+// Part holds the fields that a PageRequest adds to an ordinary read request.
 type Part struct {
-	Cursor    int64 // the same for all pages of the read, or 0 for none
+	Cursor    int64 // identifies the read, and is the same for all its pages; 0 for none
 	Ahead     int64 // how many events a new call may read after the page
 	AnySize   bool  // the count of the request is only an upper limit, because the caller has not chosen it
 	Continues bool  // the read has had earlier pages, so this one must come from the same node
 	OmitLast  bool  // the caller does not need the last number of a stream that is not found, which costs another call
 
-	// PreviousID is the LastID of the previous page, or zero. A node that has this event proves that it has the same
-	// history.
+	// PreviousID is the ID of the last event of the previous page, or zero. If a node has this event, it has the same
+	// history as the node that served that page.
 	PreviousID uuid.UUID
 }
 
@@ -61,7 +62,7 @@ func (m *PageRequest) AppendTo(b []byte) ([]byte, error) {
 	return wire.AppendNumber(wire.AppendNumber(b, fieldCursor, m.Cursor), fieldAhead, m.Ahead), err
 }
 
-// CloseCursorRequest returns the request that ends the call of a cursor.
+// CloseCursorRequest returns the request that cancels the gRPC call of a cursor.
 func CloseCursorRequest(id int64) messages.Request {
 	return messages.Raw(CloseCursor, wire.AppendNumber(nil, fieldCursor, id))
 }
@@ -88,8 +89,9 @@ func ParsePart(body []byte) (p Part, ok bool) {
 	return p, ok
 }
 
-// AppendLastID adds the ID of its last event to the reply to a PageRequest. The client asks for the next page before
-// it has decoded the events of this one. id is zero if the next call should not read that event again.
+// AppendLastID adds the ID of a page's last event to the reply to a PageRequest. The client needs it separately,
+// because it asks for the next page before it decodes the events. id is zero if the next call should not read that
+// event again.
 func AppendLastID(b []byte, id uuid.UUID) []byte { return appendID(b, fieldLastID, id) }
 
 // LastID returns the ID that AppendLastID has added to a reply, or zero.
@@ -102,7 +104,7 @@ func LastID(reply []byte) (id uuid.UUID) {
 	return id
 }
 
-// appendID appends a field, unless the ID is zero.
+// appendID appends a UUID as a protobuf field. It omits the field if the UUID is zero.
 func appendID(b []byte, field protowire.Number, id uuid.UUID) []byte {
 	if id == uuid.Nil {
 		return b
@@ -110,12 +112,13 @@ func appendID(b []byte, field protowire.Number, id uuid.UUID) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, field, wire.Text), id[:])
 }
 
-// AppendFilteredTail appends the fields that follow the events of a filtered page. They have other numbers than those
-// of AllPage.AppendTo.
+// AppendFilteredTail appends the fields that follow the events of a filtered page. An unfiltered page uses different
+// field numbers for them.
 func AppendFilteredTail(b []byte, page *messages.AllPage) []byte {
 	b = wire.AppendInt(b, 4, page.NextCommit)
 	b = wire.AppendInt(b, 5, page.NextPrepare)
 	b = wire.AppendBool(b, 6, page.EndOfStream)
+
 	if page.Result != messages.ReadAllSuccess {
 		b = wire.AppendInt(b, 7, int64(page.Result))
 	}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 )
 
-// Position is a place in $all.
+// Position is the location of an event in $all, the log of all events.
 type Position struct{ Commit, Prepare int64 }
 
 // Before reports whether p comes earlier in the log than q.
@@ -17,12 +17,12 @@ func (p Position) Before(q Position) bool {
 // bridge understands it.
 func (p Position) Marker() Position {
 	switch {
-	case p.Commit == p.Prepare: // not (C, C+1), because clients refuse a commit that is before its prepare
+	case p.Commit == p.Prepare: // advance Commit, because clients reject a position with Commit < Prepare
 		return Position{p.Commit + 1, p.Prepare}
-	case p.Prepare > 0 && p.Prepare < p.Commit: // an event of a transaction
+	case p.Prepare > 0 && p.Prepare < p.Commit: // the event was written earlier than its transaction's commit
 		return Position{p.Commit, p.Prepare + 1}
 	}
-	return p // no event is there
+	return p // no event can have this position
 }
 
 // Marked is the inverse of Marker. It returns false if p does not have the form of a marker.

@@ -31,14 +31,15 @@ type Protocol struct {
 
 	// Reads.
 
-	// Cursors means that the pages of a long read share one call, see PageRequest. Only the last page of the call reports the
-	// last event number of the stream. A large or slow page ends early, and the node waits for a slow client.
+	// Cursors means that the pages of a long read share one call, see PageRequest. Only the last page of the call
+	// reports the last event number of the stream. A large or slow page ends early, and the node waits for a slow
+	// client.
 	Cursors bool
 	// FillsFilteredPages means that the count of a filtered page counts matches, and that the node searches until the
 	// page is full, however long that takes.
 	FillsFilteredPages bool
-	// RecordPositions means that the node reports where the next page of $all begins and where the log ends. Without it,
-	// only the positions of visible events are known, and a page continues from a Position.Marker.
+	// RecordPositions means that the node reports where the next page of $all begins and where the log ends. Without
+	// it, only the positions of visible events are known, and a page continues from a Position.Marker.
 	RecordPositions bool
 }
 
@@ -63,9 +64,10 @@ func ProtocolOf(grpc bool) *Protocol {
 	return &overTCP
 }
 
-// LeaderQuestion is the stream that the client and the bridge read to find out whether a node is the leader. It does not
-// exist, and its name has no $, so that the read is cheap and needs no special permission.
+// LeaderQuestion is the stream that the client and the bridge read to find out whether a node is the leader. It does
+// not exist, and its name has no $, so that the read is cheap and needs no special permission.
 const LeaderQuestion = "leader-question"
 
-// CheckLeader has the body and the reply of a ReadEvent for LeaderQuestion. The bridge leaves out the read if it can.
+// CheckLeader asks whether a node is the leader. Its body and its reply are the same as for a ReadEvent of
+// LeaderQuestion. The bridge skips the read if it can.
 const CheckLeader messages.Command = 0xE5

@@ -13,14 +13,15 @@ type Reason uint8
 const (
 	NoReason           Reason = iota // the text has no known prefix, as in all replies of servers
 	Unsupported                      // the request is not possible over gRPC, or with the version of this node
-	TooLarge                         // a server, a proxy or the gateway has refused the size of the request
+	TooLarge                         // a server, a proxy or the gateway has rejected the request for its size
 	Denied                           // access is denied, and the regular reply cannot say so
 	SubscriptionFailed               // the request was not the cause, so subscribing again may succeed
 	NoIndex                          // the secondary index does not exist
 	CallEnded                        // the gRPC call of a write ended without a reply, so the write may be applied
 )
 
-// prefixes are part of the wire format. Do not reword them: a client can be connected to a gateway of another release.
+// prefixes holds the text that starts an error reply, for each kind of failure. Do not reword them: clients parse them,
+// and may be connected to a gateway of another release.
 var prefixes = [...]string{
 	Unsupported:        "not supported over gRPC: ",
 	TooLarge:           "too large: ",

@@ -7,27 +7,28 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The commands for an append to several streams. The body of the request is
-// an rpcpb.SeveralRequest. That of the reply has one byte with a messages.OperationResult, and then an
-// rpcpb.SeveralReply for Success, an rpcpb.FailedChecks for WrongExpectedVersion, or else an error message.
+// The commands for an append to several streams. The request body is an rpcpb.SeveralRequest. The reply body starts
+// with one byte for the messages.OperationResult. The rest is an rpcpb.SeveralReply for Success, an rpcpb.FailedChecks
+// for WrongExpectedVersion, and otherwise an error message.
 const (
 	AppendStreams          messages.Command = 0xE0
 	AppendStreamsCompleted messages.Command = 0xE1
 )
 
-// Malfunction is the result of an append to several streams after an unexpected error of the node. It may be stored.
+// Malfunction is the result of an append to several streams after an unexpected error of the node. The events may have
+// been stored.
 const Malfunction messages.OperationResult = 100
 
 // SeveralResult is the reply AppendStreamsCompleted.
 type SeveralResult struct {
 	Result   messages.OperationResult
 	Message  string
-	Last     map[string]int64 // for Success: the last number of each stream that has got events
-	Position int64            // for Success: of the last event
+	Last     map[string]int64 // for Success: the last event number of each stream that received events
+	Position int64            // for Success: the log position of the last event
 	Failed   []FailedStream   // for WrongExpectedVersion
 }
 
-// FailedStream is a stream that is not in the expected state. Actual is less than -1 for a deleted one.
+// FailedStream is a stream that is not in the expected state. Actual is less than -1 if the stream is deleted.
 type FailedStream struct {
 	Stream           string
 	Expected, Actual int64
@@ -38,6 +39,7 @@ func (m *SeveralResult) Decode(body []byte) (err error) {
 	if len(body) == 0 {
 		return messages.ErrMalformed
 	}
+
 	switch *m = (SeveralResult{Result: messages.OperationResult(body[0])}); m.Result {
 	case messages.Success:
 		var reply rpcpb.SeveralReply
@@ -46,6 +48,7 @@ func (m *SeveralResult) Decode(body []byte) (err error) {
 		for _, s := range reply.GetStreams() {
 			m.Last[s.GetStream()] = s.GetState()
 		}
+
 	case messages.WrongExpectedVersion:
 		var failed rpcpb.FailedChecks
 		err = proto.Unmarshal(body[1:], &failed)
@@ -53,6 +56,7 @@ func (m *SeveralResult) Decode(body []byte) (err error) {
 			c := check.GetConflict()
 			m.Failed = append(m.Failed, FailedStream{c.GetStream(), c.GetExpected(), c.GetActual()})
 		}
+
 	default:
 		m.Message = string(body[1:])
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// expectAny is the expected version that checks nothing.
+// expectAny is the expected stream version that turns off the optimistic concurrency check of an append.
 const expectAny = -2
 
 // SeveralRequest returns the request AppendStreams. It rejects anything that a server would not store exactly as given.
@@ -26,6 +26,7 @@ const expectAny = -2
 func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 	var m rpcpb.SeveralRequest
 	names, ids := make(map[string]string), make(map[uuid.UUID]bool)
+
 	for _, p := range parts {
 		folded := strings.ToUpper(strings.ToLower(p.Stream))
 		other, known := names[folded]
@@ -33,6 +34,7 @@ func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 			return nil, fmt.Errorf("the server treats %.200q and %.200q as the same stream: append to them in separate calls", other, p.Stream)
 		}
 		names[folded] = p.Stream
+
 		switch {
 		case known:
 		case p.Expected != expectAny:
@@ -40,35 +42,41 @@ func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 		case len(p.Events) == 0:
 			return nil, fmt.Errorf("stream %.200q has no events, and Any checks nothing: leave it out", p.Stream)
 		}
+
 		for i := range p.Events {
 			e := &p.Events[i]
 			record, err := recordOf(p.Stream, e)
-			if ids[e.ID] { // the server would not recognize a repeated request
+			if ids[e.ID] { // with duplicate IDs, the server would not recognize a retry of this request
 				err = fmt.Errorf("duplicate event ID %s: give each event its own", e.ID)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("stream %.200q: events[%d]: %w", p.Stream, i, err)
 			}
+
 			ids[e.ID], m.Records = true, append(m.Records, record)
 		}
 	}
 	if len(m.Records) == 0 {
 		return nil, errors.New("no stream has an event: to check a version without writing, use Append")
 	}
+
 	body, err := proto.Marshal(&m)
 	return messages.Raw(AppendStreams, body), err
 }
 
+// recordOf converts an event for a multi-stream append. It fails if the server could not store the event unchanged.
 func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error) {
 	if strings.ContainsFunc(e.Type, func(c rune) bool {
 		return !unicode.IsLetter(c) && !unicode.IsNumber(c) && !strings.ContainsRune("_.$:-", c)
 	}) {
 		return nil, fmt.Errorf("event type %.100q may contain only letters, digits and _.$:- in a multi-stream append: use Append for links and other types", e.Type)
 	}
+
 	schema := &rpcpb.SeveralRecord_Schema{Format: rpcpb.SeveralRecord_Bytes, Name: e.Type}
 	if e.ContentType == 1 {
 		schema.Format = rpcpb.SeveralRecord_Json
 	}
+
 	properties, err := propertiesOf(e.Metadata, schema)
 	if err != nil {
 		return nil, fmt.Errorf("the server would alter the metadata: %w", err)
@@ -76,7 +84,8 @@ func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error)
 	return &rpcpb.SeveralRecord{Id: proto.String(e.ID.String()), Stream: stream, Schema: schema, Data: e.Data, Properties: properties}, nil
 }
 
-// propertiesOf converts metadata. The server has no field for them as bytes, and writes the properties as JSON.
+// propertiesOf converts an event's JSON metadata to typed key-value pairs. A multi-stream append cannot carry metadata
+// as bytes. The server takes such pairs instead, and stores them as JSON.
 func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properties []*rpcpb.Property, err error) {
 	if len(metadata) == 0 {
 		return nil, nil
@@ -84,9 +93,12 @@ func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properti
 	if !utf8.Valid(metadata) || !json.Valid(metadata) || bytes.TrimSpace(metadata)[0] != '{' {
 		return nil, errors.New("it must be a JSON object in UTF-8")
 	}
+
 	d := valueDecoder{Decoder: json.NewDecoder(bytes.NewReader(metadata)), text: metadata}
 	d.UseNumber()
 	v, err := d.value(0)
+
+	// The server adds these keys itself. A copy of a stored event already has them, which is fine if the values match.
 	added := map[string]string{"$schema.name": schema.GetName(), "$schema.format": schema.GetFormat().String()}
 	for _, p := range v.GetObject().GetProperties() {
 		switch key := p.GetKey(); {
@@ -94,7 +106,7 @@ func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properti
 			return nil, errors.New("a key is blank")
 		case !strings.HasPrefix(key, "$schema."):
 			properties = append(properties, p)
-		case added[key] == "" || added[key] != p.GetValue().GetText(): // a copy of a stored event has the right values
+		case added[key] == "" || added[key] != p.GetValue().GetText():
 			return nil, fmt.Errorf("the key %.100q is reserved by the server; remove it", key)
 		}
 	}
@@ -102,19 +114,22 @@ func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properti
 }
 
 const (
-	// maxDepth is how many levels metadata may have. A server decodes 100 levels of messages, and an object needs three.
+	// maxDepth limits the nesting of JSON metadata. A server decodes at most 100 levels of protobuf messages, and each
+	// JSON object takes three levels.
 	maxDepth = 20
-	// largeNumber is the number from which a server may write an exponent, which readers cannot decode as an integer.
+	// largeNumber is the smallest magnitude that we reject in metadata. A server may store such a number with an
+	// exponent, and then readers cannot decode it as an integer.
 	largeNumber = 1e15
 )
 
-// valueDecoder decodes valid JSON, and keeps the order of the keys.
+// valueDecoder converts valid JSON to protobuf values, and keeps the order of object keys.
 type valueDecoder struct {
 	*json.Decoder
 	text []byte
 }
 
-// token is Token with a check for half a surrogate pair, which Token replaces.
+// token returns the next JSON token. It rejects a string with an unpaired UTF-16 surrogate, which encoding/json would
+// silently replace with U+FFFD.
 func (d valueDecoder) token() (json.Token, error) {
 	start := d.InputOffset()
 	t, err := d.Token()
@@ -160,12 +175,14 @@ func (d valueDecoder) object(depth int) (*rpcpb.Value, error) {
 		if keys[key] {
 			return nil, fmt.Errorf("the key %.100q occurs twice", key)
 		}
+
 		v, err := d.value(depth)
 		if err != nil {
 			return nil, err
 		}
 		keys[key], object.Properties = true, append(object.Properties, &rpcpb.Property{Key: key, Value: v})
 	}
+
 	_, err := d.Token()
 	return &rpcpb.Value{Kind: &rpcpb.Value_Object_{Object: object}}, err
 }
@@ -179,6 +196,7 @@ func (d valueDecoder) list(depth int) (*rpcpb.Value, error) {
 		}
 		list.Values = append(list.Values, v)
 	}
+
 	_, err := d.Token()
 	return &rpcpb.Value{Kind: &rpcpb.Value_List_{List: list}}, err
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A password in a frame has at most 255 bytes, which is too little for a token. So the frame of a call with a token has
-// an empty login and the password tokenMark, and its body begins with the length of the token and the token.
+// A frame's password field holds at most 255 bytes, which is too little for a bearer token. So the token travels at the
+// start of the frame's body, after its length. An empty login with the password "token" identifies such a frame.
 
 // MaxToken is how many bytes the token of a call may have. Servers allow 32 KiB for all headers.
 const MaxToken = 16 << 10
@@ -30,11 +30,12 @@ func IsToken(credentials []byte) bool { return len(credentials) > 0 && credentia
 // HasToken reports whether a frame was sent with the credentials of TokenCredentials.
 func HasToken(f *messages.Frame) bool { return len(f.Login) == 0 && string(f.Password) == tokenMark }
 
-// CutToken splits the body of such a frame into the token and the request. Both share memory with body.
+// CutToken splits the body of a frame with a token into the token and the request. Both share memory with body.
 func CutToken(body []byte) (token, request []byte, err error) {
 	if len(body) < 2 || len(body) < 2+int(binary.LittleEndian.Uint16(body)) {
 		return nil, nil, errors.New("the frame ends inside the token")
 	}
+
 	end := 2 + int(binary.LittleEndian.Uint16(body))
 	return body[2:end], body[end:], nil
 }

@@ -12,26 +12,27 @@ import (
 // and fields of the wrong type. If a single field occurs several times, the last one counts.
 type Fields struct {
 	Rest   []byte
-	Key    uint64 // number and wire type of the present field: num<<3 | varint, or num<<3 | text
-	Number uint64 // value of a varint field
-	Bytes  []byte // value of a text field; it refers to the memory of the message
+	Key    uint64 // the current field's number and wire type: num<<3 | Varint, or num<<3 | Text
+	Number uint64 // the current value, if the field is a varint
+	Bytes  []byte // the current value, if the field is length-delimited; shares memory with the message
 	Err    error
 }
 
-// errFieldNumber is for numbers that protowire accepts, although they are not allowed in messages.
+// errFieldNumber reports a field number above the protobuf maximum, which package protowire does not check.
 var errFieldNumber = errors.New("invalid field number")
 
 // Next reads the next varint or text field. It returns false at the end and after an error.
 func (f *Fields) Next() bool {
 	for f.Err == nil && len(f.Rest) > 0 {
-		if b := f.Rest; len(b) > 1 && b[0] >= 1<<3 && b[0] < 0x80 { // a key of one byte, as nearly all fields have
+		if b := f.Rest; len(b) > 1 && b[0] >= 1<<3 && b[0] < 0x80 { // fast path: nearly all keys have one byte
 			v, n := uint64(b[1]), 1
 			if v >= 0x80 {
 				v, n = protowire.ConsumeVarint(b[1:])
 			}
+
 			f.Key = uint64(b[0])
 			switch rest := b[1+max(n, 0):]; {
-			case n < 0: // nextOfAnyForm sets the error
+			case n < 0: // malformed; the slow path below sets the error
 			case b[0]&7 == Varint:
 				f.Number, f.Rest = v, rest
 				return true
@@ -40,6 +41,7 @@ func (f *Fields) Next() bool {
 				return true
 			}
 		}
+
 		if f.nextOfAnyForm() {
 			return true
 		}
@@ -47,7 +49,8 @@ func (f *Fields) Next() bool {
 	return false
 }
 
-// nextOfAnyForm reads a field with a key of any length. It returns false if it has skipped a field, and after an error.
+// nextOfAnyForm is the slow path for reading a field, which handles keys of any length. It returns false after an
+// error, and after skipping a field that is neither a varint nor length-delimited.
 func (f *Fields) nextOfAnyForm() bool {
 	num, typ, n := protowire.ConsumeTag(f.Rest)
 	switch {
@@ -58,6 +61,7 @@ func (f *Fields) nextOfAnyForm() bool {
 		f.Err = errFieldNumber
 		return false
 	}
+
 	b := f.Rest[n:]
 	switch typ {
 	case protowire.VarintType:
@@ -79,12 +83,13 @@ func (f *Fields) nextOfAnyForm() bool {
 		f.Err = protowire.ParseError(n)
 		return false
 	}
+
 	f.Key = uint64(num)<<3 | uint64(typ)
 	f.Rest = b[n:]
 	return typ == protowire.VarintType || typ == protowire.BytesType
 }
 
-// Is reports whether the present field has this number and type.
+// Is reports whether the current field has the given number and type.
 func (f *Fields) Is(num protowire.Number, typ protowire.Type) bool {
 	return f.Key == uint64(num)<<3|uint64(typ)
 }
@@ -112,6 +117,7 @@ func ReadNumber(b []byte) (v uint64, rest []byte) {
 	if len(b) > 2 && b[2] < 0x80 {
 		return uint64(b[1]&0x7f) | uint64(b[2])<<7, b[3:]
 	}
+
 	v, n := protowire.ConsumeVarint(b[1:])
 	if n < 0 {
 		return 0, noField
@@ -124,6 +130,7 @@ func CutField(b []byte, key byte) (field, rest []byte, ok bool) {
 	if len(b) < 2 || b[0] != key {
 		return nil, nil, false
 	}
+
 	size, rest := uint64(b[1]), b[2:]
 	if size >= 0x80 {
 		size, rest = ReadNumber(b)
@@ -145,7 +152,8 @@ func CountFields(b []byte, key byte) (n int, rest []byte) {
 	}
 }
 
-// noField is an invalid field, with the number 0.
+// noField replaces the remaining input after a malformed integer, so that the caller's next read fails. Protobuf does
+// not allow the field number 0.
 var noField = []byte{0}
 
 // The wire types of the fields in frequent messages. Text also stands for bytes and embedded messages.
@@ -165,7 +173,7 @@ func AppendInt(b []byte, num protowire.Number, v int64) []byte {
 	return protowire.AppendVarint(append(b, Tag(num, Varint)), uint64(v))
 }
 
-// AppendNumber is AppendInt for a field of any number.
+// AppendNumber appends a varint field whose field number may be 16 or more.
 func AppendNumber(b []byte, num protowire.Number, v int64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, num, Varint), uint64(v))
 }
