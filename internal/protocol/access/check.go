@@ -12,8 +12,8 @@ const metadataPrefix = "$$"
 
 // Control checks permissions.
 type Control struct {
-	settings Options
-	lists    func(stream string) (*List, error) // returns the committed access list of a stream
+	options  Options
+	aclOf    func(stream string) (*List, error) // returns the committed access list of a stream
 	log      *slog.Logger
 	defaults atomic.Pointer[Settings] // the ACLs for streams that have none of their own
 	changes  atomic.Uint64
@@ -28,7 +28,7 @@ type Options struct {
 
 // NewControl returns a Control with the built-in default ACLs. lists returns the committed ACL of a stream.
 func NewControl(o Options, lists func(stream string) (*List, error), log *slog.Logger) *Control {
-	a := &Control{settings: o, lists: lists, log: log}
+	a := &Control{options: o, aclOf: lists, log: log}
 	a.defaults.Store(BuiltInSettings)
 	return a
 }
@@ -45,22 +45,22 @@ func (a *Control) Version() uint64 { return a.changes.Load() }
 // Allowed reports whether a user has a permission on a stream. u is nil for an anonymous user. The stream's ACL takes
 // precedence, then the one in $settings, then the built-in default.
 func (a *Control) Allowed(u *User, stream string, r Right) bool {
-	if u == nil && a.settings.NoAnonymous {
+	if u == nil && a.options.NoAnonymous {
 		return false
 	}
 
-	if of, ok := strings.CutPrefix(stream, metadataPrefix); ok {
+	if base, ok := strings.CutPrefix(stream, metadataPrefix); ok {
 		// Nobody can delete a stream that holds metadata. Access to metadata about metadata depends on the version.
-		if r == Delete || strings.HasPrefix(of, metadataPrefix) && !a.settings.MetaOfMeta {
+		if r == Delete || strings.HasPrefix(base, metadataPrefix) && !a.options.MetaOfMeta {
 			return false
 		}
-		stream, r = of, metaRight(r)
+		stream, r = base, metaRight(r)
 	}
 	if stream == AllStreams && (r == Write || r == Delete) {
 		return false
 	}
 
-	own, err := a.lists(stream)
+	own, err := a.aclOf(stream)
 	if err != nil { // if the list cannot be read, nobody gets the permission
 		a.log.LogAttrs(context.Background(), slog.LevelError, "the store could not be read", slog.Any("err", err))
 		return false
@@ -70,7 +70,7 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	if list == nil {
 		list = a.defaults.Load().Of(stream)[r]
 	}
-	return u.hasOneOf(list)
+	return u.hasAnyRole(list)
 }
 
 // metaRight returns the permission that a user needs on a stream in order to read or write that stream's metadata.

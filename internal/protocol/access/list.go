@@ -16,7 +16,7 @@ const (
 	Delete
 	MetaRead
 	MetaWrite
-	rights // the number of permissions
+	numRights // the number of permissions
 )
 
 // AllStreams is the name under which permissions on the whole log are checked.
@@ -31,10 +31,10 @@ const (
 
 // List is an ACL, which holds the roles for each permission. Nil roles mean that the defaults apply, and empty roles
 // restrict the permission to administrators.
-type List [rights][]string
+type List [numRights][]string
 
 // aclKeys maps each permission to its key in the JSON form of an access control list.
-var aclKeys = [rights]string{"$r", "$w", "$d", "$mr", "$mw"}
+var aclKeys = [numRights]string{"$r", "$w", "$d", "$mr", "$mw"}
 
 // Parse reads the value of $acl. If a key occurs twice, the last one counts. An unknown key makes the list invalid.
 func (a *List) Parse(r *dotnet.JSONReader) bool {
@@ -44,8 +44,8 @@ func (a *List) Parse(r *dotnet.JSONReader) bool {
 	}
 
 	for r.Is(dotnet.Member) {
-		of := slices.Index(aclKeys[:], r.Text)
-		if of < 0 || !parseRoles(r, &a[of]) {
+		right := slices.Index(aclKeys[:], r.Text)
+		if right < 0 || !parseRoles(r, &a[right]) {
 			return false
 		}
 	}

@@ -15,10 +15,10 @@ type Settings struct {
 }
 
 // BuiltInSettings are the defaults if $settings has no lists.
-var BuiltInSettings = &Settings{user: forAll(roleAll), system: forAll(RoleAdmins)}
+var BuiltInSettings = &Settings{user: grantAll(roleAll), system: grantAll(RoleAdmins)}
 
-// forAll returns a list that gives all permissions to one role.
-func forAll(role string) (a List) {
+// grantAll returns a list that gives all permissions to one role.
+func grantAll(role string) (a List) {
 	for r := range a {
 		a[r] = []string{role}
 	}
@@ -41,8 +41,8 @@ func ParseSettings(data []byte) *Settings {
 		return BuiltInSettings
 	}
 
-	given.user.complete(&BuiltInSettings.user)
-	given.system.complete(&BuiltInSettings.system)
+	given.user.fillFrom(&BuiltInSettings.user)
+	given.system.fillFrom(&BuiltInSettings.system)
 	return &given
 }
 
@@ -68,8 +68,8 @@ func (d *Settings) parse(r *dotnet.JSONReader) bool {
 	return r.Kind == dotnet.ObjectEnd
 }
 
-// complete fills in each permission that this ACL leaves unset with the roles from another ACL.
-func (a *List) complete(from *List) {
+// fillFrom fills in each permission that this ACL leaves unset with the roles from another ACL.
+func (a *List) fillFrom(from *List) {
 	for r := range a {
 		if a[r] == nil {
 			a[r] = from[r]

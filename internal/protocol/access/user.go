@@ -33,8 +33,8 @@ func (u *User) hasRole(role string) bool {
 // IsOperator reports whether the user may start a scavenge or shut the server down.
 func (u *User) IsOperator() bool { return u.IsAdmin() || u.hasRole(RoleOps) }
 
-// hasOneOf reports whether the user has any of the listed roles. It is always true for an administrator, and for a list
-// with the role that stands for everybody.
-func (u *User) hasOneOf(list []string) bool {
+// hasAnyRole reports whether the user has any of the listed roles. It is always true for an administrator, and for a
+// list with the role that stands for everybody.
+func (u *User) hasAnyRole(list []string) bool {
 	return slices.Contains(list, roleAll) || u.IsAdmin() || slices.ContainsFunc(list, u.hasRole)
 }

@@ -142,13 +142,13 @@ func (r *JSONReader) comment() bool {
 }
 
 func (r *JSONReader) closeContainer(c byte) bool {
-	kind, other := ObjectEnd, byte('{')
+	kind, opener := ObjectEnd, byte('{')
 	if c == ']' {
-		kind, other = ArrayEnd, '['
+		kind, opener = ArrayEnd, '['
 	}
 
 	last := len(r.open) - 1
-	if last < 0 || r.open[last] != other {
+	if last < 0 || r.open[last] != opener {
 		return false
 	}
 	r.open = r.open[:last]

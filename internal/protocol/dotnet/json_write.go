@@ -43,11 +43,11 @@ func isPlain(s string) bool {
 // CopyValue reads the next value and appends it as a real server would format it. It adds a comma if b needs one.
 func (r *JSONReader) CopyValue(b []byte) ([]byte, bool) {
 	for depth := len(r.open); r.Next(); {
-		begins := r.Kind != ObjectEnd && r.Kind != ArrayEnd
+		startsItem := r.Kind != ObjectEnd && r.Kind != ArrayEnd
 		switch {
 		case r.Kind == Comment: // comments are left out
 			continue
-		case begins && !strings.Contains("{[:", string(b[len(b)-1])):
+		case startsItem && !strings.Contains("{[:", string(b[len(b)-1])):
 			b = append(b, ',')
 		}
 

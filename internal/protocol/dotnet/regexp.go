@@ -117,7 +117,7 @@ func (r *Regexp) simulate(text []rune) bool {
 			case syntax.InstAlt, syntax.InstAltMatch:
 				now = append(now, inst.Out, inst.Arg)
 			case syntax.InstNop, syntax.InstEmptyWidth, syntax.InstCapture:
-				if holds(inst, text, at) {
+				if assertionHolds(inst, text, at) {
 					now = append(now, inst.Out)
 				}
 			default:
@@ -130,8 +130,8 @@ func (r *Regexp) simulate(text []rune) bool {
 	return false
 }
 
-// holds reports whether a zero-width assertion, such as ^ or \b, is true at an index in the text.
-func holds(inst *syntax.Inst, text []rune, at int) bool {
+// assertionHolds reports whether a zero-width assertion, such as ^ or \b, is true at an index in the text.
+func assertionHolds(inst *syntax.Inst, text []rune, at int) bool {
 	if inst.Op == syntax.InstCapture { // our parser uses captures only to represent $ and \Z
 		isBeforeFinalLineFeed := at == len(text)-1 && text[at] == '\n'
 		return at == len(text) || isBeforeFinalLineFeed
@@ -156,5 +156,5 @@ func holds(inst *syntax.Inst, text []rune, at int) bool {
 
 // isWordBoundary reports whether \b matches at a position.
 func isWordBoundary(text []rune, at int) bool {
-	return (at > 0 && continuesWord(text[at-1])) != (at < len(text) && continuesWord(text[at]))
+	return (at > 0 && isWordChar(text[at-1])) != (at < len(text) && isWordChar(text[at]))
 }

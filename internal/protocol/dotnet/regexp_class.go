@@ -83,9 +83,9 @@ var (
 	setName = lazy.Regexp(`^(?:([wdsWDS])|[pP]\{([\w-]+)\})`)
 )
 
-// continuesWord reports whether \b treats c as part of a word. That is true for everything that \w matches, and for the
+// isWordChar reports whether \b treats c as part of a word. That is true for everything that \w matches, and for the
 // zero-width joiner and non-joiner.
-func continuesWord(c rune) bool {
+func isWordChar(c rune) bool {
 	return unicode.In(c, wordTables...) || c == '\u200c' || c == '\u200d'
 }
 
@@ -163,12 +163,12 @@ func (p *regexpParser) class() charSet {
 	var ranges []rune
 	var without charSet
 	negate := p.skip("^")
-	for isFirst := true; isFirst || !p.sees("]"); isFirst = false {
+	for isFirst := true; isFirst || !p.hasPrefix("]"); isFirst = false {
 		switch {
-		case !p.more():
+		case !p.hasMore():
 			p.fail("missing closing ]")
 			return nil
-		case !isFirst && p.sees("-["):
+		case !isFirst && p.hasPrefix("-["):
 			without = p.subtraction()
 		default:
 			ranges = append(ranges, p.classMember()...)
@@ -190,7 +190,7 @@ func (p *regexpParser) class() charSet {
 func (p *regexpParser) subtraction() charSet {
 	p.skip("-[")
 	without := p.class()
-	if p.more() && !p.sees("]") {
+	if p.hasMore() && !p.hasPrefix("]") {
 		p.fail("a subtraction must be the last part of its class")
 	}
 	return without
@@ -198,7 +198,7 @@ func (p *regexpParser) subtraction() charSet {
 
 // classMember parses one item between the brackets of a character class, such as a, a-z or \w.
 func (p *regexpParser) classMember() charSet {
-	if p.sees(`\-`) { // an escaped hyphen cannot start a range
+	if p.hasPrefix(`\-`) { // an escaped hyphen cannot start a range
 		p.skip(`\-`)
 		return charSet{'-', '-'}
 	}
@@ -211,7 +211,7 @@ func (p *regexpParser) classMember() charSet {
 		}
 		first = p.escapedChar()
 	}
-	if !p.sees("-") || p.sees("-]") || p.sees("-[") {
+	if !p.hasPrefix("-") || p.hasPrefix("-]") || p.hasPrefix("-[") {
 		return p.chars(first, first)
 	}
 

@@ -42,7 +42,7 @@ type Event struct {
 // AppendTo appends the event as field 1, where both read replies and consumer group replies carry it. If textIDs is
 // true, UUIDs are written as text.
 func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
-	var event, link recordForm
+	var event, link recordEncoder
 	size := 2 // an event without a position has an empty field instead
 	if e.Commit >= 0 {
 		size = wire.SizeInt(e.Commit)
@@ -77,28 +77,28 @@ func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 	return b
 }
 
-// recordForm holds the values that are computed to measure a stored event, so that encoding it can reuse them.
-type recordForm struct {
+// recordEncoder holds the values that are computed to measure a stored event, so that encoding it can reuse them.
+type recordEncoder struct {
 	size    int
 	created [20]byte // the creation time as decimal text
 	digits  int      // how many bytes of created are used
 }
 
-func (f *recordForm) measure(r *Record, textIDs bool) {
-	f.digits = len(strconv.AppendInt(f.created[:0], r.Created-ticksAt1970, 10))
-	f.size = sizeUUID(r.ID, textIDs) + wire.SizeText(wire.SizeText(len(r.Stream))) +
+func (enc *recordEncoder) measure(r *Record, textIDs bool) {
+	enc.digits = len(strconv.AppendInt(enc.created[:0], r.Created-ticksAt1970, 10))
+	enc.size = sizeUUID(r.ID, textIDs) + wire.SizeText(wire.SizeText(len(r.Stream))) +
 		wire.SizeInt(r.Number) + wire.SizeInt(r.Prepare) + wire.SizeInt(r.Commit) +
-		sizeEntry(keyType, len(r.Type)) + sizeEntry(keyContentType, len(contentType(r.ContentType))) + sizeEntry(keyCreated, f.digits) +
+		sizeEntry(keyType, len(r.Type)) + sizeEntry(keyContentType, len(contentType(r.ContentType))) + sizeEntry(keyCreated, enc.digits) +
 		wire.SizeText(len(r.Metadata)) + wire.SizeText(len(r.Data))
 }
 
-func (f *recordForm) appendTo(b []byte, num protowire.Number, r *Record, textIDs bool) []byte {
-	b = appendUUID(wire.AppendHead(b, num, f.size), 1, r.ID, textIDs)
+func (enc *recordEncoder) appendTo(b []byte, num protowire.Number, r *Record, textIDs bool) []byte {
+	b = appendUUID(wire.AppendHead(b, num, enc.size), 1, r.ID, textIDs)
 	b = appendStream(b, 2, r.Stream)
 	b = wire.AppendInt(wire.AppendInt(wire.AppendInt(b, 3, r.Number), 4, r.Prepare), 5, r.Commit)
 	b = appendEntry(b, 6, keyType, r.Type)
 	b = appendEntry(b, 6, keyContentType, contentType(r.ContentType))
-	b = appendEntry(b, 6, keyCreated, f.created[:f.digits])
+	b = appendEntry(b, 6, keyCreated, enc.created[:enc.digits])
 	return wire.AppendBytes(wire.AppendBytes(b, 7, r.Metadata), 8, r.Data)
 }
 

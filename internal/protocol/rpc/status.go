@@ -53,9 +53,9 @@ func NewStatus(code Code, message string, trailers ...string) *Status {
 // Error implements error.
 func (s *Status) Error() string { return fmt.Sprintf("gRPC status %d: %s", s.Code, s.Message) }
 
-// maxValue limits the length of a reply header, which may quote a long string from the request, such as a stream name.
-// Clients drop a reply whose headers exceed 8 KiB in total.
-const maxValue = 1 << 10
+// maxHeaderValue limits the length of a reply header, which may quote a long string from the request, such as a stream
+// name. Clients drop a reply whose headers exceed 8 KiB in total.
+const maxHeaderValue = 1 << 10
 
 // Write adds the status to a header. Each name gets a prefix, which is http.TrailerPrefix after the first message.
 func (s *Status) Write(h http.Header, prefix string) {
@@ -69,8 +69,8 @@ func (s *Status) Write(h http.Header, prefix string) {
 	}
 
 	if len(s.Details) > 0 {
-		whole := &rpcpb.Status{Code: int32(s.Code), Message: strings.ToValidUTF8(s.Message, "?"), Details: s.Details}
-		encoded, _ := proto.Marshal(whole) // it fails only for a string that is not UTF-8
+		detailed := &rpcpb.Status{Code: int32(s.Code), Message: strings.ToValidUTF8(s.Message, "?"), Details: s.Details}
+		encoded, _ := proto.Marshal(detailed) // it fails only for a string that is not UTF-8
 		h[prefix+"Grpc-Status-Details-Bin"] = []string{base64.RawStdEncoding.EncodeToString(encoded)}
 	}
 }
@@ -80,7 +80,7 @@ func (s *Status) Write(h http.Header, prefix string) {
 func escape(text string, percent bool) string {
 	var b strings.Builder
 	for _, r := range text {
-		if b.Len() >= maxValue {
+		if b.Len() >= maxHeaderValue {
 			break
 		}
 		if r >= ' ' && r <= '~' && (r != '%' || !percent) {
@@ -113,10 +113,10 @@ func ReadStatus(h http.Header) *Status {
 		s.Trailers = append(s.Trailers, strings.ToLower(name), h.Get(name))
 	}
 
-	var whole rpcpb.Status
+	var detailed rpcpb.Status
 	encoded, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(h.Get("Grpc-Status-Details-Bin"), "="))
-	if err == nil && proto.Unmarshal(encoded, &whole) == nil {
-		s.Details = whole.GetDetails()
+	if err == nil && proto.Unmarshal(encoded, &detailed) == nil {
+		s.Details = detailed.GetDetails()
 	}
 	return s
 }

@@ -22,9 +22,9 @@ const (
 	fieldFilter
 )
 
-// fieldOfAll is the number of the protobuf field in which a request carries a consumer group's start position and
-// filter. No version of the TCP protocol uses this number.
-const fieldOfAll = 1000
+// fieldStartAndFilter is the number of the protobuf field in which a request carries a consumer group's start position
+// and filter. No version of the TCP protocol uses this number.
+const fieldStartAndFilter = 1000
 
 // AddStartAndFilter completes a request that creates or updates a group on $all. from is -1/-1 for the end, and filter
 // may be nil.
@@ -35,14 +35,14 @@ func AddStartAndFilter(m proto.Message, from Position, filter *pb.Filter) {
 		fields = wire.AppendBytes(fields, fieldFilter, encoded)
 	}
 
-	m.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, fieldOfAll, protowire.BytesType), fields))
+	m.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, fieldStartAndFilter, protowire.BytesType), fields))
 }
 
 // StartAndFilter is the inverse of AddStartAndFilter.
 func StartAndFilter(m proto.Message) (from Position, filter *pb.Filter, err error) {
 	unknown := m.ProtoReflect().GetUnknown()
 	number, _, n := protowire.ConsumeTag(unknown)
-	if number != fieldOfAll {
+	if number != fieldStartAndFilter {
 		return from, nil, fmt.Errorf("%w: a group on $all has no start position; use package persistent", messages.ErrMalformed)
 	}
 

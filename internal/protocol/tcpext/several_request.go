@@ -148,7 +148,7 @@ func (d valueDecoder) value(depth int) (*rpcpb.Value, error) {
 		return &rpcpb.Value{Kind: &rpcpb.Value_Flag{Flag: t}}, nil
 	case json.Number:
 		f, err := t.Float64()
-		if err != nil || math.Abs(f) >= largeNumber || digitsOf(string(t)) != digitsOf(strconv.FormatFloat(f, 'e', -1, 64)) {
+		if err != nil || math.Abs(f) >= largeNumber || significantDigits(string(t)) != significantDigits(strconv.FormatFloat(f, 'e', -1, 64)) {
 			return nil, fmt.Errorf("the server stores the number %.100s as a float; write it as a string", t)
 		}
 		return &rpcpb.Value{Kind: &rpcpb.Value_Number{Number: f}}, nil
@@ -201,8 +201,8 @@ func (d valueDecoder) list(depth int) (*rpcpb.Value, error) {
 	return &rpcpb.Value{Kind: &rpcpb.Value_List_{List: list}}, err
 }
 
-// digitsOf returns the significant digits of a number.
-func digitsOf(number string) string {
+// significantDigits strips the sign, decimal point, exponent, and leading and trailing zeros from a number.
+func significantDigits(number string) string {
 	mantissa, _, _ := strings.Cut(strings.ToLower(number), "e")
 	return strings.Trim(strings.Replace(mantissa, ".", "", 1), "-0")
 }

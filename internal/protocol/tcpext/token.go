@@ -14,21 +14,23 @@ import (
 const MaxToken = 16 << 10
 
 const (
-	tokenMark = "token"
-	tokenHead = "\x00\x05" + tokenMark
+	tokenPassword          = "token"
+	tokenCredentialsPrefix = "\x00\x05" + tokenPassword
 )
 
 // TokenCredentials returns the credentials of a frame for a bearer token of at most MaxToken bytes. They must not be
 // sent to anything but a bridge.
 func TokenCredentials(token string) []byte {
-	return append(binary.LittleEndian.AppendUint16([]byte(tokenHead), uint16(len(token))), token...)
+	return append(binary.LittleEndian.AppendUint16([]byte(tokenCredentialsPrefix), uint16(len(token))), token...)
 }
 
 // IsToken reports whether credentials come from TokenCredentials.
 func IsToken(credentials []byte) bool { return len(credentials) > 0 && credentials[0] == 0 }
 
 // HasToken reports whether a frame was sent with the credentials of TokenCredentials.
-func HasToken(f *messages.Frame) bool { return len(f.Login) == 0 && string(f.Password) == tokenMark }
+func HasToken(f *messages.Frame) bool {
+	return len(f.Login) == 0 && string(f.Password) == tokenPassword
+}
 
 // CutToken splits the body of a frame with a token into the token and the request. Both share memory with body.
 func CutToken(body []byte) (token, request []byte, err error) {

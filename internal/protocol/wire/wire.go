@@ -42,16 +42,16 @@ func (f *Fields) Next() bool {
 			}
 		}
 
-		if f.nextOfAnyForm() {
+		if f.nextSlow() {
 			return true
 		}
 	}
 	return false
 }
 
-// nextOfAnyForm is the slow path for reading a field, which handles keys of any length. It returns false after an
+// nextSlow is the slow path for reading a field, which handles keys of any length. It returns false after an
 // error, and after skipping a field that is neither a varint nor length-delimited.
-func (f *Fields) nextOfAnyForm() bool {
+func (f *Fields) nextSlow() bool {
 	num, typ, n := protowire.ConsumeTag(f.Rest)
 	switch {
 	case n < 0:
@@ -120,7 +120,7 @@ func ReadNumber(b []byte) (v uint64, rest []byte) {
 
 	v, n := protowire.ConsumeVarint(b[1:])
 	if n < 0 {
-		return 0, noField
+		return 0, invalidField
 	}
 	return v, b[1+n:]
 }
@@ -152,9 +152,9 @@ func CountFields(b []byte, key byte) (n int, rest []byte) {
 	}
 }
 
-// noField replaces the remaining input after a malformed integer, so that the caller's next read fails. Protobuf does
-// not allow the field number 0.
-var noField = []byte{0}
+// invalidField replaces the remaining input after a malformed integer, so that the caller's next read fails. Protobuf
+// does not allow the field number 0.
+var invalidField = []byte{0}
 
 // The wire types of the fields in frequent messages. Text also stands for bytes and embedded messages.
 const (
