@@ -51,12 +51,15 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 
 	if base, ok := strings.CutPrefix(stream, metadataPrefix); ok {
 		// Nobody can delete a stream that holds metadata. Access to metadata about metadata depends on the version.
-		if r == Delete || strings.HasPrefix(base, metadataPrefix) && !a.options.MetaOfMeta {
+		isForbidden := r == Delete || strings.HasPrefix(base, metadataPrefix) && !a.options.MetaOfMeta
+		if isForbidden {
 			return false
 		}
 		stream, r = base, metaRight(r)
 	}
-	if stream == AllStreams && (r == Write || r == Delete) {
+
+	modifies := r == Write || r == Delete
+	if stream == AllStreams && modifies {
 		return false
 	}
 

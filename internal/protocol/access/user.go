@@ -23,7 +23,8 @@ func (u *User) hasRole(role string) bool {
 	}
 
 	for _, own := range u.Roles {
-		if own == role || !u.ExactCase && strings.EqualFold(own, role) {
+		matches := own == role || !u.ExactCase && strings.EqualFold(own, role)
+		if matches {
 			return true
 		}
 	}

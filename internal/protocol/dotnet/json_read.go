@@ -82,12 +82,13 @@ func (r *JSONReader) read() bool {
 		}
 
 		c := r.rest[0]
+		isClosing := c == '}' || (c == ']' && r.state == jsonAfter)
 		switch {
 		case c == '/':
 			return r.comment()
 		case r.state == jsonValue:
 			return r.value(c)
-		case c == '}' || (c == ']' && r.state == jsonAfter):
+		case isClosing:
 			return r.closeContainer(c)
 		case r.state == jsonName:
 			return r.name(c)
@@ -122,8 +123,10 @@ func (r *JSONReader) Is(kind Kind) bool { return r.Next() && r.Kind == kind }
 
 // accept consumes the next n bytes of input as a token of the given kind. It always returns true.
 func (r *JSONReader) accept(n int, kind Kind) bool {
-	r.literal, r.rest = r.rest[:n], r.rest[n:]
-	r.Kind, r.state = kind, jsonAfter
+	r.literal = r.rest[:n]
+	r.rest = r.rest[n:]
+	r.Kind = kind
+	r.state = jsonAfter
 	return true
 }
 
@@ -168,7 +171,8 @@ func (r *JSONReader) name(c byte) bool {
 		if end <= 0 {
 			return false
 		}
-		r.Text, r.rest = r.rest[:end], r.rest[end:]
+		r.Text = r.rest[:end]
+		r.rest = r.rest[end:]
 	}
 
 	r.skipSpace()
@@ -177,7 +181,8 @@ func (r *JSONReader) name(c byte) bool {
 	}
 
 	r.rest = r.rest[1:]
-	r.Kind, r.state = Member, jsonValue
+	r.Kind = Member
+	r.state = jsonValue
 	return true
 }
 
@@ -241,7 +246,8 @@ var (
 )
 
 func (r *JSONReader) number(c byte) bool {
-	if c != '-' && c != '.' && (c < '0' || c > '9') {
+	isDigit := '0' <= c && c <= '9'
+	if c != '-' && c != '.' && !isDigit {
 		return false
 	}
 
@@ -264,7 +270,8 @@ func (r *JSONReader) number(c byte) bool {
 		r.integer = int64(bits)
 
 	case jsonInt().MatchString(digits):
-		if r.integer, err = strconv.ParseInt(digits, 10, 64); err != nil {
+		r.integer, err = strconv.ParseInt(digits, 10, 64)
+		if err != nil {
 			r.Kind = Number
 			return true
 		}
@@ -286,6 +293,7 @@ func (r *JSONReader) number(c byte) bool {
 	default:
 		return false
 	}
+
 	r.literal = strconv.FormatInt(r.integer, 10)
 	return err == nil
 }
@@ -304,7 +312,8 @@ func (r *JSONReader) quoted() bool {
 		c := rest[end]
 		rest = rest[end+1:]
 		if c == quote {
-			r.Text, r.rest = b.String(), rest
+			r.Text = b.String()
+			r.rest = rest
 			return true
 		}
 

@@ -20,7 +20,7 @@ func AppendQuoted(b []byte, s string) []byte {
 		switch i := strings.IndexRune("\b\f\n\r\t\"\\", c); {
 		case i >= 0:
 			b = append(b, '\\', `bfnrt"\`[i])
-		case c < ' ', c == '\u0085', c == '\u2028', c == '\u2029':
+		case c < ' ' || c == '\u0085' || c == '\u2028' || c == '\u2029':
 			const digits = "0123456789abcdef"
 			b = append(b, '\\', 'u', digits[c>>12], digits[c>>8&15], digits[c>>4&15], digits[c&15])
 		default:
@@ -107,7 +107,7 @@ func (r *JSONReader) ReadText() string {
 		return strings.ToUpper(r.literal[:1]) + r.literal[1:]
 	case r.Kind == ObjectEnd || r.Kind == ArrayEnd:
 		var out bytes.Buffer
-		_ = json.Indent(&out, value[1:], "", "  ") // it is valid JSON
+		_ = json.Indent(&out, value[1:], "", "  ") // fails if the value contains undefined; the result is then ""
 		return out.String()
 	default:
 		return r.literal

@@ -77,7 +77,8 @@ func UTF16(text string) []rune {
 	for _, r := range text {
 		if r > maxChar {
 			high, low := utf16.EncodeRune(r)
-			chars, r = append(chars, high), low
+			chars = append(chars, high)
+			r = low
 		}
 		chars = append(chars, r)
 	}

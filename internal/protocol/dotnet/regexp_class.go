@@ -69,8 +69,12 @@ func lazySet(tables ...*unicode.RangeTable) func() charSet {
 }
 
 var (
-	wordTables   = []*unicode.RangeTable{unicode.L, unicode.Mn, unicode.Nd, unicode.Pc}
-	shorthands   = map[string]func() charSet{"w": lazySet(wordTables...), "d": lazySet(unicode.Nd), "s": lazySet(unicode.White_Space)}
+	wordTables = []*unicode.RangeTable{unicode.L, unicode.Mn, unicode.Nd, unicode.Pc}
+	shorthands = map[string]func() charSet{
+		"w": lazySet(wordTables...),
+		"d": lazySet(unicode.Nd),
+		"s": lazySet(unicode.White_Space),
+	}
 	casedLetters = lazySet(unicode.Lu, unicode.Ll, unicode.Lt)
 	categories   = sync.OnceValue(func() map[string]func() charSet {
 		sets := make(map[string]func() charSet)

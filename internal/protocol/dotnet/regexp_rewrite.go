@@ -19,16 +19,22 @@ var posixClass = lazy.Regexp(`^\[:\^?[a-z]+:\]`)
 // returns for it. The callback is also told whether that part is inside a character class.
 func rewrite(pattern string, replace func(part string, inClass bool) string) string {
 	var b strings.Builder
-	depth, members, previous := 0, 0, "" // how many classes are open; items in the innermost class; the last part
+	depth := 0   // how many character classes are open
+	members := 0 // how many items the innermost class has so far
+	previous := ""
+
 	for pattern != "" {
 		part := token().FindString(pattern)
 		if name := posixClass().FindString(pattern); name != "" && depth > 0 && replace(name, true) != name {
 			part = name
 		}
 
+		isSubtraction := previous == "-" && members > 1 // as in [a-z-[aeiou]]
+		opensClass := part == "[" && (depth == 0 || isSubtraction)
 		switch {
-		case part == "[" && (depth == 0 || previous == "-" && members > 1):
-			depth, members = depth+1, 0
+		case opensClass:
+			depth++
+			members = 0
 			if strings.HasPrefix(pattern, "[^") {
 				part = "[^"
 			}
@@ -39,7 +45,8 @@ func rewrite(pattern string, replace func(part string, inClass bool) string) str
 		}
 
 		b.WriteString(replace(part, depth > 0))
-		pattern, previous = pattern[len(part):], part
+		pattern = pattern[len(part):]
+		previous = part
 	}
 	return b.String()
 }

@@ -45,7 +45,9 @@ func after(name, prefix string) string {
 
 // Of returns the name of the index that a filter selects, or "" for an ordinary filter. m may be nil.
 func Of(m *pb.Filter) string {
-	if names := m.GetData(); m.GetContext() == pb.Filter_StreamId && m.GetType() == pb.Filter_Prefix && len(names) == 1 && IsName(names[0]) {
+	names := m.GetData()
+	isStreamPrefix := m.GetContext() == pb.Filter_StreamId && m.GetType() == pb.Filter_Prefix
+	if isStreamPrefix && len(names) == 1 && IsName(names[0]) {
 		return names[0]
 	}
 	return ""
@@ -81,7 +83,11 @@ func IsLeftOut(stream, eventType string) bool {
 // ProjectionOf returns the system projection that writes a stream, or "".
 func ProjectionOf(stream string) string {
 	for prefix, projection := range map[string]string{
-		"$ce-": "$by_category", "$category-": "$stream_by_category", "$et-": "$by_event_type", "$bc-": "$by_correlation_id", "$streams": "$streams",
+		"$ce-":       "$by_category",
+		"$category-": "$stream_by_category",
+		"$et-":       "$by_event_type",
+		"$bc-":       "$by_correlation_id",
+		"$streams":   "$streams",
 	} {
 		if strings.HasPrefix(stream, prefix) {
 			return projection

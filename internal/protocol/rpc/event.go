@@ -88,18 +88,23 @@ func (enc *recordEncoder) measure(r *Record, textIDs bool) {
 	enc.digits = len(strconv.AppendInt(enc.created[:0], r.Created-ticksAt1970, 10))
 	enc.size = sizeUUID(r.ID, textIDs) + wire.SizeText(wire.SizeText(len(r.Stream))) +
 		wire.SizeInt(r.Number) + wire.SizeInt(r.Prepare) + wire.SizeInt(r.Commit) +
-		sizeEntry(keyType, len(r.Type)) + sizeEntry(keyContentType, len(contentType(r.ContentType))) + sizeEntry(keyCreated, enc.digits) +
-		wire.SizeText(len(r.Metadata)) + wire.SizeText(len(r.Data))
+		sizeEntry(keyType, len(r.Type)) + sizeEntry(keyContentType, len(contentType(r.ContentType))) +
+		sizeEntry(keyCreated, enc.digits) + wire.SizeText(len(r.Metadata)) + wire.SizeText(len(r.Data))
 }
 
 func (enc *recordEncoder) appendTo(b []byte, num protowire.Number, r *Record, textIDs bool) []byte {
 	b = appendUUID(wire.AppendHead(b, num, enc.size), 1, r.ID, textIDs)
 	b = appendStream(b, 2, r.Stream)
-	b = wire.AppendInt(wire.AppendInt(wire.AppendInt(b, 3, r.Number), 4, r.Prepare), 5, r.Commit)
+	b = wire.AppendInt(b, 3, r.Number)
+	b = wire.AppendInt(b, 4, r.Prepare)
+	b = wire.AppendInt(b, 5, r.Commit)
+
 	b = appendEntry(b, 6, keyType, r.Type)
 	b = appendEntry(b, 6, keyContentType, contentType(r.ContentType))
 	b = appendEntry(b, 6, keyCreated, enc.created[:enc.digits])
-	return wire.AppendBytes(wire.AppendBytes(b, 7, r.Metadata), 8, r.Data)
+
+	b = wire.AppendBytes(b, 7, r.Metadata)
+	return wire.AppendBytes(b, 8, r.Data)
 }
 
 // contentType converts the TCP protocol's numeric content type to a MIME type.

@@ -55,7 +55,12 @@ func (m *ReadReply) Decode(b []byte, names *messages.Names) error {
 	return malformed(f.Err, "ReadReply")
 }
 
-func (m *ReadReply) reset(c Content) { m.Content, m.Number, m.Commit, m.Prepare = c, -1, -1, -1 }
+func (m *ReadReply) reset(c Content) {
+	m.Content = c
+	m.Number = -1
+	m.Commit = -1
+	m.Prepare = -1
+}
 
 func (m *ReadReply) decodeCaughtUp(b []byte) error {
 	f := wire.Fields{Rest: b}
@@ -89,17 +94,21 @@ func (e *Event) decode(b []byte, names *messages.Names) error {
 	for f.Next() {
 		switch f.Key {
 		case 1<<3 | wire.Text:
-			e.HasEvent, f.Err = true, e.Event.decode(f.Bytes, names)
+			e.HasEvent = true
+			f.Err = e.Event.decode(f.Bytes, names)
 		case 2<<3 | wire.Text:
-			e.HasLink, f.Err = true, e.Link.decode(f.Bytes, names)
+			e.HasLink = true
+			f.Err = e.Link.decode(f.Bytes, names)
 		case 3<<3 | wire.Varint:
 			e.Commit = int64(f.Number)
 		case 4<<3 | wire.Text:
 			e.Commit = -1
 		case 5<<3 | wire.Varint:
-			e.HasRetries, e.Retries = true, int32(f.Number)
+			e.HasRetries = true
+			e.Retries = int32(f.Number)
 		case 6<<3 | wire.Text:
-			e.HasRetries, e.Retries = false, 0
+			e.HasRetries = false
+			e.Retries = 0
 		}
 	}
 	return f.Err
@@ -138,14 +147,17 @@ func (r *Record) decodeEntry(b []byte, names *messages.Names) error {
 	case keyType:
 		r.Type = names.String(value)
 	case keyContentType:
-		if r.ContentType = 0; string(value) == typeJSON {
+		r.ContentType = 0
+		if string(value) == typeJSON {
 			r.ContentType = 1
 		}
 		r.MetadataType = r.ContentType // gRPC has one content type for both data and metadata
 	case keyCreated:
-		r.Created, r.CreatedEpoch = 0, 0
+		r.Created = 0
+		r.CreatedEpoch = 0
 		if ticks, err := strconv.ParseInt(string(value), 10, 64); err == nil {
-			r.Created, r.CreatedEpoch = ticks+ticksAt1970, ticks/10_000
+			r.Created = ticks + ticksAt1970
+			r.CreatedEpoch = ticks / 10_000
 		}
 	}
 	return err

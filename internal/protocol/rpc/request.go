@@ -34,8 +34,10 @@ func (m *BatchPart) AppendTo(b []byte) []byte {
 	for i := range m.Events {
 		e := &m.Events[i]
 		b = appendUUID(wire.AppendHead(b, 3, ProposedSize(e)), 1, e.ID, false)
-		b = appendEntry(appendEntry(b, 2, keyType, e.Type), 2, keyContentType, contentType(e.ContentType))
-		b = wire.AppendBytes(wire.AppendBytes(b, 3, e.Metadata), 4, e.Data)
+		b = appendEntry(b, 2, keyType, e.Type)
+		b = appendEntry(b, 2, keyContentType, contentType(e.ContentType))
+		b = wire.AppendBytes(b, 3, e.Metadata)
+		b = wire.AppendBytes(b, 4, e.Data)
 	}
 
 	return wire.AppendBool(b, 4, m.Final)
@@ -55,12 +57,16 @@ func (m *BatchPart) appendOptions(b []byte) []byte {
 	} else {
 		b = append(b, byte(m.Expect)<<3|wire.Text, 0)
 	}
-	return wire.AppendInt(wire.AppendInt(wire.AppendHead(b, 7, timeout), 1, seconds), 2, nanos)
+
+	b = wire.AppendHead(b, 7, timeout)
+	b = wire.AppendInt(b, 1, seconds)
+	return wire.AppendInt(b, 2, nanos)
 }
 
 // ProposedSize returns the size of an event as an rpcpb.ProposedEvent.
 func ProposedSize(e *messages.NewEvent) int {
-	return sizeUUID(e.ID, false) + sizeEntry(keyType, len(e.Type)) + sizeEntry(keyContentType, len(contentType(e.ContentType))) +
+	return sizeUUID(e.ID, false) + sizeEntry(keyType, len(e.Type)) +
+		sizeEntry(keyContentType, len(contentType(e.ContentType))) +
 		wire.SizeText(len(e.Metadata)) + wire.SizeText(len(e.Data))
 }
 
@@ -82,9 +88,12 @@ func (m *BatchResult) Decode(b []byte) error {
 		case 1<<3 | wire.Text:
 			m.ID, f.Err = decodeUUID(f.Bytes)
 		case 2<<3 | wire.Text:
-			m.HasWritten, m.Error = false, f.Bytes
+			m.HasWritten = false
+			m.Error = f.Bytes
 		case 3<<3 | wire.Text:
-			m.HasWritten, m.Error, f.Err = true, nil, m.Written.decode(f.Bytes)
+			m.HasWritten = true
+			m.Error = nil
+			f.Err = m.Written.decode(f.Bytes)
 		}
 	}
 	return malformed(f.Err, "BatchReply")
@@ -103,7 +112,8 @@ func (w *Written) decode(b []byte) error {
 		case 3<<3 | wire.Text:
 			w.Commit, w.Prepare, f.Err = decodePosition(f.Bytes)
 		case 4<<3 | wire.Text:
-			w.Commit, w.Prepare = -1, -1
+			w.Commit = -1
+			w.Prepare = -1
 		}
 	}
 	return f.Err

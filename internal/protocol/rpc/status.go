@@ -83,7 +83,9 @@ func escape(text string, percent bool) string {
 		if b.Len() >= maxHeaderValue {
 			break
 		}
-		if r >= ' ' && r <= '~' && (r != '%' || !percent) {
+
+		isSafe := r >= ' ' && r <= '~' && (r != '%' || !percent)
+		if isSafe {
 			b.WriteRune(r)
 			continue
 		}

@@ -63,7 +63,9 @@ func appendUUID(b []byte, num protowire.Number, id uuid.UUID, asText bool) []byt
 	}
 
 	high, low := halves(id)
-	return wire.AppendInt(wire.AppendInt(wire.AppendHead(b, 1, size-4), 1, high), 2, low)
+	b = wire.AppendHead(b, 1, size-4)
+	b = wire.AppendInt(b, 1, high)
+	return wire.AppendInt(b, 2, low)
 }
 
 // decodeUUID decodes a protobuf UUID message. A missing or invalid UUID yields the zero ID.

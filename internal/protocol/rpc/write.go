@@ -43,14 +43,18 @@ func (o *WriteOptions) decode(b []byte) error {
 			o.HasStream = true
 			o.Stream, f.Err = decodeStream(f.Bytes)
 		case 2<<3 | wire.Varint:
-			o.Expect, o.Number = ExpectNumber, int64(f.Number)
+			o.Expect = ExpectNumber
+			o.Number = int64(f.Number)
 		case 3<<3 | wire.Text, 4<<3 | wire.Text, 5<<3 | wire.Text:
-			o.Expect, o.Number = Expectation(f.Key>>3), 0
+			o.Expect = Expectation(f.Key >> 3)
+			o.Number = 0
 		case 6<<3 | wire.Text, 7<<3 | wire.Text:
-			o.HasDeadline, o.HasTimeout = f.Key>>3 == 6, f.Key>>3 == 7
+			o.HasDeadline = f.Key>>3 == 6
+			o.HasTimeout = f.Key>>3 == 7
 			var seconds, nanos uint64
 			seconds, nanos, f.Err = decodePair(f.Bytes)
-			o.Seconds, o.Nanos = int64(seconds), int32(nanos)
+			o.Seconds = int64(seconds)
+			o.Nanos = int32(nanos)
 		}
 	}
 	return f.Err
@@ -98,9 +102,12 @@ func (e *ProposedEvent) decodeEntry(b []byte, names *messages.Names) error {
 	key, value, err := decodeEntry(b)
 	switch string(key) {
 	case keyType:
-		e.HasType, e.Type = true, names.String(value)
+		e.HasType = true
+		e.Type = names.String(value)
 	case keyContentType:
-		if e.HasContentType, e.ContentType = true, 0; string(value) == typeJSON {
+		e.HasContentType = true
+		e.ContentType = 0
+		if string(value) == typeJSON {
 			e.ContentType = 1
 		}
 	}
@@ -116,14 +123,20 @@ type WriteRequest struct {
 
 // Decode decodes the message. names may be nil.
 func (m *WriteRequest) Decode(b []byte, names *messages.Names) error {
-	m.HasOptions, m.HasEvent = false, false
+	m.HasOptions = false
+	m.HasEvent = false
+
 	f := wire.Fields{Rest: b}
 	for f.Next() {
 		switch f.Key {
 		case 1<<3 | wire.Text:
-			m.HasOptions, m.HasEvent, f.Err = true, false, m.Options.decode(f.Bytes)
+			m.HasOptions = true
+			m.HasEvent = false
+			f.Err = m.Options.decode(f.Bytes)
 		case 2<<3 | wire.Text:
-			m.HasOptions, m.HasEvent, f.Err = false, true, m.Event.decode(f.Bytes, names)
+			m.HasOptions = false
+			m.HasEvent = true
+			f.Err = m.Event.decode(f.Bytes, names)
 		}
 	}
 	return malformed(f.Err, "WriteRequest")
@@ -149,7 +162,8 @@ func (m *BatchRequest) Decode(b []byte) error {
 			m.EncodedID = f.Bytes
 			m.ID, f.Err = decodeUUID(f.Bytes)
 		case 2<<3 | wire.Text:
-			m.HasOptions, f.Err = true, m.Options.decode(f.Bytes)
+			m.HasOptions = true
+			f.Err = m.Options.decode(f.Bytes)
 		case 4<<3 | wire.Varint:
 			m.Final = f.Number != 0
 		}
@@ -189,7 +203,8 @@ func (w *Written) appendAs(b []byte, num protowire.Number) []byte {
 
 	if w.Commit >= 0 {
 		b = wire.AppendHead(b, 3, wire.SizeInt(w.Commit)+wire.SizeInt(w.Prepare))
-		b = wire.AppendInt(wire.AppendInt(b, 1, w.Commit), 2, w.Prepare)
+		b = wire.AppendInt(b, 1, w.Commit)
+		b = wire.AppendInt(b, 2, w.Prepare)
 	} else {
 		b = wire.AppendHead(b, 4, 0)
 	}

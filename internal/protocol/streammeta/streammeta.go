@@ -70,7 +70,9 @@ func Read(r *dotnet.JSONReader) (m Rules, obeyed bool) {
 		return Rules{}, false
 	}
 
-	m.MaxCount, m.MaxAge, m.TruncateBefore = max(m.MaxCount, 0), max(m.MaxAge, 0), max(m.TruncateBefore, 0)
+	m.MaxCount = max(m.MaxCount, 0)
+	m.MaxAge = max(m.MaxAge, 0)
+	m.TruncateBefore = max(m.TruncateBefore, 0)
 	return m, true
 }
 
@@ -114,7 +116,9 @@ func Members(data []byte) (members []Member) {
 		if !ok {
 			return nil
 		}
-		members = append(members, Member{name, strings.TrimSpace(before[:len(before)-len(r.Rest())]), string(value[1:])})
+
+		text := strings.TrimSpace(before[:len(before)-len(r.Rest())])
+		members = append(members, Member{Name: name, Text: text, Value: string(value[1:])})
 	}
 	if r.Kind != dotnet.ObjectEnd {
 		return nil

@@ -46,13 +46,21 @@ type Protocol struct {
 var (
 	overTCP = Protocol{
 		UpdatesAnyStrategy: true,
-		Ordered:            true, LimitsCredentials: true,
-		RecordPositions: true,
+		Ordered:            true,
+		LimitsCredentials:  true,
+		RecordPositions:    true,
 	}
 	overGRPC = Protocol{
-		AppendStreams: true, Indexes: true, Tokens: true, GroupsOnAll: true, GroupInfo: true, GroupPositions: true,
-		Chains: true, LimitsAppends: true,
-		Cursors: true, FillsFilteredPages: true,
+		AppendStreams:      true,
+		Indexes:            true,
+		Tokens:             true,
+		GroupsOnAll:        true,
+		GroupInfo:          true,
+		GroupPositions:     true,
+		Chains:             true,
+		LimitsAppends:      true,
+		Cursors:            true,
+		FillsFilteredPages: true,
 	}
 )
 

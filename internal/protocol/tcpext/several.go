@@ -40,11 +40,13 @@ func (m *SeveralResult) Decode(body []byte) (err error) {
 		return messages.ErrMalformed
 	}
 
-	switch *m = (SeveralResult{Result: messages.OperationResult(body[0])}); m.Result {
+	*m = SeveralResult{Result: messages.OperationResult(body[0])}
+	switch m.Result {
 	case messages.Success:
 		var reply rpcpb.SeveralReply
 		err = proto.Unmarshal(body[1:], &reply)
-		m.Position, m.Last = reply.GetPosition(), make(map[string]int64)
+		m.Position = reply.GetPosition()
+		m.Last = make(map[string]int64)
 		for _, s := range reply.GetStreams() {
 			m.Last[s.GetStream()] = s.GetState()
 		}

@@ -31,14 +31,16 @@ func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 		folded := strings.ToUpper(strings.ToLower(p.Stream))
 		other, known := names[folded]
 		if known && other != p.Stream {
-			return nil, fmt.Errorf("the server treats %.200q and %.200q as the same stream: append to them in separate calls", other, p.Stream)
+			return nil, fmt.Errorf("the server treats %.200q and %.200q as the same stream: append to them in separate calls",
+				other, p.Stream)
 		}
 		names[folded] = p.Stream
 
 		switch {
 		case known:
 		case p.Expected != expectAny:
-			m.Checks = append(m.Checks, &rpcpb.SeveralRequest_Check{Stream: &rpcpb.StreamState{Stream: p.Stream, State: p.Expected}})
+			state := &rpcpb.StreamState{Stream: p.Stream, State: p.Expected}
+			m.Checks = append(m.Checks, &rpcpb.SeveralRequest_Check{Stream: state})
 		case len(p.Events) == 0:
 			return nil, fmt.Errorf("stream %.200q has no events, and Any checks nothing: leave it out", p.Stream)
 		}
@@ -53,7 +55,8 @@ func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 				return nil, fmt.Errorf("stream %.200q: events[%d]: %w", p.Stream, i, err)
 			}
 
-			ids[e.ID], m.Records = true, append(m.Records, record)
+			ids[e.ID] = true
+			m.Records = append(m.Records, record)
 		}
 	}
 	if len(m.Records) == 0 {
@@ -69,7 +72,8 @@ func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error)
 	if strings.ContainsFunc(e.Type, func(c rune) bool {
 		return !unicode.IsLetter(c) && !unicode.IsNumber(c) && !strings.ContainsRune("_.$:-", c)
 	}) {
-		return nil, fmt.Errorf("event type %.100q may contain only letters, digits and _.$:- in a multi-stream append: use Append for links and other types", e.Type)
+		return nil, fmt.Errorf("event type %.100q may contain only letters, digits and _.$:- in a multi-stream append: "+
+			"use Append for links and other types", e.Type)
 	}
 
 	schema := &rpcpb.SeveralRecord_Schema{Format: rpcpb.SeveralRecord_Bytes, Name: e.Type}
@@ -81,7 +85,9 @@ func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error)
 	if err != nil {
 		return nil, fmt.Errorf("the server would alter the metadata: %w", err)
 	}
-	return &rpcpb.SeveralRecord{Id: proto.String(e.ID.String()), Stream: stream, Schema: schema, Data: e.Data, Properties: properties}, nil
+
+	id := proto.String(e.ID.String())
+	return &rpcpb.SeveralRecord{Id: id, Stream: stream, Schema: schema, Data: e.Data, Properties: properties}, nil
 }
 
 // propertiesOf converts an event's JSON metadata to typed key-value pairs. A multi-stream append cannot carry metadata
@@ -133,7 +139,9 @@ type valueDecoder struct {
 func (d valueDecoder) token() (json.Token, error) {
 	start := d.InputOffset()
 	t, err := d.Token()
-	if s, _ := t.(string); strings.ContainsRune(s, utf8.RuneError) && bytes.Contains(bytes.ToLower(d.text[start:d.InputOffset()]), []byte(`\ud`)) {
+
+	s, _ := t.(string)
+	if strings.ContainsRune(s, utf8.RuneError) && bytes.Contains(bytes.ToLower(d.text[start:d.InputOffset()]), []byte(`\ud`)) {
 		return nil, fmt.Errorf("the string %.100q is not valid Unicode", s)
 	}
 	return t, err
@@ -148,7 +156,8 @@ func (d valueDecoder) value(depth int) (*rpcpb.Value, error) {
 		return &rpcpb.Value{Kind: &rpcpb.Value_Flag{Flag: t}}, nil
 	case json.Number:
 		f, err := t.Float64()
-		if err != nil || math.Abs(f) >= largeNumber || significantDigits(string(t)) != significantDigits(strconv.FormatFloat(f, 'e', -1, 64)) {
+		isExact := significantDigits(string(t)) == significantDigits(strconv.FormatFloat(f, 'e', -1, 64))
+		if err != nil || math.Abs(f) >= largeNumber || !isExact {
 			return nil, fmt.Errorf("the server stores the number %.100s as a float; write it as a string", t)
 		}
 		return &rpcpb.Value{Kind: &rpcpb.Value_Number{Number: f}}, nil
@@ -180,7 +189,8 @@ func (d valueDecoder) object(depth int) (*rpcpb.Value, error) {
 		if err != nil {
 			return nil, err
 		}
-		keys[key], object.Properties = true, append(object.Properties, &rpcpb.Property{Key: key, Value: v})
+		keys[key] = true
+		object.Properties = append(object.Properties, &rpcpb.Property{Key: key, Value: v})
 	}
 
 	_, err := d.Token()

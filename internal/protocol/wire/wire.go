@@ -34,10 +34,12 @@ func (f *Fields) Next() bool {
 			switch rest := b[1+max(n, 0):]; {
 			case n < 0: // malformed; the slow path below sets the error
 			case b[0]&7 == Varint:
-				f.Number, f.Rest = v, rest
+				f.Number = v
+				f.Rest = rest
 				return true
 			case b[0]&7 == Text && v <= uint64(len(rest)):
-				f.Bytes, f.Rest = rest[:v], rest[v:]
+				f.Bytes = rest[:v]
+				f.Rest = rest[v:]
 				return true
 			}
 		}
@@ -49,8 +51,8 @@ func (f *Fields) Next() bool {
 	return false
 }
 
-// nextSlow is the slow path for reading a field, which handles keys of any length. It returns false after an
-// error, and after skipping a field that is neither a varint nor length-delimited.
+// nextSlow reads the next field, and handles keys of any length. It returns false after an error, and after skipping a
+// field that is neither a varint nor length-delimited.
 func (f *Fields) nextSlow() bool {
 	num, typ, n := protowire.ConsumeTag(f.Rest)
 	switch {
@@ -68,7 +70,8 @@ func (f *Fields) nextSlow() bool {
 		f.Number, n = protowire.ConsumeVarint(b)
 	case protowire.BytesType:
 		var size uint64
-		if size, n = protowire.ConsumeVarint(b); n > 0 {
+		size, n = protowire.ConsumeVarint(b)
+		if n > 0 {
 			if size > uint64(len(b)-n) {
 				f.Err = io.ErrUnexpectedEOF
 				return false
