@@ -15,7 +15,7 @@ type Control struct {
 	options  Options
 	aclOf    func(stream string) (*List, error) // returns the committed access list of a stream
 	log      *slog.Logger
-	defaults atomic.Pointer[Settings] // the ACLs for streams that have none of their own
+	defaults atomic.Pointer[Settings] // the ACLs from the stream $settings, for streams that have none of their own
 	changes  atomic.Uint64
 }
 
@@ -50,11 +50,14 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	}
 
 	if base, ok := strings.CutPrefix(stream, metadataPrefix); ok {
-		// Nobody can delete a stream that holds metadata. Access to metadata about metadata depends on the version.
+		// Nobody can delete a stream that holds metadata. Some server versions also forbid all access to metadata
+		// about metadata.
 		isForbidden := r == Delete || strings.HasPrefix(base, metadataPrefix) && !a.options.MetaOfMeta
 		if isForbidden {
 			return false
 		}
+
+		// Access to metadata is governed by the permissions $mr and $mw of the stream that it describes.
 		stream, r = base, metaRight(r)
 	}
 

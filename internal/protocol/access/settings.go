@@ -33,8 +33,8 @@ func (d *Settings) Of(stream string) *List {
 	return &d.user
 }
 
-// ParseSettings reads the default ACLs from the data of an event of $settings. If any value has the wrong type, it
-// returns the built-in defaults. Whether the event is marked as JSON does not matter.
+// ParseSettings reads the default ACLs from the data of an event of $settings. If the data is malformed or any value
+// has the wrong type, it returns the built-in defaults. Whether the event is marked as JSON does not matter.
 func ParseSettings(data []byte) *Settings {
 	var given Settings
 	if !given.parse(dotnet.NewJSONReader(data)) {

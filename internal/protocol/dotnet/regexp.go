@@ -131,7 +131,8 @@ func (r *Regexp) simulate(text []rune) bool {
 	return false
 }
 
-// assertionHolds reports whether a zero-width assertion, such as ^ or \b, is true at an index in the text.
+// assertionHolds reports whether a zero-width assertion, such as ^ or \b, is true at an index in the text. It
+// also accepts a no-op instruction, which is always true.
 func assertionHolds(inst *syntax.Inst, text []rune, at int) bool {
 	if inst.Op == syntax.InstCapture { // our parser uses captures only to represent $ and \Z
 		isBeforeFinalLineFeed := at == len(text)-1 && text[at] == '\n'

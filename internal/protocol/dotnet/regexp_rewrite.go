@@ -106,7 +106,8 @@ var surrogate = lazy.Regexp(`^\\u[dD][89a-fA-F]`)
 
 // ForRegexp2 prepares a pattern for the engine regexp2. It applies ExpandUnicode, and then protects UTF-16 surrogates.
 // The engine searches and compares literals and classes as Go strings, in which every surrogate becomes U+FFFD. So each
-// surrogate is put in a class with a large range of its own, whose characters never occur in UTF-16 text.
+// surrogate is put in a class with a large range of its own, whose characters never occur in UTF-16 text. A
+// surrogate that ends a range is left as it is.
 func ForRegexp2(pattern string) string {
 	const first = 0xF0000
 	previous, last := "", first+1000

@@ -32,7 +32,7 @@ type Record struct {
 
 // Event is the message rpcpb.Event.
 type Event struct {
-	HasEvent, HasLink bool // a link is a pointer to another event; HasEvent is false if that is missing
+	HasEvent, HasLink bool // a link points to another event; HasEvent is false if that event does not exist
 	Event, Link       Record
 	Commit            int64 // the log position of the link, or else of the event; -1 for none
 	HasRetries        bool

@@ -25,7 +25,7 @@ const (
 type ReadReply struct {
 	Content         Content
 	Event           Event // only valid for HasEvent
-	Number          int64 // the event number for HasFirstNumber, HasLastNumber or HasCaughtUp; otherwise -1
+	Number          int64 // the event number for HasFirstNumber, HasLastNumber or HasCaughtUp; -1 if there is none
 	Commit, Prepare int64 // the log position for HasCheckpoint or HasCaughtUp; -1 if there is none
 }
 

@@ -41,7 +41,7 @@ const (
 type Status struct {
 	Code     Code
 	Message  string
-	Trailers []string // alternating names and values; official clients tell errors apart by "exception"
+	Trailers []string // alternating names and values; official clients tell errors apart by the trailer "exception"
 	Details  []*rpcpb.Status_Detail
 }
 

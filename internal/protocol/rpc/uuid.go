@@ -68,7 +68,8 @@ func appendUUID(b []byte, num protowire.Number, id uuid.UUID, asText bool) []byt
 	return wire.AppendInt(b, 2, low)
 }
 
-// decodeUUID decodes a protobuf UUID message. A missing or invalid UUID yields the zero ID.
+// decodeUUID decodes a protobuf UUID message. A missing or invalid UUID yields the zero ID, and only malformed protobuf
+// is an error.
 func decodeUUID(b []byte) (id uuid.UUID, err error) {
 	f := wire.Fields{Rest: b}
 	for f.Next() {

@@ -14,16 +14,16 @@ import (
 )
 
 // The TCP protocol has no consumer groups on $all, the log of all events, so our client adds protobuf fields with these
-// numbers. A request to create or update such a group uses all three. Each event that any group delivers uses the first
-// two for its log position.
+// numbers. A request to create or update such a group uses all three. An event of any group can carry its log position
+// in the first two.
 const (
 	fieldCommit = 3 + iota
 	fieldPrepare
 	fieldFilter
 )
 
-// fieldStartAndFilter is the number of the protobuf field in which a request carries a consumer group's start position
-// and filter. No version of the TCP protocol uses this number.
+// fieldStartAndFilter is the number of the protobuf field in which a request carries the start position and filter of
+// a consumer group on $all. No version of the TCP protocol uses this number.
 const fieldStartAndFilter = 1000
 
 // AddStartAndFilter completes a request that creates or updates a group on $all. from is -1/-1 for the end, and filter

@@ -13,8 +13,8 @@ import (
 // CloseCursor cancels the gRPC call that serves the pages of one read. It has no reply.
 const CloseCursor messages.Command = 0xE2
 
-// These are the numbers of the protobuf fields that our client adds to a read request, so that several pages can share
-// one gRPC call. No version of the TCP protocol uses them.
+// These are the numbers of the protobuf fields that our client adds to the request for one page of a longer read. Each
+// carries a field of Part. No version of the TCP protocol uses these numbers.
 const (
 	fieldCursor     = 1001
 	fieldAhead      = 1002
@@ -24,7 +24,8 @@ const (
 	fieldPreviousID = 1006
 )
 
-// fieldLastID is the number of the protobuf field in which a page of events carries the ID of its last event.
+// fieldLastID is the number of the protobuf field in which the reply to a PageRequest may carry the ID of the page's
+// last event.
 const fieldLastID = 1007
 
 // PageRequest is a request for a page that is part of a longer read.
@@ -41,8 +42,8 @@ type Part struct {
 	Continues bool  // the read has had earlier pages, so this one must come from the same node
 	OmitLast  bool  // the caller does not need the last number of a stream that is not found, which costs another call
 
-	// PreviousID is the ID of the last event of the previous page, or zero. If a node has this event, it has the same
-	// history as the node that served that page.
+	// PreviousID is the ID of the last event of the previous page, as LastID returned it, or zero. If a node has this
+	// event, it has the same history as the node that served that page.
 	PreviousID uuid.UUID
 }
 

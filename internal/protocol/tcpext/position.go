@@ -4,7 +4,7 @@ import (
 	"cmp"
 )
 
-// Position is the location of an event in $all, the log of all events.
+// Position is a location in $all, the log of all events. There need not be an event at it.
 type Position struct{ Commit, Prepare int64 }
 
 // Before reports whether p comes earlier in the log than q.
