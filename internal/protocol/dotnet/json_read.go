@@ -285,7 +285,6 @@ func (r *JSONReader) number(c byte) bool {
 			r.literal = formatFloat(f)
 		case f > 0:
 			r.literal = `"Infinity"`
-
 		default:
 			r.literal = `"-Infinity"`
 		}

@@ -156,8 +156,8 @@ func (d valueDecoder) value(depth int) (*rpcpb.Value, error) {
 		return &rpcpb.Value{Kind: &rpcpb.Value_Flag{Flag: t}}, nil
 	case json.Number:
 		f, err := t.Float64()
-		isExact := significantDigits(string(t)) == significantDigits(strconv.FormatFloat(f, 'e', -1, 64))
-		if err != nil || math.Abs(f) >= largeNumber || !isExact {
+		if err != nil || math.Abs(f) >= largeNumber ||
+			significantDigits(string(t)) != significantDigits(strconv.FormatFloat(f, 'e', -1, 64)) {
 			return nil, fmt.Errorf("the server stores the number %.100s as a float; write it as a string", t)
 		}
 		return &rpcpb.Value{Kind: &rpcpb.Value_Number{Number: f}}, nil
