@@ -54,7 +54,7 @@ func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConf
 func (r *request) readEarlier(ctx context.Context) (err error) {
 	r.stored = nil
 	span := engine.Span{First: r.earlier.First, Until: r.earlier.Last}
-	_, err = r.engine.Streams.Read(ctx, r.stream(r.scope), engine.Mark{Last: span.First - 1}, span,
+	_, err = r.engine.Streams.Read(ctx, r.stream(r.scope), engine.Watermark{Last: span.First - 1}, span,
 		func(events []eventstore.ResolvedEvent) error {
 			for e, err := range typed.EventsOfPage(r.cfg.Events.WithContext(ctx), events) {
 				if err != nil {

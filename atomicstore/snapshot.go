@@ -101,7 +101,7 @@ func (s *scopes) loadSnapshot(ctx context.Context, scope string) (found foundSna
 		return found, nil
 	}
 
-	p := newScopeState(engine.Mark{Last: last.Event, ID: last.ID}, state.Elem().Interface())
+	p := newScopeState(engine.Watermark{Last: last.Event, ID: last.ID}, state.Elem().Interface())
 	p.isPartial = last.Partial
 	isOldButExact := isOld && jsonshape.WasExact(s.stateType, last.State)
 	switch {

@@ -25,7 +25,7 @@ type scopeState struct {
 
 	// earlierStates holds older states, from which a FoldedStore rebuilds the result of a repeated request. The Expiry
 	// of this state covers them too.
-	earlierStates engine.Trail[*scopeState]
+	earlierStates engine.EarlierStates[*scopeState]
 }
 
 // snapshotProgress tracks how much of a scope is in a snapshot, and from which state the next snapshot is computed.
@@ -36,8 +36,8 @@ type snapshotProgress struct {
 	read atomic.Pointer[scopeState]
 }
 
-func newScopeState(m engine.Mark, state any) *scopeState {
-	p := &scopeState{Entry: engine.Entry{Mark: m}, state: state, progress: new(snapshotProgress)}
+func newScopeState(m engine.Watermark, state any) *scopeState {
+	p := &scopeState{Entry: engine.Entry{Watermark: m}, state: state, progress: new(snapshotProgress)}
 	p.progress.Store(m.Last)
 	return p
 }
@@ -64,7 +64,7 @@ func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) {
 func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
 		older := *p
-		older.earlierStates = engine.Trail[*scopeState]{}
+		older.earlierStates = engine.EarlierStates[*scopeState]{}
 		p.earlierStates.Add(&older)
 		// The saved copy shares the state. That matters even without Clone: a fold that calls slices.Insert would move
 		// the copy's elements, and no check would notice.
@@ -143,7 +143,7 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 			found, err = s.loadSnapshot(ctx, scope)
 			start = found.exact
 		case fromFirstEvent:
-			start = newScopeState(engine.Mark{Last: -1}, nil)
+			start = newScopeState(engine.Watermark{Last: -1}, nil)
 		case fromLastResort:
 			start = found.lastResort
 		default:
@@ -185,7 +185,7 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, un
 
 	var undecoded error
 	span := engine.Span{Until: until, Gaps: s.cfg.AllowTruncated}
-	m, err := s.engine.Streams.Read(ctx, s.stream(scope), p.Mark, span, func(events []eventstore.ResolvedEvent) error {
+	m, err := s.engine.Streams.Read(ctx, s.stream(scope), p.Watermark, span, func(events []eventstore.ResolvedEvent) error {
 		decoded := 0
 		for e, err := range typed.EventsOfPage(registry, events) {
 			undecoded = err
@@ -205,7 +205,7 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, un
 		return nil, err
 	}
 
-	p.Mark = m
+	p.Watermark = m
 	p.Expiry = p.Expiry.And(trace.Expiry())
 	return &p, err
 }
@@ -219,7 +219,7 @@ const firstKey = "atomicStoreFirst"
 func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, error) {
 	stream := s.stream(scope)
 	page, failed := history.ReadPage(ctx, s.server.Client, stream, eventstore.End, 1, s.server.Calls, eventstore.Backward())
-	p := newScopeState(engine.Mark{Last: page.Last}, nil)
+	p := newScopeState(engine.Watermark{Last: page.Last}, nil)
 	p.isDeleted = errors.Is(failed, eventstore.ErrStreamNotFound)
 	if p.isDeleted {
 		return p, nil

@@ -83,7 +83,7 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 		err = c.states.add(proto.Size(before.revision()))
 	}
 	if err == nil {
-		err = t.Use(engine.Mark{Last: before.last, ID: before.lastID, Connection: connection}, true)
+		err = t.Use(engine.Watermark{Last: before.last, ID: before.lastID, Connection: connection}, true)
 	}
 	if err != nil {
 		return before, nil, err

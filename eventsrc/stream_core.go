@@ -54,7 +54,7 @@ func newStream(storage Storage, category string, events *typed.Registry[any], op
 		Commit:      commit,
 		Requests:    engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
 		AllRequests: engine.NewAllRequests(requestKey, engine.DefaultCacheBytes),
-		Patience:    time.Second, // otherwise an Update nested in another Update would wait forever
+		CallTimeout: time.Second, // otherwise an Update nested in another Update would wait forever
 	}
 	return s
 }

@@ -146,13 +146,13 @@ func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any
 	if i < 0 {
 		en := v.knownEntry(a)
 		hasManyUnread := en != nil && en.lastRead != nil && en.Last-en.lastRead.Last >= maxUnread
-		isOld := en == nil || a.turn.IsOld(en.Mark) || hasManyUnread
+		isOld := en == nil || a.turn.IsOld(en.Watermark) || hasManyUnread
 		if isOld {
 			if en, err = v.latest(ctx, a.key); err != nil {
 				return s, err
 			}
 		}
-		if err := a.turn.Use(en.Mark, isOld); err != nil {
+		if err := a.turn.Use(en.Watermark, isOld); err != nil {
 			return s, err
 		}
 		i = len(a.views)

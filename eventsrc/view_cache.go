@@ -173,7 +173,7 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 		return nil, err
 	}
 
-	if known != nil && known.lastRead == nil && known.Mark == next.Mark {
+	if known != nil && known.lastRead == nil && known.Watermark == next.Watermark {
 		next = known
 	} else if !v.cache.Replace(key, known, next) {
 		return next, nil

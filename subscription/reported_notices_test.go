@@ -17,7 +17,9 @@ func TestReportedNotices(t *testing.T) {
 	pastEnd := func(r *reportedNotices) bool { return r.recordPastEnd(true) }
 	notPastEnd := func(r *reportedNotices) bool { return r.recordPastEnd(false) }
 	changedAt := func(number int64) observation {
-		return func(r *reportedNotices) bool { return r.recordChangedHistory(history.Mark{At: eventstore.At(number)}) }
+		return func(r *reportedNotices) bool {
+			return r.recordChangedHistory(history.Fingerprint{At: eventstore.At(number)})
+		}
 	}
 
 	tests := []struct {

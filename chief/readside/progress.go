@@ -72,7 +72,7 @@ type shardLease struct {
 // Save stores the checkpoint, unless that is of no use or the server does not have the events before it.
 func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	id, connection := listener.CheckpointID(ctx), connectionOf(l.client)
-	mark := history.Parse(at, id).Mark
+	mark := history.Parse(at, id).Fingerprint
 	if connection != l.connection {
 		if ok, err := l.w.isInHistory(ctx, mark); !ok {
 			return err
@@ -100,7 +100,7 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 const undoTimeout = 5 * time.Second
 
 // isInHistory reports whether the server has the record of a mark. If it has not, the worker ends.
-func (w *worker) isInHistory(ctx context.Context, mark history.Mark) (bool, error) {
+func (w *worker) isInHistory(ctx context.Context, mark history.Fingerprint) (bool, error) {
 	all := history.Stream{Client: w.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{eventstore.RequireLeader(true)}}
 	switch verdict, err := all.Check(ctx, mark); {
 	case verdict == history.Unknown:

@@ -26,7 +26,7 @@ func refusedPage(reply messages.Command, result messages.ReadAllResult, text str
 type refusedPosition struct {
 	server *eventstoretest.Server
 	log    history.Stream
-	mark   history.Mark
+	mark   history.Fingerprint
 	reads  atomic.Int64
 	accept func()
 }
@@ -40,7 +40,7 @@ func refusePosition(t *testing.T, result messages.ReadAllResult) *refusedPositio
 	require.NoError(t, err)
 	_, err = c.Append(t.Context(), "later", eventstore.Any, numbered(1))
 	require.NoError(t, err)
-	r.log, r.mark = history.Stream{Client: c, Name: eventstore.AllStreams}, history.After(&e).Mark
+	r.log, r.mark = history.Stream{Client: c, Name: eventstore.AllStreams}, history.After(&e).Fingerprint
 	r.accept = r.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 		var m messages.AllRead
 		if f.Command != messages.ReadAllEventsForward || m.Decode(f.Body) != nil || m.Commit != e.Position.Commit {
@@ -53,7 +53,7 @@ func refusePosition(t *testing.T, result messages.ReadAllResult) *refusedPositio
 }
 
 // expect checks the position eight times at once.
-func (r *refusedPosition) expect(t *testing.T, want history.Verdict) {
+func (r *refusedPosition) expect(t *testing.T, want history.CheckResult) {
 	t.Helper()
 	var group sync.WaitGroup
 	for range 8 {

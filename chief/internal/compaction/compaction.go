@@ -283,7 +283,7 @@ const keptProgress = 10
 // isInHistory returns false for a point among events that the restore of a backup has lost.
 func (c *Compactor) isInHistory(ctx context.Context, p history.Point) (bool, error) {
 	all := history.Stream{Client: c.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{leader}}
-	verdict, err := all.Check(ctx, p.Mark)
+	verdict, err := all.Check(ctx, p.Fingerprint)
 	if verdict == history.Unknown {
 		return false, asNoAll(err)
 	}

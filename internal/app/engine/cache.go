@@ -19,7 +19,7 @@ const DefaultCacheBytes = 64 << 20
 
 // Entry is embedded in every state in a Cache.
 type Entry struct {
-	Mark
+	Watermark
 	Expiry *erasure.Expiry // nil if the state has no personal data
 	bytes  int             // the total size of the events that were applied to the state
 }

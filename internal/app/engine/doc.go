@@ -12,7 +12,7 @@
 //
 // A Transaction decides about several streams. It takes turns in their queues too, but never shares a round.
 //
-// States are kept in a Cache. A Mark records from which events a state was built, and on which connection the stream
-// was seen to have them. It is checked again after a reconnect, because the server may have been restored from a
+// States are kept in a Cache. A Watermark records from which events a state was built, and on which connection the
+// stream was seen to have them. It is checked again after a reconnect, because the server may have been restored from a
 // backup.
 package engine

@@ -31,7 +31,7 @@ type queue[S any] struct {
 	fresh   bool        // the previous round failed, so cached states must be refreshed
 	watch   *time.Timer // checks for slow callers; nil until a caller has had to wait
 	// straggler is a slow caller that is still deciding although its batch was sent without it. The next batch waits
-	// for it. It stays nil if Engine.Patience is set, which allows concurrent decisions.
+	// for it. It stays nil if Engine.CallTimeout is set, which allows concurrent decisions.
 	straggler *caller[S]
 }
 
@@ -48,7 +48,7 @@ type round[S any] struct {
 	bytes    int
 	isSeen   bool               // a second caller was given the round's state
 	cancel   context.CancelFunc // cancels the append if it runs in its own goroutine
-	end      *Mark              // the last event after the round; nil unless the round is confirmed
+	end      *Watermark         // the last event after the round; nil unless the round is confirmed
 }
 
 // member is a caller that has decided. Its events are round.events[from:to].
@@ -384,13 +384,13 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	case len(r.members) > 0:
 		if time.Since(r.startedAt) >= roundTimeout {
 			r.deciding.alone = true
-			if e.Patience == 0 {
+			if e.CallTimeout == 0 {
 				q.straggler = r.deciding
 			}
 			e.sendEarly(r)
 		}
-	case e.Patience > 0 && q.waiting.Len() > 0:
-		if since := r.deciding.calling.Load(); since != 0 && time.Now().UnixNano()-since >= int64(e.Patience) {
+	case e.CallTimeout > 0 && q.waiting.Len() > 0:
+		if since := r.deciding.calling.Load(); since != 0 && time.Now().UnixNano()-since >= int64(e.CallTimeout) {
 			e.release(r)
 		}
 	}

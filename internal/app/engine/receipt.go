@@ -44,7 +44,7 @@ func (tx *Transaction) receiptPart() *part {
 	return &part{
 		stream:  receiptPrefix + tx.id,
 		streams: NewStreams(tx.storage),
-		base:    &Mark{Last: -1},
+		base:    &Watermark{Last: -1},
 		events:  []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
 	}
 }

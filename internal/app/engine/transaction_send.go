@@ -65,7 +65,7 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 			continue
 		}
 
-		end := Mark{int64(results[i].Last), p.events[n-1].ID, p.base.Connection}
+		end := Watermark{int64(results[i].Last), p.events[n-1].ID, p.base.Connection}
 		stored = append(stored, Stored{p.stream, end.Last})
 		if end.Last != p.base.Last+int64(n) { // a deleted stream has continued its old numbering
 			continue

@@ -17,7 +17,7 @@ type turns []heldTurn
 type heldTurn struct {
 	stream  string
 	calling *atomic.Int64 // when the running application callback started, in Unix nanoseconds, or 0
-	isLost  func() bool   // reports whether the queue has moved on, because Engine.Patience ran out
+	isLost  func() bool   // reports whether the queue has moved on, because Engine.CallTimeout ran out
 	end     func()
 }
 
@@ -65,7 +65,7 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 	return nil
 }
 
-// setCalling records whether application code is running. If that code runs for longer than Engine.Patience, waiting
+// setCalling records whether application code is running. If that code runs for longer than Engine.CallTimeout, waiting
 // callers may go ahead despite the locks.
 func (t *turns) setCalling(isCalling bool) {
 	var since int64

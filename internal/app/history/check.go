@@ -6,23 +6,23 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/client/mark"
+	"github.com/goeventstore/eventstore/internal/client/fingerprint"
 )
 
-// Verdict is the result of comparing an event's fingerprint with what the server has now.
-type Verdict = mark.Verdict
+// CheckResult is the result of comparing an event's fingerprint with what the server has now.
+type CheckResult = fingerprint.CheckResult
 
-// The results of a check, which package mark describes.
+// The results of a check, which package fingerprint describes.
 const (
-	Unknown   = mark.Unknown
-	Same      = mark.Same
-	Gone      = mark.Gone
-	Unreached = mark.Unreached
-	Changed   = mark.Changed
+	Unknown   = fingerprint.Unknown
+	Same      = fingerprint.Same
+	Gone      = fingerprint.Gone
+	Unreached = fingerprint.Unreached
+	Changed   = fingerprint.Changed
 )
 
 // Checker is the part of the client that compares fingerprints with the server.
-type Checker = mark.Checker[eventstore.Checkpoint]
+type Checker = fingerprint.Checker[eventstore.Checkpoint]
 
 // Stream is a stream of a server, or $all. It is always read without the reader's filter, because a filter can select
 // an index that lags behind the log.
@@ -41,7 +41,7 @@ func (s Stream) options(more ...eventstore.ReadOption) []eventstore.ReadOption {
 // Check compares a fingerprint with the server. That takes one request if the record is there, and none for a zero
 // fingerprint. With Changed, the error matches eventstore.ErrHistoryChanged. With any other error the result is
 // Unknown.
-func (s Stream) Check(ctx context.Context, m Mark) (Verdict, error) {
+func (s Stream) Check(ctx context.Context, m Fingerprint) (CheckResult, error) {
 	if m.IsZero() {
 		return Gone, nil
 	}
@@ -54,7 +54,7 @@ func (s Stream) checker() Checker { return s.Client.Pager(s.Name, 0, s.options()
 // the server rejects the position, all checks of that position share the rejection, which reads do not.
 func (s Stream) CheckPosition(ctx context.Context, from eventstore.Checkpoint) error {
 	if p, ok := from.Position(); ok {
-		result, err := s.checker().Check(bookkeeping.Mark(ctx), Mark{At: eventstore.AtPosition(p)})
+		result, err := s.checker().Check(bookkeeping.Mark(ctx), Fingerprint{At: eventstore.AtPosition(p)})
 		if result == Changed {
 			return err
 		}
@@ -63,7 +63,7 @@ func (s Stream) CheckPosition(ctx context.Context, from eventstore.Checkpoint) e
 }
 
 // fingerprintBefore returns the fingerprint of the last record before a checkpoint, or zero if there is no such record.
-func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint) (Mark, error) {
+func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint) (Fingerprint, error) {
 	opts := s.options(eventstore.Backward(), eventstore.Limit(1))
 	if s.isAll() { // the record may be a link whose target the user may not read
 		opts = append(opts, eventstore.RawLinks())
@@ -79,22 +79,22 @@ func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint)
 	case isNumber && at.Exclusive():
 		at = eventstore.At(number)
 	default:
-		return Mark{}, nil
+		return Fingerprint{}, nil
 	}
 
 	done, err := s.Client.Transport().EnterLargeRead(ctx) // the record may be large
 	if err != nil {
-		return Mark{}, err
+		return Fingerprint{}, err
 	}
 	defer done()
 
 	for e, err := range s.Client.ReadStream(bookkeeping.Mark(ctx), s.Name, at, opts...) {
 		if err == nil {
-			return After(&e).Mark, nil
+			return After(&e).Fingerprint, nil
 		}
 		if !errors.Is(err, eventstore.ErrStreamNotFound) {
-			return Mark{}, err
+			return Fingerprint{}, err
 		}
 	}
-	return Mark{}, nil
+	return Fingerprint{}, nil
 }

@@ -41,7 +41,7 @@ func parseEpoch(text []byte) (projection, epoch int) {
 }
 
 // MayStartOver reports whether CheckEpoch needs a request before a reader can continue from fingerprint m to next.
-func MayStartOver(m *Mark, next *eventstore.ResolvedEvent) bool {
+func MayStartOver(m *Fingerprint, next *eventstore.ResolvedEvent) bool {
 	projection, epoch := epochOf(next)
 	switch {
 	case projection == 0 || m.IsZero():
@@ -55,7 +55,7 @@ func MayStartOver(m *Mark, next *eventstore.ResolvedEvent) bool {
 
 // CheckEpoch returns ErrStartedOver if the stream starts over between fingerprint m and the next event. Otherwise m
 // gets the epoch of that event.
-func (s Stream) CheckEpoch(ctx context.Context, m *Mark, next *eventstore.ResolvedEvent) error {
+func (s Stream) CheckEpoch(ctx context.Context, m *Fingerprint, next *eventstore.ResolvedEvent) error {
 	if !MayStartOver(m, next) {
 		return nil
 	}

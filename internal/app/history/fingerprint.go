@@ -15,22 +15,22 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
-	"github.com/goeventstore/eventstore/internal/client/mark"
+	"github.com/goeventstore/eventstore/internal/client/fingerprint"
 )
 
-// Mark identifies a record of a stream or of $all. The zero value identifies none.
-type Mark = mark.Mark[eventstore.Checkpoint]
+// Fingerprint identifies a record of a stream or of $all. The zero value identifies none.
+type Fingerprint = fingerprint.Fingerprint[eventstore.Checkpoint]
 
 // Point is a checkpoint together with the fingerprint of a record before it, if that is known.
 type Point struct {
-	Checkpoint eventstore.Checkpoint
-	Mark       Mark
+	Checkpoint  eventstore.Checkpoint
+	Fingerprint Fingerprint
 }
 
 // After returns the point after an event.
 func After(e *eventstore.ResolvedEvent) Point {
 	o := e.Original()
-	m := Mark{At: eventstore.At(o.Number), ID: o.ID, IsLarge: len(o.Data)+len(o.Metadata) >= mark.LargeRecord}
+	m := Fingerprint{At: eventstore.At(o.Number), ID: o.ID, IsLarge: len(o.Data)+len(o.Metadata) >= fingerprint.LargeRecord}
 	m.Projection, m.Epoch = epochOf(e)
 	if e.All {
 		m.At = eventstore.AtPosition(e.Position)
@@ -49,7 +49,7 @@ func After(e *eventstore.ResolvedEvent) Point {
 // The text begins with the checkpoint, so that it has no effect after a person or an earlier release has changed only
 // the checkpoint.
 func (p Point) ID() string {
-	m := &p.Mark
+	m := &p.Fingerprint
 	if m.IsZero() {
 		return ""
 	}
@@ -76,7 +76,7 @@ const timeField = "ms="
 // checkpoint. Unknown fields at the end are ignored.
 func Parse(at eventstore.Checkpoint, id string) Point {
 	fields := strings.Split(id, ",")
-	var m Mark
+	var m Fingerprint
 	if len(fields) < 3 || fields[0] != at.String() || m.At.UnmarshalText([]byte(fields[1])) != nil ||
 		m.ID.UnmarshalText([]byte(fields[2])) != nil || m.At.IsStart() || m.At.Exclusive() || !ordering.Before(m.At, at) {
 		return Point{Checkpoint: at}

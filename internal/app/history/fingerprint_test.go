@@ -15,14 +15,14 @@ func TestTheTextsOfIDs(t *testing.T) {
 	id, target := uuid.MustParse(a), uuid.MustParse(b)
 	at := eventstore.Position{Commit: 70, Prepare: 70}
 	for text, p := range map[string]Point{
-		"after 41,at 41," + a:                      {eventstore.After(41), Mark{At: eventstore.At(41), ID: id}},
-		"after 41,at 41," + a + "," + b + ",large": {eventstore.After(41), Mark{At: eventstore.At(41), ID: id, Target: target, IsLarge: true}},
+		"after 41,at 41," + a:                      {eventstore.After(41), Fingerprint{At: eventstore.At(41), ID: id}},
+		"after 41,at 41," + a + "," + b + ",large": {eventstore.After(41), Fingerprint{At: eventstore.At(41), ID: id, Target: target, IsLarge: true}},
 		"at C:90/P:0,at C:70/P:50," + a: {
-			eventstore.AtPosition(eventstore.Position{Commit: 90}), Mark{At: eventstore.AtPosition(eventstore.Position{Commit: 70, Prepare: 50}), ID: id},
+			eventstore.AtPosition(eventstore.Position{Commit: 90}), Fingerprint{At: eventstore.AtPosition(eventstore.Position{Commit: 70, Prepare: 50}), ID: id},
 		},
-		"after 41,at 41," + a + "," + b + ",3:-1": {eventstore.After(41), Mark{At: eventstore.At(41), ID: id, Target: target, Projection: 3, Epoch: -1}},
+		"after 41,at 41," + a + "," + b + ",3:-1": {eventstore.After(41), Fingerprint{At: eventstore.At(41), ID: id, Target: target, Projection: 3, Epoch: -1}},
 		"after C:70/P:70,at C:70/P:70," + a + ",ms=1798000000123": {
-			eventstore.AfterPosition(at), Mark{At: eventstore.AtPosition(at), ID: id, Created: 1798000000123},
+			eventstore.AfterPosition(at), Fingerprint{At: eventstore.AtPosition(at), ID: id, Created: 1798000000123},
 		},
 		"": {Checkpoint: eventstore.After(41)},
 	} {

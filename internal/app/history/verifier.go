@@ -8,27 +8,27 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// Trail verifies that the server still has the history that a reader has passed. It is not safe for concurrent use.
+// Verifier verifies that the server still has the history that a reader has passed. It is not safe for concurrent use.
 //
 // Point is the last checkpoint that a fingerprint covers. The reader's checkpoint can be further ahead, because the
 // server does not send events that a filter excludes. Extend closes this gap.
-type Trail struct {
+type Verifier struct {
 	Stream
 	Point
 
-	connection int64   // identifies the connection on which the reader last subscribed
-	result     Verdict // whether the server still has the fingerprinted record
+	connection int64       // identifies the connection on which the reader last subscribed
+	result     CheckResult // whether the server still has the fingerprinted record
 }
 
 // Advance moves the point after an event that the reader has received.
-func (t *Trail) Advance(e *eventstore.ResolvedEvent) {
+func (t *Verifier) Advance(e *eventstore.ResolvedEvent) {
 	t.Point = After(e)
 	t.result = Same
 }
 
 // Resume is called when the reader has subscribed. It reports whether that was on a new connection, in which case the
 // fingerprint must be checked.
-func (t *Trail) Resume() (isNew bool) {
+func (t *Verifier) Resume() (isNew bool) {
 	connection := t.Client.Transport().Connection()
 	isNew = connection != t.connection
 	if isNew || t.result == Unknown {
@@ -40,28 +40,28 @@ func (t *Trail) Resume() (isNew bool) {
 
 // Reconnected reports whether the client has lost its connection since Resume. Replies may come from another history
 // then.
-func (t *Trail) Reconnected() bool { return t.Client.Transport().Connection() != t.connection }
+func (t *Verifier) Reconnected() bool { return t.Client.Transport().Connection() != t.connection }
 
 // Invalidate records that the fingerprint must be checked before the reader continues.
-func (t *Trail) Invalidate() {
+func (t *Verifier) Invalidate() {
 	t.result = Unknown
-	if t.Mark.IsZero() {
+	if t.Fingerprint.IsZero() {
 		t.result = Gone
 	}
 }
 
-// Verdict returns the result of Verify. It is Unknown while the fingerprint must be checked.
-func (t *Trail) Verdict() Verdict { return t.result }
+// Result returns the result of Verify. It is Unknown while the fingerprint must be checked.
+func (t *Verifier) Result() CheckResult { return t.result }
 
 // Verify compares the fingerprint with the server. It returns the errors of Stream.Check.
-func (t *Trail) Verify(ctx context.Context) (err error) {
-	t.result, err = t.Check(ctx, t.Mark)
+func (t *Verifier) Verify(ctx context.Context) (err error) {
+	t.result, err = t.Check(ctx, t.Fingerprint)
 	return err
 }
 
 // Extend moves the point to the checkpoint of the reader if that is later, which takes a request. It returns the point,
 // which is unchanged after a failure.
-func (t *Trail) Extend(ctx context.Context, to eventstore.Checkpoint) Point {
+func (t *Verifier) Extend(ctx context.Context, to eventstore.Checkpoint) Point {
 	if ordering.Before(t.Checkpoint, to) {
 		t.fingerprintAt(ctx, to)
 	}
@@ -69,7 +69,7 @@ func (t *Trail) Extend(ctx context.Context, to eventstore.Checkpoint) Point {
 }
 
 // Identify fetches a fingerprint for a reader that started at the end of its stream, and returns the point.
-func (t *Trail) Identify(ctx context.Context) Point {
+func (t *Verifier) Identify(ctx context.Context) Point {
 	t.fingerprintAt(ctx, t.Checkpoint)
 	return t.Point
 }
@@ -77,7 +77,7 @@ func (t *Trail) Identify(ctx context.Context) Point {
 // fingerprintTimeout limits how long a reader waits for a new fingerprint. It can continue without it.
 const fingerprintTimeout = 5 * time.Second
 
-func (t *Trail) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) {
+func (t *Verifier) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) {
 	if !t.result.Holds() || t.Reconnected() {
 		return
 	}
@@ -91,7 +91,7 @@ func (t *Trail) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) {
 	}
 
 	t.Checkpoint = to
-	if ordering.Before(t.Mark.At, m.At) {
-		t.Mark = m
+	if ordering.Before(t.Fingerprint.At, m.At) {
+		t.Fingerprint = m
 	}
 }

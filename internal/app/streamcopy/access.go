@@ -145,7 +145,7 @@ func (p *Plan) OpenedByDefaults(streams []*Stream) (reasons []string, protected 
 // checksLinks reports whether the server checks the ACL of an event that is read through a link. Servers from 20.6 on
 // do not.
 func (s Server) checksLinks(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	since20, err := s.Client.Transport().KnowsFilters(ctx)
 	return !since20, err

@@ -61,15 +61,15 @@ func (o Others) assumeEnabled() {
 func (o Others) add(e *eventstore.Event) {
 	name, isMetadata := StreamOf(e)
 	other, kind := Other{Stream: name}, scope.KindOf(name)
-	if kind.Fate == scope.Projected && (!isMetadata || string(e.Data) == projectedMetadata) {
+	if kind.Treatment == scope.Projected && (!isMetadata || string(e.Data) == projectedMetadata) {
 		o.assumeEnabled()
 	}
 
 	switch {
-	case isMetadata && (kind.Fate == scope.Projected || name == eventstore.AllStreams):
+	case isMetadata && (kind.Treatment == scope.Projected || name == eventstore.AllStreams):
 		metadata, _ := Harmless(e.Data, e.JSON)
 		other.Metadata = string(streammeta.WithTruncateBefore(metadata, 0))
-		if kind.Fate == scope.Projected && SameRules(metadata, []byte(projectedMetadata)) {
+		if kind.Treatment == scope.Projected && SameRules(metadata, []byte(projectedMetadata)) {
 			delete(o, name)
 			return
 		}
@@ -77,7 +77,7 @@ func (o Others) add(e *eventstore.Event) {
 		return
 	case kind == scope.Settings || kind == scope.Policies || slices.Contains(systemProjections, name):
 		other.Data = string(e.Data)
-	case kind.Fate != scope.LeftBehind:
+	case kind.Treatment != scope.LeftBehind:
 		return
 	case kind == scope.Definitions && e.Type != "$ProjectionUpdated":
 		return // the user is told about the projection, not about each of its streams
@@ -118,7 +118,7 @@ func (p *Plan) noteLeftBehind() {
 			p.NoteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.ProjectionPrefix))
 		case o.Stream == eventstore.AllStreams && !p.target.has(o):
 			p.NoteText("the ACL of $all is not copied; set it on the target with eventstore streams acl '$all'")
-		case kind.Fate == scope.LeftBehind && !p.target.has(o):
+		case kind.Treatment == scope.LeftBehind && !p.target.has(o):
 			p.NoteEach(kind.Note, o.Stream)
 		}
 	}

@@ -112,7 +112,7 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	t.probed = true
 	t.keepsOrder, err = t.Client.Transport(t.CallOptions()).KeepsOrder(ctx, t.IsAdmin)

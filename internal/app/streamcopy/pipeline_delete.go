@@ -35,7 +35,7 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	t.deletedTB = streammeta.Deleted
 	since20, err := t.Client.Transport().KnowsFilters(ctx)
@@ -98,7 +98,7 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 
 // delete deletes a stream with ordinary calls, outside the pipeline. ServerSink.prepare must have run for it.
 func (t *ServerSink) delete(ctx context.Context, s *Stream) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 
 	switch {

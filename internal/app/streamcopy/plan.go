@@ -173,7 +173,7 @@ func (p *Plan) Saw(s *Stream, e *eventstore.Event) {
 	s.measure(e)
 
 	if e.Type == LinkType {
-		if _, to, _ := strings.Cut(string(e.Data), "@"); scope.KindOf(to).Fate == scope.Projected {
+		if _, to, _ := strings.Cut(string(e.Data), "@"); scope.KindOf(to).Treatment == scope.Projected {
 			p.Note(noteLinks, s.Name)
 		} else if target := p.ByName[to]; target != nil && target != s {
 			p.recordLink(s, target)

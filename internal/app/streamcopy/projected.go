@@ -22,7 +22,7 @@ import (
 // ACL on $ce-salary. It omits the truncation point, because the events in these streams get other numbers in the sink.
 func (p *Plan) protections() []Other {
 	return slices.DeleteFunc(p.Others.Sorted(), func(o Other) bool {
-		return scope.KindOf(o.Stream).Fate != scope.Projected || !p.Select.HasGroupsOf(o.Stream)
+		return scope.KindOf(o.Stream).Treatment != scope.Projected || !p.Select.HasGroupsOf(o.Stream)
 	})
 }
 

@@ -18,8 +18,8 @@ import (
 
 // Source is the origin of a copy, such as a [ServerSource]. It can be used for only one run.
 type Source interface {
-	// Survey scans the source, and adds to the round the streams that have changed since its last call.
-	Survey(ctx context.Context, p *Plan) error
+	// FindChanges scans the source, and adds to the round the streams that have changed since its last call.
+	FindChanges(ctx context.Context, p *Plan) error
 	// Events calls f for the events of the round's streams, in order. An event is valid only during the call. For a
 	// deleted stream, it calls f with nil at the position of the delete, if it knows that position.
 	Events(ctx context.Context, p *Plan, f func(*Stream, *eventstore.Event) error) error
@@ -125,7 +125,7 @@ type Progress struct{ step atomic.Pointer[Step] }
 // Step is one pass over events.
 type Step struct {
 	Name        string
-	Began       time.Time
+	StartedAt   time.Time
 	Events      atomic.Int64
 	Done, Total atomic.Int64 // in any unit. Total is 0 if it is not known
 }
@@ -135,7 +135,7 @@ func (p *Progress) Step() *Step { return p.step.Load() }
 
 // Begin starts the next step.
 func (p *Progress) Begin(name string) *Step {
-	s := &Step{Name: name, Began: time.Now()}
+	s := &Step{Name: name, StartedAt: time.Now()}
 	p.step.Store(s)
 	return s
 }
@@ -269,7 +269,7 @@ func (p *Plan) announce(r *Report) error {
 
 // prepare reads both sides, and finds the streams of the round that cannot be copied.
 func (p *Plan) prepare(ctx context.Context) error {
-	if err := p.From.Survey(ctx, p); err != nil {
+	if err := p.From.FindChanges(ctx, p); err != nil {
 		return fmt.Errorf("read the source: %w", err)
 	}
 	for _, s := range p.Round {

@@ -76,7 +76,7 @@ func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
 			err = t.Probe(ctx, streammeta.Prefix+s.Name, Size{})
 		}
 		if err == nil && s.deletes {
-			limited, cancel := context.WithTimeout(ctx, Patience)
+			limited, cancel := context.WithTimeout(ctx, CallTimeout)
 			defer cancel()
 			_, err = t.Client.Delete(limited, s.Name, wrongVersion, t.CallOptions())
 		}

@@ -142,7 +142,7 @@ func (t *ServerSink) appendAll(ctx context.Context, p *Plan, name string, first 
 
 // append writes one batch of events, and tolerates that some of them are stored already.
 func (t *ServerSink) append(ctx context.Context, name string, first int64, events []eventstore.EventData) error {
-	limited, cancel := context.WithTimeout(ctx, Patience)
+	limited, cancel := context.WithTimeout(ctx, CallTimeout)
 	_, err := t.Client.Append(limited, name, eventstore.ExpectedVersion(first-1), events, t.CallOptions())
 	cancel()
 	if !errors.Is(err, eventstore.ErrWrongExpectedVersion) || len(events) == 1 {

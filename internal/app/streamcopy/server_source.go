@@ -20,8 +20,8 @@ type ServerSource struct {
 	part logRange // the range of the log that the current round covers
 }
 
-// Survey implements [Source].
-func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
+// FindChanges implements [Source].
+func (f *ServerSource) FindChanges(ctx context.Context, p *Plan) (err error) {
 	f.part, err = f.nextRange(ctx, f.part)
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func (f *ServerSource) Survey(ctx context.Context, p *Plan) (err error) {
 		}
 
 		p.SawName(name)
-		if scope.KindOf(name).Fate != scope.OfGroups {
+		if scope.KindOf(name).Treatment != scope.OfGroups {
 			p.Others.add(r.Event)
 		} else if f.SawOfGroups != nil {
 			return f.SawOfGroups(r)

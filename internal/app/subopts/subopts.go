@@ -11,7 +11,7 @@ import (
 
 // Options holds the values that the options of this package set.
 type Options struct {
-	Trail       *history.Trail
+	Verifier    *history.Verifier
 	SharedPages sharedpages.Pager
 	KeepLinks   bool
 }
@@ -31,8 +31,8 @@ func newOption(set func(*Options)) eventstore.CallOption {
 //
 // On a new connection, the subscription moves back to the point that t has recorded, because the gap after it may have
 // new events. So the caller must call t.Extend from time to time, between two calls of Recv.
-func Strict(t *history.Trail) eventstore.CallOption {
-	return newOption(func(o *Options) { o.Trail = t })
+func Strict(t *history.Verifier) eventstore.CallOption {
+	return newOption(func(o *Options) { o.Verifier = t })
 }
 
 // SharedPages makes the subscription get its pages from p, so that subscriptions with the same stream, filter and

@@ -23,6 +23,6 @@ func TestAPolicyIsToldFromAGrantInAnyLanguage(t *testing.T) {
 		serverError{"42501", "query would be affected by row-level security policy", "check_enable_rls"}:     false,
 		serverError{"44000", `new row violates check option for view "open_orders"`, "ExecWithCheckOptions"}: false,
 	} {
-		require.Equal(t, want, sqlerr.IsRefusedByPolicy(err), err)
+		require.Equal(t, want, sqlerr.IsRejectedByPolicy(err), err)
 	}
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/goeventstore/eventstore/internal/client/mark"
+	"github.com/goeventstore/eventstore/internal/client/fingerprint"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
@@ -66,7 +66,7 @@ func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
 	// Forget a large event, or the next page might download it again just to confirm that the server has the same log.
 	// A health check, which we then use instead, can be faster than that download.
-	if size >= mark.LargeRecord {
+	if size >= fingerprint.LargeRecord {
 		r.lastID = uuid.Nil
 	}
 }

@@ -59,12 +59,12 @@ func (c *condition) wasUnhealthy() bool { return time.Since(c.unhealthyAt) < tim
 // severity rates this instance's health, so that struggling instances can hand their partitions to healthier ones. An
 // instance counts as healthy only once it has caught up. Otherwise one that starts during an overload would attract
 // every partition, just because it has had no time to fall behind.
-func (c *condition) severity() checkpoints.Strain {
+func (c *condition) severity() checkpoints.Severity {
 	switch {
 	case c.isDisconnected:
-		return checkpoints.CutOff
+		return checkpoints.Disconnected
 	case c.wasUnhealthy() || !c.hasCaughtUp:
-		return checkpoints.NoRelief
+		return checkpoints.Overloaded
 	}
 	return 0
 }
@@ -106,7 +106,7 @@ func (b *balancer) shedsPartitions() bool {
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {
-		return other.ID == b.members.own.ID || other.Strain == checkpoints.CutOff
+		return other.ID == b.members.own.ID || other.Strain == checkpoints.Disconnected
 	})
 	doesBetter := func(other member) bool { return other.Strain < b.condition.severity() }
 	return slices.ContainsFunc(others, doesBetter) || len(others) >= b.cfg.Partitions

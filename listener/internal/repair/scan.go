@@ -158,7 +158,7 @@ func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.
 // replica may not have them yet, and a server restored from a backup may have different ones.
 func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	log := s.cfg.History(eventstore.AllStreams)
-	result, err := log.Check(ctx, at.Mark)
+	result, err := log.Check(ctx, at.Fingerprint)
 	switch {
 	case result == history.Changed:
 		return errkind.Changed(err, s.cfg.Name)

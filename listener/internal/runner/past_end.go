@@ -67,7 +67,7 @@ func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWa
 // since we saved it. The error is eventstore.ErrHistoryChanged if the event at that position is no longer the same, or
 // a *BeyondEndError if the stream ends before it.
 func (r *Runner) checkStored(ctx context.Context, stream, name string, p history.Point) error {
-	checkResult, err := r.cfg.History(stream).Check(ctx, p.Mark)
+	checkResult, err := r.cfg.History(stream).Check(ctx, p.Fingerprint)
 	switch checkResult {
 	case history.Changed:
 		return errkind.Changed(err, name)

@@ -43,7 +43,7 @@ func (r *run) split(ctx context.Context) error {
 	}
 	// Keep this check after the read of the partitions' generation numbers. Otherwise another instance could create the
 	// partitions in between, and we would pick a higher number and overwrite them.
-	err = r.sink.replace(ctx, states.Entry{State: unsplit, Mark: r.point.Mark}, isUnsplit)
+	err = r.sink.replace(ctx, states.Entry{State: unsplit, Fingerprint: r.point.Fingerprint}, isUnsplit)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (r *run) split(ctx context.Context) error {
 
 	layout := checkpoints.Layout{Partitions: r.cfg.Partitions, First: epoch, Last: epoch + 1}
 	split := checkpoints.State{At: unsplit.At, Layout: layout, Key: r.cfg.KeyKind()}
-	err = r.sink.replace(ctx, states.Entry{State: split, Mark: r.point.Mark}, isUnsplit)
+	err = r.sink.replace(ctx, states.Entry{State: split, Fingerprint: r.point.Fingerprint}, isUnsplit)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	if err != nil {
 		return err
 	}
-	first := states.Entry{State: checkpoints.State{At: r.point.Checkpoint, Held: ref, Epoch: epoch}, Mark: r.point.Mark}
+	first := states.Entry{State: checkpoints.State{At: r.point.Checkpoint, Held: ref, Epoch: epoch}, Fingerprint: r.point.Fingerprint}
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 

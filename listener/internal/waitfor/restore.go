@@ -20,7 +20,7 @@ import (
 
 // recordPassed finds the WaitFor calls whose event the listener's checkpoint has passed. It returns those that cannot
 // succeed until we have verified that checkpoint with the server.
-func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked []*waiter) {
+func (g *waitScope) recordPassed(list []*waiter, fingerprint history.Fingerprint) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
@@ -30,14 +30,14 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 		// one: a lagging replica might never catch up with a checkpoint that keeps moving.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
-			// A zero mark means that we do not ask the server for the listener's last event. Either that event is
-			// unknown, or it was read on the current connection, which a restore from a backup would have closed.
-			w.mark = mark
+			// A zero fingerprint means that we do not ask the server for the listener's last event. Either that event
+			// is unknown, or it was read on the current connection, which a restore from a backup would have closed.
+			w.fingerprint = fingerprint
 		}
 		if w.at == g.cfg.From { // the user chose this start, so trust it even beyond the end of the stream
 			w.end = w.at
 		}
-		if !w.isOver() || !w.mark.IsZero() {
+		if !w.isOver() || !w.fingerprint.IsZero() {
 			// The checkpoint may be invalid, if the server has since been restored from a backup. Clearing w.end keeps
 			// WaitFor from returning until we have checked with the server.
 			w.end = eventstore.Start
@@ -49,13 +49,13 @@ func (g *waitScope) recordPassed(list []*waiter, mark history.Mark) (unchecked [
 
 // checkWithinStream keeps WaitFor from trusting a checkpoint that a restore from a backup has made invalid. For each
 // call in the list, it makes sure that the server still has the last event before the listener's checkpoint.
-func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMarkRead map[history.Mark]bool) error {
-	byMark := make(map[history.Mark][]*waiter)
+func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFingerprintRead map[history.Fingerprint]bool) error {
+	byMark := make(map[history.Fingerprint][]*waiter)
 	for _, w := range list {
-		if isMarkRead[w.mark] { // we have just read the event, so there is no need to ask the server for it
+		if isFingerprintRead[w.fingerprint] { // we have just read the event, so there is no need to ask the server for it
 			w.end = eventstore.End
 		} else {
-			byMark[w.mark] = append(byMark[w.mark], w)
+			byMark[w.fingerprint] = append(byMark[w.fingerprint], w)
 		}
 	}
 
@@ -72,8 +72,8 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isMar
 
 // checkWaiters verifies that the listener's checkpoint is still valid, so that the given WaitFor calls can rely on it.
 // A restore from a backup may have erased events that the listener had already read. To find out, we ask the server for
-// the last event before the checkpoint, which the mark argument identifies.
-func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark history.Mark) error {
+// the last event before the checkpoint, which the fingerprint argument identifies.
+func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, fingerprint history.Fingerprint) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
 	for _, w := range list {
@@ -82,8 +82,8 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, mark histo
 
 	stream := g.cfg.History(g.cfg.Stream)
 	end := eventstore.Start
-	verdict, err := stream.Check(ctx, mark)
-	switch verdict {
+	result, err := stream.Check(ctx, fingerprint)
+	switch result {
 	case history.Changed:
 		for _, w := range list {
 			w.passedBy = eventstore.Start // discard this invalid checkpoint, so that we can pick up a corrected one

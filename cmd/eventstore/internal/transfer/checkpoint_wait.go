@@ -76,7 +76,7 @@ func (w projectionWait) retry(ctx context.Context, limit time.Duration, f func()
 // linksToEventBefore reports whether a projection has written e for an event before a checkpoint of $all.
 func linksToEventBefore(e *eventstore.Event, at eventstore.Checkpoint) bool {
 	position := originOf(&eventstore.ResolvedEvent{Event: e}).position
-	return scope.KindOf(e.Stream).Fate == scope.Projected && ordering.Before(eventstore.AtPosition(position), at)
+	return scope.KindOf(e.Stream).Treatment == scope.Projected && ordering.Before(eventstore.AtPosition(position), at)
 }
 
 // forOptional calls read while optional links are missing, until the projections have been idle for a moment.

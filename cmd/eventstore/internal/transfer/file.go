@@ -157,7 +157,7 @@ type fileSource struct {
 	plan    *plan
 }
 
-func (f fileSource) Survey(ctx context.Context, p *streamcopy.Plan) error {
+func (f fileSource) FindChanges(ctx context.Context, p *streamcopy.Plan) error {
 	now := time.Now()
 	expiry := make(map[*streamcopy.Stream]time.Time) // events before it have expired since the export
 	var groups fileGroups

@@ -75,7 +75,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 			}
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, streamcopy.Patience)
+	limited, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	stored, err := groupconfig.Read(limited, t.Client, t.CallOptions())
 	if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -166,7 +166,7 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 // once remembers the result of a question to the server.
 func (t *serverSink) once(ctx context.Context, question string, ask func(context.Context) error) error {
 	if _, asked := t.answers[question]; !asked {
-		ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
+		ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 		defer cancel()
 		t.answers[question] = ask(ctx)
 	}
@@ -224,7 +224,7 @@ func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error
 	case g.ReadBatch < g.Buffer && g.Strategy != pinnedByCorrelation:
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	from206, err := t.Client.Transport().KnowsFilters(ctx)
 	switch {
@@ -260,7 +260,7 @@ func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 
 // checkProjection finds out whether the server writes the stream of the group as the source does.
 func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) error {
-	if scope.KindOf(g.Stream).Fate != scope.Projected {
+	if scope.KindOf(g.Stream).Treatment != scope.Projected {
 		return nil
 	}
 	if g.Stream == metadataLinks && g.hasProgress() {

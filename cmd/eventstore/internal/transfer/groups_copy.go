@@ -74,7 +74,7 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			if c.group == nil || !t.Client.Transport().Protocol().GroupInfo {
 				return nil
 			}
-			ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
+			ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 			defer cancel()
 			current, err := groupconfig.Current(ctx, t.Client, c.stream, c.name, t.CallOptions())
 			c.group.Busy = current != nil && current.Busy

@@ -156,7 +156,7 @@ type fileGroups struct {
 // add takes a record if it belongs to a group, and reports whether it does.
 func (f *fileGroups) add(p *plan, r *Record) bool {
 	switch {
-	case r.State != nil && scope.KindOf(r.State.Stream).Fate == scope.OfGroups:
+	case r.State != nil && scope.KindOf(r.State.Stream).Treatment == scope.OfGroups:
 		k := newParked()
 		k.State, _ = r.State.state()
 		k.RunStart = r.State.First

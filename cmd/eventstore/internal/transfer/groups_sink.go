@@ -172,7 +172,7 @@ func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, tra
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	settings := g.forTarget()
 	return groupconfig.Send(ctx, t.Client, groupconfig.Change(command, &settings, start, where), conflict, t.CallOptions())
@@ -206,7 +206,7 @@ func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, transl
 // deleteGroup deletes a group with its checkpoint and its parked messages.
 func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 	if c.group != nil {
-		limited, cancel := context.WithTimeout(ctx, streamcopy.Patience)
+		limited, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 		defer cancel()
 		if err := groupconfig.Send(limited, t.Client, groupconfig.Removal(c.stream, c.name), nil, t.CallOptions()); err != nil {
 			return err
@@ -218,7 +218,7 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 	}
 	c.group = nil
 	// The reply does not wait for the deletes of the two streams.
-	for deadline := time.Now().Add(streamcopy.Patience); ; {
+	for deadline := time.Now().Add(streamcopy.CallTimeout); ; {
 		if err := t.inspectGroup(ctx, c); err != nil || len(c.parked.messages) == 0 {
 			c.record.Starts = nil
 			return errors.Join(err, t.writeRecord(ctx, c))
@@ -233,7 +233,7 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 }
 
 func (t *serverSink) deleteStream(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	_, err := t.Client.Delete(ctx, name, eventstore.Any, t.CallOptions())
 	return err

@@ -43,11 +43,11 @@ type serverSource struct {
 	listsRead map[string]int64 // the last number of each list when the hidden streams were read
 }
 
-func (f *serverSource) Survey(ctx context.Context, streams *streamcopy.Plan) error {
+func (f *serverSource) FindChanges(ctx context.Context, streams *streamcopy.Plan) error {
 	if err := f.readHidden(ctx, f.plan); err != nil {
 		return err
 	}
-	if err := f.ServerSource.Survey(ctx, streams); err != nil {
+	if err := f.ServerSource.FindChanges(ctx, streams); err != nil {
 		return err
 	}
 	return f.surveyGroups(ctx, f.plan)
@@ -238,7 +238,7 @@ func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 	if g.parked == nil || g.parked.FirstByRules() <= 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, streamcopy.Patience)
+	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	err := groupconfig.CheckReplayed(ctx, f.Client, &g.Settings, f.CallOptions())
 	if !errors.Is(err, groupconfig.ErrReplayed) {

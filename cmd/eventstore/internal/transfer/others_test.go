@@ -38,8 +38,8 @@ func TestEachStreamIsCopiedRebuiltOrNamed(t *testing.T) {
 		for _, name := range names {
 			copied, err := to.StreamExists(t.Context(), name)
 			require.NoError(t, err)
-			require.Equal(t, scope.KindOf(name).Fate == scope.Copied, copied, name)
-			if scope.KindOf(name).Fate == scope.LeftBehind {
+			require.Equal(t, scope.KindOf(name).Treatment == scope.Copied, copied, name)
+			if scope.KindOf(name).Treatment == scope.LeftBehind {
 				require.Contains(t, said, fmt.Sprintf("%q", name))
 			}
 		}

@@ -67,7 +67,7 @@ func newMessage(e *eventstore.Event) *message {
 	m.EventData = eventstore.EventData{
 		ID: e.ID, Type: strings.Clone(e.Type), JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
 	}
-	if stream, number, ok := parseLink(e.Type, e.Data); ok && scope.KindOf(stream).Fate == scope.Projected && number != nowhere {
+	if stream, number, ok := parseLink(e.Type, e.Data); ok && scope.KindOf(stream).Treatment == scope.Projected && number != nowhere {
 		m.raw = &rawLink{stream: stream, number: number}
 	}
 	return m

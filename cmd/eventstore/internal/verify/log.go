@@ -148,7 +148,7 @@ func (v *Verifier) readLog(ctx context.Context, d *side, upTo eventstore.Positio
 				s.inSource, v.newest = true, s
 				v.progress.Events.Add(1)
 			}
-		case isMetadata && scope.KindOf(name).Fate == scope.Projected && v.Select.HasGroupsOf(name):
+		case isMetadata && scope.KindOf(name).Treatment == scope.Projected && v.Select.HasGroupsOf(name):
 			d.recordProjected(name, metadataOf(r.Event))
 		case !isMetadata && v.Groups && (name == groupconfig.Stream || name == groupconfig.StreamOfAll):
 			return v.recordGroups(d, r)

@@ -32,7 +32,7 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 		text := r.Event.ID.String()
 		if r.Event.Type == linkType {
 			text = string(r.Event.Data)
-			if stream, number := parseLink(text); number >= 0 && scope.KindOf(stream).Fate == scope.Projected {
+			if stream, number := parseLink(text); number >= 0 && scope.KindOf(stream).Treatment == scope.Projected {
 				indirect = append(indirect, len(messages))
 			}
 		}

@@ -9,21 +9,21 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Fate says what a copy between servers does with a stream.
-type Fate int
+// Treatment says what a copy between servers does with a stream.
+type Treatment int
 
 // The ways to treat a stream.
 const (
-	LeftBehind Fate = iota // not copied, and listed in a note
-	Copied                 // with its events and metadata, if it is selected
-	Rebuilt                // the target writes its own
-	Projected              // rebuilt by the target's projections; only metadata that a user set is copied
-	OfGroups               // copied as part of a persistent subscription group
+	LeftBehind Treatment = iota // not copied, and listed in a note
+	Copied                      // with its events and metadata, if it is selected
+	Rebuilt                     // the target writes its own
+	Projected                   // rebuilt by the target's projections; only metadata that a user set is copied
+	OfGroups                    // copied as part of a persistent subscription group
 )
 
 // Kind is a class of streams that a move treats alike.
 type Kind struct {
-	Fate Fate
+	Treatment Treatment
 	// Note is the message that the plan prints about such streams, or empty if there is nothing to report.
 	Note string
 
@@ -62,9 +62,9 @@ const (
 //
 // Applications may use names with $ too, so the last row copies every name that no server is known to use.
 var table = []*Kind{
-	{Fate: Projected, patterns: []string{CategoryPrefix + "*", "$et", TypePrefix + "*", "$bc-*", "$category-*", "$streams"}},
-	{Fate: OfGroups, patterns: []string{groupconfig.Stream + "*", groupconfig.Prefix + "*"}},
-	{Fate: Rebuilt, patterns: []string{
+	{Treatment: Projected, patterns: []string{CategoryPrefix + "*", "$et", TypePrefix + "*", "$bc-*", "$category-*", "$streams"}},
+	{Treatment: OfGroups, patterns: []string{groupconfig.Stream + "*", groupconfig.Prefix + "*"}},
+	{Treatment: Rebuilt, patterns: []string{
 		"$stats-*", "$scavenges", "$scavenges-*", "$scavengePoints", "$epoch-information", "$event-types",
 		"$streams-created", "$mem-*", "$idx-*",
 		"$users", "$users-*", ProjectionPrefix + "$*", // the list of projections, and the system projections
@@ -78,13 +78,13 @@ var table = []*Kind{
 		},
 	},
 	{
-		Fate:     Copied,
-		Note:     "streams whose names start with $ are copied, because they are not known system streams",
-		patterns: []string{"$*"},
+		Treatment: Copied,
+		Note:      "streams whose names start with $ are copied, because they are not known system streams",
+		patterns:  []string{"$*"},
 	},
 }
 
-var applicationStreams = &Kind{Fate: Copied}
+var applicationStreams = &Kind{Treatment: Copied}
 
 // KindOf classifies a stream by its name. For a metadata stream, pass the name of the stream that it describes.
 func KindOf(stream string) *Kind {
@@ -99,7 +99,7 @@ func KindOf(stream string) *Kind {
 }
 
 // OfServer reports whether a stream is written by the server itself, in which case its events are not copied.
-func OfServer(stream string) bool { return KindOf(stream).Fate != Copied }
+func OfServer(stream string) bool { return KindOf(stream).Treatment != Copied }
 
 // Renumbered reports whether a stream collects events from other streams, so that its event numbers or positions can
 // differ in a copy.

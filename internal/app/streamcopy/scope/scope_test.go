@@ -8,7 +8,7 @@ import (
 
 // The names are those in the source of KurrentDB 26.1, and of 3.9.
 func TestTheFateOfEachStreamOfAServer(t *testing.T) {
-	for fate, names := range map[Fate][]string{
+	for fate, names := range map[Treatment][]string{
 		Copied:    {"order-1", "settings", "$keys-7", "$userdata", "$etc"},
 		Projected: {"$ce-order", "$et", "$et-paid", "$bc-1", "$category-order", "$streams"},
 		OfGroups:  {"$persistentSubscriptionConfig", "$persistentsubscription-$all::g-parked"},
@@ -23,14 +23,14 @@ func TestTheFateOfEachStreamOfAServer(t *testing.T) {
 		},
 	} {
 		for _, name := range names {
-			require.Equal(t, fate, KindOf(name).Fate, name)
+			require.Equal(t, fate, KindOf(name).Treatment, name)
 		}
 	}
 }
 
 func TestEachKindThatIsLeftBehindHasANote(t *testing.T) {
-	require.Equal(t, LeftBehind, new(Kind).Fate)
+	require.Equal(t, LeftBehind, new(Kind).Treatment)
 	for _, kind := range table {
-		require.True(t, kind.Fate != LeftBehind || kind.Note != "", kind.patterns)
+		require.True(t, kind.Treatment != LeftBehind || kind.Note != "", kind.patterns)
 	}
 }
