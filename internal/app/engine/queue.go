@@ -18,20 +18,18 @@ const (
 	maxCallers    = 256
 	maxRoundBytes = 256 << 10
 	maxRoundTime  = 10 * time.Millisecond
-	// roundTimeout is the age at which a batch is sent without the caller that is still deciding. That caller's late
-	// decision stays valid if the batch is stored.
+	// roundTimeout is the age at which a batch stops waiting for a slow caller's events, and is sent without them.
 	roundTimeout = 100 * time.Millisecond
 )
 
-// queue holds the callers that want to write to one stream. It exists only while a round or a late decision is running.
+// queue holds the callers that want to write to one stream. An idle stream has no queue.
 type queue[S any] struct {
 	stream  string
 	round   *round[S]
 	waiting list.List   // holds *caller[S], in the order of service
 	fresh   bool        // the previous round failed, so cached states must be refreshed
 	watch   *time.Timer // checks for slow callers; nil until a caller has had to wait
-	// straggler is a slow caller that is still deciding although its batch was sent without it. The next batch waits
-	// for it. It stays nil if Engine.CallTimeout is set, which allows concurrent decisions.
+	// straggler is a slow caller that missed its batch and is still computing its events. The next batch waits for it.
 	straggler *caller[S]
 }
 
@@ -46,34 +44,27 @@ type round[S any] struct {
 	present  int // how many members are still waiting for the result
 	events   []eventstore.EventData
 	bytes    int
-	isSeen   bool               // a second caller was given the round's state
+	isSeen   bool               // a second caller got a turn, so it may depend on the first one's unsaved events
 	cancel   context.CancelFunc // cancels the append if it runs in its own goroutine
-	end      *Watermark         // the last event after the round; nil unless the round is confirmed
+	end      *Watermark         // where the stream ends after this batch; nil unless the batch succeeded
 }
 
-// member is a caller that has decided. Its events are round.events[from:to].
+// member is a caller whose events have been added to a batched append.
 type member[S any] struct {
 	*caller[S]
-	from, to int
+	from, to int           // its events are round.events[from:to]
 	took     time.Duration // how long its decision took
 }
 
-// phase says where a caller is:
-//
-//	waiting   -> deciding  it gets the turn
-//	deciding  -> decided   the round has accepted its events
-//	deciding  -> waiting   it is too slow for the earlier callers
-//	decided   -> waiting   the events are not stored, and a further attempt can store them
-//	decided   -> cleanup   the events are stored, and the caller runs the function of Engine.Commit
-//	any       -> done      it has its result, or leaves
+// phase is how far one caller's write has progressed.
 type phase int
 
 const (
-	waiting phase = iota
-	deciding
-	decided
-	cleanup
-	done
+	waiting  phase = iota // it is queued behind the stream's other callers
+	deciding              // it is computing its events; back to waiting if it holds up its batch for too long
+	decided               // its events are in a batch; back to waiting if they are not stored and can be retried
+	cleanup               // its events are stored, and it runs the cleanup function that Engine.Commit returned
+	done                  // it has its result or has given up, which can happen in any phase
 )
 
 // callerState is the part of a caller's state that Engine.mu guards.
@@ -82,11 +73,11 @@ type callerState[S any] struct {
 	phase     phase
 	arrival   uint64
 	element   *list.Element // its entry in the queue, while it is waiting
-	round     *round[S]     // in the phases deciding, decided and cleanup
+	round     *round[S]     // the batch that it has joined; not valid while it is waiting or done
 	hasEvents bool          // it has added events to that round
-	conflict  *conflict     // this field and the next two are handed to its next turn
-	late      *late[S]
-	wasUnseen bool
+	conflict  *conflict     // set if its append was rejected and it must back off before it retries
+	late      *late[S]      // its events that missed their batch, kept for its next attempt
+	wasUnseen bool          // no other caller saw the state that its failed attempt produced
 	isUnused  bool          // no other caller refers to its embedded queue, so it can be recycled
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
 }
@@ -100,7 +91,7 @@ func (p *callerState[S]) set(to phase) {
 	}
 }
 
-// enter adds a new caller to its stream's queue. If the stream is idle, the caller may decide immediately.
+// enter adds a new caller to its stream's queue, or starts serving it at once if the stream is idle.
 func (e *Engine[S]) enter(c *caller[S]) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -130,8 +121,7 @@ func (e *Engine[S]) addQueue(q *queue[S], stream string) *queue[S] {
 	return q
 }
 
-// putBack returns a caller to the front of its queue for another attempt. A caller that has delayed the others both
-// too long and too often goes to the back.
+// putBack returns a caller to the front of its queue for another attempt.
 func (e *Engine[S]) putBack(c *caller[S]) {
 	q := e.queues[c.Stream]
 	if q == nil {
@@ -140,13 +130,13 @@ func (e *Engine[S]) putBack(c *caller[S]) {
 
 	c.phase = waiting
 	c.element = q.waiting.PushFront(c)
-	if c.letsOthersPass() {
+	if c.letsOthersPass() { // a slow caller that keeps getting conflicts must not block the others
 		q.waiting.MoveToBack(c.element)
 	}
 	e.startWatch(q)
 }
 
-// startRound makes r the current round of a queue, and lets its first caller decide.
+// startRound begins a new batch of writes to the queue's stream, and gives the first caller its turn.
 func (e *Engine[S]) startRound(q *queue[S], r *round[S], first *caller[S]) {
 	q.round = r
 	r.stream = q.stream
@@ -157,7 +147,7 @@ func (e *Engine[S]) startRound(q *queue[S], r *round[S], first *caller[S]) {
 	r.give(first)
 }
 
-// give makes c the caller that may decide now.
+// give tells a caller that it may now compute its events for this batch.
 func (r *round[S]) give(c *caller[S]) {
 	r.deciding = c
 	c.round = r
@@ -232,7 +222,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 
 	r := c.round
-	// A decision that missed its batch can be reused only if that batch was stored and the caller is first in this one.
+	// Events that missed an earlier batch were computed to follow it directly. Discard them if that batch failed, or if
+	// another caller has gone first in this one.
 	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
 		c.late = nil
 	}
@@ -255,8 +246,7 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	return &c.turn, nil
 }
 
-// accept adds a caller's decision to the current batch. It returns true if the caller is the batch's only member and
-// must send the append itself.
+// accept adds a caller's new events to their batch. It reports whether the caller must send the batch itself.
 func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventData, outdated error) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -266,7 +256,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	if r.deciding == c && c.alone && !t.isFirst {
 		e.sendEarly(r)
 	}
-	// If the round has moved on without this caller, keep the decision for the caller's next turn.
+	// The batch went ahead without this caller. Keep its events, because its next attempt may be able to reuse them.
 	if r.deciding != c {
 		c.uncounted++
 		if outdated == nil {
@@ -302,7 +292,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	switch {
 	case outdated != nil:
 		e.complete(r, outcome{err: outdated})
-	case t.isFirst && e.next(r) == nil:
+	case t.isFirst && e.next(r) == nil: // nobody else joins this batch, so it needs no background goroutine
 		return true
 	default:
 		e.proceed(r)
@@ -316,8 +306,8 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 		return nil
 	}
 
-	// A stream that looks new may have been soft-deleted, and then the server continues its old numbering. So nobody
-	// may build on a stream's first events until they are stored.
+	// Store a stream's first events before the next caller relies on their numbers. They may not start at 0, because
+	// the server continues the old numbering of a soft-deleted stream.
 	if r.base.Last == -1 && r.count > 0 {
 		return nil
 	}
@@ -331,7 +321,7 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	return c
 }
 
-// proceed lets the next caller decide, or sends the round's append if no more callers can join.
+// proceed lets the next waiting caller add its events to a batch. If no more callers can join, it sends the batch.
 func (e *Engine[S]) proceed(r *round[S]) {
 	r.deciding = nil
 	if r.present == 0 {
@@ -355,7 +345,7 @@ func (e *Engine[S]) proceed(r *round[S]) {
 	}()
 }
 
-// sendEarly sends a round without waiting for the caller that is deciding. That caller goes back into the queue.
+// sendEarly sends a batch without waiting for the current caller's events. That caller goes back into the queue.
 func (e *Engine[S]) sendEarly(r *round[S]) {
 	e.putBack(r.deciding)
 	r.admits = 0

@@ -11,9 +11,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// To detect repeats, a transaction with a request ID also stores a receipt: the first event of a stream that is named
-// after the ID. A repeat then gets a conflict on that stream, and the first call needs no extra read. Storing the ID in
-// the events' metadata would not be enough, because a repeat may return before it reads a stream that got events.
+// A receipt is an extra event that a transaction stores, so that a retry with the same request ID is not applied twice.
+// It is the first event of a stream that is named after the ID.
 const (
 	receiptPrefix = "eventsrc_transaction-"
 	receiptType   = "$eventsrcTransaction" // readers skip event types that start with $
@@ -26,9 +25,8 @@ type receipt struct {
 	Created []string `json:"created,omitempty"` // the streams' categories, if all streams were new
 }
 
-// errHasReceipt means that the append failed because the request's receipt stream exists. Users see it only if the
-// receipt then cannot be found, which explains the text.
-var errHasReceipt = errors.New("the request's receipt was deleted")
+// errHasReceipt means that an append was rejected because its request ID has been used before.
+var errHasReceipt = errors.New("the request's receipt was deleted") // users see this only if the receipt is gone
 
 // receiptPart builds the extra write that records the transaction's result under its request ID.
 func (tx *Transaction) receiptPart() *part {
@@ -41,17 +39,18 @@ func (tx *Transaction) receiptPart() *part {
 		}
 	}
 
+	// The request ID gets a stream of its own. In the events' metadata it could be missed, because a retry may return
+	// without reading any stream that the first call wrote to.
 	return &part{
 		stream:  receiptPrefix + tx.id,
 		streams: NewStreams(tx.storage),
-		base:    &Watermark{Last: -1},
+		base:    &Watermark{Last: -1}, // expect a new stream, so that a duplicate conflicts without an extra read
 		events:  []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
 	}
 }
 
-// newCategories returns the sorted categories, or name prefixes, of the transaction's streams. It returns nil unless
-// all the streams are new. A transaction that only creates streams may generate their keys, so the categories can be
-// all that a repeat has in common with it.
+// newCategories returns the sorted name prefixes of the transaction's streams, such as "order" for "order-42". It
+// returns nil unless all the streams are new.
 func (tx *Transaction) newCategories() (categories []string) {
 	for _, p := range tx.parts {
 		if p.base.Last >= 0 {
@@ -67,19 +66,22 @@ func (tx *Transaction) newCategories() (categories []string) {
 
 // createsLike reports whether this attempt could be a repeat of an earlier transaction that only created streams.
 func (tx *Transaction) createsLike(r *receipt) bool {
+	// A retry may generate different stream names, such as "order-43" for "order-42", so compare only the prefixes.
 	categories := tx.newCategories()
 	if slices.ContainsFunc(tx.parts, func(p *part) bool { return len(p.events) > 0 }) {
 		return categories != nil && slices.Equal(categories, r.Created)
 	}
 
-	// An attempt without events may have returned before it used all categories, so one match is enough.
+	// An attempt without events may have returned early, before it opened all its streams. So it only needs to share
+	// one stream name prefix with the original transaction.
 	return slices.ContainsFunc(categories, func(c string) bool { return slices.Contains(r.Created, c) })
 }
 
-// earlier returns what an earlier call with the same request ID has stored, or nil. Call it after the last attempt: if
-// that attempt saw events of the earlier call, the receipt is then sure to be visible too.
+// earlier returns what an earlier call with the same request ID has stored, or nil.
 func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	stream := receiptPrefix + tx.id
+	// This read must follow the transaction's last attempt. If that attempt saw an earlier call's events, the receipt
+	// that was stored with them is then visible too.
 	page, err := tx.storage.ReadPage(ctx, stream, 0, 1)
 	if err != nil || len(page.Events) == 0 {
 		return nil, err
