@@ -97,10 +97,11 @@ func hashOf(person string, value []byte) uint64 {
 	return maphash.Comparable(valueSeed, [2]uint64{maphash.String(valueSeed, person), maphash.Bytes(valueSeed, value)})
 }
 
-// recordValue records which key has decrypted a value, so that a copy of the value can be detected after an erasure.
+// recordValue remembers which key decrypted a piece of personal data. If that key is later deleted to erase the data, a
+// write that would store the same data under a new key can be rejected.
 func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 	switch string(value) {
-	case `""`, "0", "false", "[]", "{}": // an empty value says nothing about a person
+	case `""`, "0", "false", "[]", "{}": // an empty value reveals nothing personal, so there is no need to track it
 		return
 	}
 

@@ -75,8 +75,8 @@ type contextValues struct {
 	err   error
 }
 
-// checkNoRequestKey rejects the metadata keys under which request IDs are stored. A value there would make a later
-// request with that ID look like a repeat, so it would not be stored.
+// checkNoRequestKey rejects the metadata keys that hold request IDs, by which repeated requests are detected. A stray
+// ID under such a key could make a new request look like a duplicate, and its events would not be stored.
 func checkNoRequestKey(key string) error {
 	if strings.EqualFold(key, "atomicStoreRequest") || strings.EqualFold(key, "eventsrcRequest") { // JSON ignores case
 		return fmt.Errorf("%w: metadata key %q is reserved for request IDs: use another key, or the RequestID option",

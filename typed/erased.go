@@ -71,8 +71,8 @@ func (e *encryption) key(person string, value []byte) (Key, error) {
 	return k, err
 }
 
-// choose returns the key with which to encrypt a person's value. It fails if the value may derive from erased data, and
-// creates a key only after all checks have passed.
+// choose returns the key with which to encrypt a person's value. It fails if the value may come from personal data that
+// was erased after the caller read it.
 func (e *encryption) choose(ctx context.Context, person string, value []byte) (k Key, err error) {
 	trace := erasure.From(ctx)
 	cached, _ := e.keys.(*cachedKeys)
@@ -83,8 +83,8 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 
 	k, found := e.byPerson[person]
 	if !found {
-		// If the caller has read this person's data, fetch the key before checking for erasures, and encrypt with that
-		// key. An erasure at any later moment then covers the new event too.
+		// The value may be copied from this person's earlier events, whose key can be erased at any moment. Fetch that
+		// key before the check below and encrypt with it, so that a later erasure makes the copy unreadable too.
 		if isCopy || trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
@@ -101,6 +101,7 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 	}
 
 	if !found {
+		// Create the key last, so that a rejected value leaves no new key behind.
 		if k, err = e.create(ctx, person); err != nil {
 			return k, err
 		}

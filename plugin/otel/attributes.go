@@ -59,12 +59,12 @@ func serverOf(addr string) []attribute.KeyValue {
 	return []attribute.KeyValue{semconv.ServerAddress(host), semconv.ServerPort(n)}
 }
 
-// errorTypes are the values of error.type for the errors of package eventstore. An error may match several, because it
-// wraps its cause. The first one counts, so causes come before the errors that wrap them.
+// errorTypes gives the errors of package eventstore short names, for the OpenTelemetry attribute error.type.
 var errorTypes = []struct {
 	err  error
 	name string
 }{
+	// The first entry that matches an error wins, so list a cause before the errors that wrap it.
 	{context.Canceled, "canceled"},
 	{context.DeadlineExceeded, "deadline_exceeded"},
 	{eventstore.ErrArgument, "argument"},

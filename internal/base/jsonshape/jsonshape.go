@@ -43,8 +43,7 @@ type shape struct {
 	interfaces bool // whether values of interface type are allowed
 }
 
-// add checks a type and appends its description. path locates the type in error messages. addressable is false for map
-// keys and values, on which encoding/json does not call methods with a pointer receiver.
+// add checks that JSON can store a type, and writes the type's structure to s.out. Errors name the type by its path.
 func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	if err := checkEmbedded(t, path); err != nil {
 		return err
@@ -59,10 +58,9 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	case marshalsBeforeV2(reflect.PointerTo(t)):
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 	default:
-		// The type encodes itself with MarshalJSONTo or AppendText. Releases up to c9b1ce90 did not know these methods
-		// and described such a type by its content, so we do too, to keep stored checksums valid. Errors do not matter
-		// here, because the method decides what is stored.
-		_ = s.addContent(t, path, addressable)
+		// The type encodes itself with MarshalJSONTo or AppendText, which releases up to commit c9b1ce90 ignored. Walk
+		// its content as they did, so that the type checksums stored with their snapshots still match.
+		_ = s.addContent(t, path, addressable) // errors do not matter, because the method decides what is stored
 	}
 	return nil
 }
@@ -157,8 +155,8 @@ func isStringOrInteger(t reflect.Type) bool {
 	}
 }
 
-// checkEmbedded rejects a struct that embeds a type with its own marshaling method beside other fields. The method is
-// promoted to the struct, so the other fields would not be stored.
+// checkEmbedded rejects a struct with several fields if an embedded one has a marshaling method. The struct inherits
+// that method, so JSON would store only the embedded field.
 func checkEmbedded(t reflect.Type, path string) error {
 	if t.Kind() != reflect.Struct || t.NumField() < 2 {
 		return nil
@@ -186,7 +184,7 @@ func checkMethods(t reflect.Type, path string, addressable bool) (own bool, err 
 	}{{marshalsJSON, unmarshalsJSON, "UnmarshalJSON"}, {marshalsText, unmarshalsText, "UnmarshalText"}} {
 		switch {
 		case !m.encodes(pointer):
-		case !addressable && !m.encodes(t):
+		case !addressable && !m.encodes(t): // encoding/json calls no pointer methods on map keys or values
 			return true, fmt.Errorf("JSON cannot store %s: in a map, use the type *%v", path, t)
 		case !m.decodes(pointer):
 			return true, fmt.Errorf("JSON cannot read back %s: give %v the method %s", path, t, m.missing)

@@ -63,8 +63,8 @@ type visit struct {
 	t    reflect.Type
 }
 
-// lost returns an error for the first part of the original a that is missing from its decoded copy b, or nil. Both must
-// be addressable and have the same type.
+// lost compares a value (a) with its copy after a JSON round trip (b), and reports the first part that did not survive.
+// Both must be addressable and have the same type.
 func (c *comparison) lost(a, b reflect.Value, at location) *LossError {
 	t := a.Type()
 	tr := traitsOf(t)
@@ -175,9 +175,9 @@ func (c *comparison) changed(at location) *LossError {
 	return nil
 }
 
-// lostField returns the first loss among the fields of a struct. A loss in an exported or embedded field comes first.
+// lostField returns an error for a struct field whose value did not survive the JSON round trip, or nil.
 func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *LossError {
-	var hidden *LossError
+	var hidden *LossError // the first lost unexported field; reported only if no exported or embedded one is lost
 	changes := c.changes
 	for i := range tr.fields {
 		f := &tr.fields[i]
@@ -194,7 +194,9 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *Los
 	}
 
 	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
-		return nil // the type's own methods chose another form, such as 1 for 100 hundredths
+		// A struct's own marshaling methods may normalize it: {digits: 100, exponent: -2} can come back as {1, 0}. They
+		// have changed one field here, so an unexported field that became zero does not mean that data was lost.
+		return nil
 	}
 	return hidden
 }
@@ -318,8 +320,8 @@ func (c *comparison) lostEntry(a, b reflect.Value, at location) *LossError {
 	return nil
 }
 
-// keyOf returns a comparable identity for a map key, so that it can be matched with its decoded copy. That is the
-// marshaled text of a nonzero key that has such text, and otherwise the key itself.
+// keyOf returns a value by which a map key can be found again after a JSON round trip. A nonzero key that marshals to
+// text is identified by that text.
 func keyOf(key reflect.Value) any {
 	if m, ok := key.Interface().(encoding.TextAppender); ok && isV2 && !key.IsZero() {
 		if text, err := m.AppendText(nil); err == nil {

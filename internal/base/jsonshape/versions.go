@@ -54,12 +54,12 @@ func takesJSONText(m reflect.Method, exists bool) bool {
 	return last.Kind() == reflect.Pointer && last.Elem().PkgPath() == jsontextPath
 }
 
-// hasMethods reports whether a type or its pointer has a custom marshaling or unmarshaling method. json.Number is
-// exempt: it gained such methods in Go 1.27 without a change to its JSON, and counting them would change stored
-// checksums.
+// hasMethods reports whether a type or its pointer has a custom marshaling or unmarshaling method.
 func hasMethods(t reflect.Type) bool {
 	pointer := reflect.PointerTo(t)
 	hasAny := marshals(pointer) || unmarshals(pointer)
+	// Go 1.27 gave json.Number such methods without changing its JSON. Ignore them, or upgrading Go would change the
+	// type checksums that are stored with snapshots.
 	return hasAny && t != numberType
 }
 
@@ -97,16 +97,16 @@ var (
 	embedOption  = lazy.Regexp(`,embed\b`)
 )
 
-// isMovedByV2 reports whether this build may store a field under other JSON keys than Go 1.26, which ignores the embed
-// option and names such as "€". Each build would read that field as zero from the other's snapshots, so the checksums
-// of the type must differ.
+// isMovedByV2 reports whether this build may store a field elsewhere in the JSON than a Go 1.26 build would. Go 1.26
+// ignores a tag's embed option, and names such as "€".
 func isMovedByV2(f reflect.StructField) bool {
 	tag := f.Tag.Get("json")
 	isNew := embedOption().MatchString(tag) || !nameBeforeV2().MatchString(tag)
 	return isV2 && isNew
 }
 
-// tagVersion returns "v2" if this build may give a field other JSON keys than Go 1.26, so that the checksum differs.
+// tagVersion returns a marker for a struct's checksum if Go 1.26 and this build may store the field differently. Each
+// build would read the field as zero from the other's snapshots, so their checksums must not match.
 func tagVersion(f reflect.StructField) string {
 	if isMovedByV2(f) {
 		return "v2"

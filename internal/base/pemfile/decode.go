@@ -63,9 +63,8 @@ func isComment(line string) bool {
 	return line[0] == '#' || line[0] == ';' || isSlashes
 }
 
-// onlyASCII strips everything but printable ASCII and line breaks, which is all that PEM needs. This removes byte-order
-// marks and converts UTF-16 of either byte order. It even works for a file that mixes encodings, as appending with >>
-// in PowerShell can produce.
+// onlyASCII keeps only printable ASCII and line breaks, which is all that PEM needs. Dropping byte-order marks and zero
+// bytes turns UTF-16 into ASCII, even in a file where PowerShell's >> has mixed encodings.
 func onlyASCII(data []byte) string {
 	text := make([]byte, 0, len(data))
 	for _, b := range data {

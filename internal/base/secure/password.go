@@ -10,13 +10,12 @@ var (
 	// afterKey captures what follows a key such as "password=". It takes the whole rest of the string, because a
 	// password can contain the character that separates keys.
 	afterKey = lazy.Regexp(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
-	// beforeLogin captures the text before a possible user:password, which ends with a URL scheme, even a mistyped one.
-	// Without a scheme, a login looks like any other text with a colon, so only the users that every server has, admin
-	// and ops, are recognized.
+	// beforeLogin finds where a user:password may start: after a URL scheme, even a mistyped one, or at "admin:" or
+	// "ops:". Every server has those two users. Any other name would look like ordinary text with a colon.
 	beforeLogin = lazy.Regexp(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
 	// address matches text that is clearly a host:port, so that it is not mistaken for a user with a numeric password.
 	address = lazy.Regexp(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)
-	// hosts matches a host with a well-known port. After an @, that shows that the @ is not part of the password.
+	// hosts matches text that starts with a host and a well-known port, such as "db:5432".
 	hosts = lazy.Regexp(`^[\w.-]+:(?:\d113|5432)(?:$|[/?,;"'])`)
 )
 
@@ -52,7 +51,7 @@ func loginRange(text string) (start, end int) {
 	}
 
 	if colon, at := strings.IndexByte(text[start:], ':'), strings.LastIndexByte(text, '@'); colon >= 0 && at > start+colon {
-		if hosts().MatchString(text[at+1:]) {
+		if hosts().MatchString(text[at+1:]) { // a host follows, so this @ ends the password
 			return start + colon + 1, at
 		}
 		return start + colon + 1, len(text)

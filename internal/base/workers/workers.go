@@ -40,6 +40,7 @@ func (g *Group) Call(f func()) {
 
 // CallFrom calls a function of the user. It uses Call if ctx comes from Context.
 func (g *Group) CallFrom(ctx context.Context, f func()) {
+	// Count only this group's goroutines, or Wait could return early. A callback of another client may pass us its ctx.
 	if ctx.Value(workerKey{g}) == nil {
 		f()
 		return
@@ -47,8 +48,7 @@ func (g *Group) CallFrom(ctx context.Context, f func()) {
 	g.Call(f)
 }
 
-// workerKey is the key that marks the contexts of a Group's goroutines. It includes the group, because a callback may
-// pass such a context to another client, which has its own group.
+// workerKey is the context key that marks a goroutine as belonging to one particular Group.
 type workerKey struct{ of *Group }
 
 // Context returns a context for the goroutines of the group. It has the values of ctx, but is not canceled with it.
@@ -83,7 +83,8 @@ func (g *Group) Wait() {
 // Logger returns a logger that calls the handler of l with Call, because that handler may close the client.
 func (g *Group) Logger(l *slog.Logger) *slog.Logger { return slog.New(userHandler{l.Handler(), g}) }
 
-// userHandler wraps the application's log handler, so that each call of Handle counts as a user callback.
+// userHandler wraps the application's log handler so that Group.Wait does not wait for a goroutine that is logging.
+// Otherwise a handler that closes the client would deadlock.
 type userHandler struct {
 	slog.Handler
 	group *Group

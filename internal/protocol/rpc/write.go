@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The decoders in this file do not copy: the bytes in their results refer to the memory of the message. If a single
-// field occurs several times, the last one counts.
+// The decoders in this file do not copy: the bytes in their results refer to the memory of the message.
+// If a non-repeated protobuf field occurs more than once, they use its last value.
 
 // Expectation says what a write expects of its stream. It is 0 if the request does not say.
 type Expectation uint8

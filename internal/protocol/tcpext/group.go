@@ -13,13 +13,12 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The TCP protocol has no consumer groups on $all, the log of all events, so our client adds protobuf fields with these
-// numbers. A request to create or update such a group uses all three. An event of any group can carry its log position
-// in the first two.
+// The TCP protocol has no consumer groups on $all, the log of all events. To support them, our client adds protobuf
+// fields with these numbers.
 const (
-	fieldCommit = 3 + iota
+	fieldCommit = 3 + iota // with fieldPrepare, a log position: where a group starts, or of an event in any group
 	fieldPrepare
-	fieldFilter
+	fieldFilter // which events a group receives; sent when it is created or updated
 )
 
 // fieldStartAndFilter is the number of the protobuf field in which a request carries the start position and filter of

@@ -13,8 +13,8 @@ import (
 // CloseCursor cancels the gRPC call that serves the pages of one read. It has no reply.
 const CloseCursor messages.Command = 0xE2
 
-// These are the numbers of the protobuf fields that our client adds to the request for one page of a longer read. Each
-// carries a field of Part. No version of the TCP protocol uses these numbers.
+// A long read is fetched in pages, and our client adds these protobuf fields to each page request. No version of the
+// TCP protocol uses their numbers.
 const (
 	fieldCursor     = 1001
 	fieldAhead      = 1002

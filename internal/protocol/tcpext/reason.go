@@ -20,8 +20,8 @@ const (
 	CallEnded                        // the gRPC call of a write ended without a reply, so the write may be applied
 )
 
-// prefixes holds the text that starts an error reply, for each kind of failure. These texts are part of the wire
-// format. Do not reword them: a client may be connected to a gateway of another release.
+// prefixes holds the text that starts an error reply, for each kind of failure. Do not reword these texts: clients
+// parse them, and our TCP-to-gRPC proxy, which sends them, may be from another release.
 var prefixes = [...]string{
 	Unsupported:        "not supported over gRPC: ",
 	TooLarge:           "too large: ",

@@ -7,14 +7,14 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A frame's password field holds at most 255 bytes, which is too little for a bearer token. So the token travels at the
-// start of the frame's body, after its length. An empty login with the password "token" identifies such a frame.
+// A frame's password field holds at most 255 bytes, which is too little for a bearer token. So the frame's body carries
+// it: first the token's length, then the token, then the request.
 
 // MaxToken is how many bytes the token of a call may have. Servers allow 32 KiB for all headers.
 const MaxToken = 16 << 10
 
 const (
-	tokenPassword          = "token"
+	tokenPassword          = "token" // with an empty login, marks a frame whose body starts with a token
 	tokenCredentialsPrefix = "\x00\x05" + tokenPassword
 )
 
