@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// viewOfStream is a view whose needs must be considered before old events are deleted.
+// viewOfStream is a view, in this program or another, whose snapshots determine which old events can be deleted.
 type viewOfStream interface {
 	// epochs yields the permanent snapshots that the view can use for a stream key, newest first.
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
@@ -55,15 +55,16 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 		return max(oldest, 0), err
 	}
 
-	// Keep the last event that the oldest epoch includes. Views use it to verify that the stream is still the same.
+	// Delete the events that every view has saved in a snapshot, except for the last one. A view needs that event to
+	// verify that its snapshot still matches the stream.
 	if err := v.stream.storage.TruncateBefore(ctx, v.stream.name(streamKey), oldest); err != nil {
 		return fail(err)
 	}
 	return oldest, nil
 }
 
-// oldestEpoch finds the newest permanent snapshot of each view of the stream, and returns the lowest of their event
-// numbers. It returns -1 if some view has no such snapshot.
+// oldestEpoch returns the event number up to which every view of the stream has saved its state with View.Epoch. It
+// returns -1 if some view has not saved a usable state.
 func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	var views []viewOfStream
 	for _, view := range v.stream.allViews() {
@@ -84,13 +85,13 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	return oldest, nil
 }
 
-// lastEpoch returns the event number of a view's newest permanent snapshot, or -1. It skips a snapshot whose last event
-// is not in the stream, as can happen after the events were restored from a backup.
+// lastEpoch returns the event number up to which a view has saved its state with View.Epoch, or -1 if it has not.
 func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
 	for epoch, err := range view.epochs(ctx, key) {
 		if err != nil {
 			return -1, err
 		}
+		// Skip a snapshot whose last event is not in the stream, as can happen after a restore from a backup.
 		has, err := s.hasEventOf(ctx, key, epoch)
 		if err != nil {
 			return -1, err

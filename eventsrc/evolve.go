@@ -8,8 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// noGeneration marks a value as possibly shared, so that it is not modified in place. No entry that receives events has
-// generation 0, because events are applied only to copies, and copying increments the generation.
+// noGeneration marks a value that other code may hold too, so that it is not modified in place.
 const noGeneration = 0
 
 // add applies an event to each value that it affects. The caller must first record the event with entry.include.
@@ -44,7 +43,7 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 		return v.callEvolve(key, s, e)
 	}
 
-	if s.generation != en.generation {
+	if s.generation != en.generation { // always true for noGeneration, because en.generation is at least 1 here
 		s.Value = v.guard.Own(s.Value)
 	}
 	s.generation = noGeneration // hide this bookkeeping, because EvolveState may compare states
@@ -55,8 +54,8 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 		return s.Value
 	})
 
-	// A newly appended event is also given to retries and to other views. If the value may have kept a reference into
-	// the event, it must still count as shared.
+	// Mark the new value as safe to modify, unless it may point into an event that other code uses too. That can happen
+	// with an event that this process appends, because retries and other views get the same event.
 	sharesMemory := en.lastRead != nil && engine.HasReferences(e.Value)
 	if !sharesMemory {
 		s.generation = en.generation
@@ -77,17 +76,18 @@ func (v *viewCore) callEvolve(key string, s State[any], e typed.Event[any]) Stat
 	return s
 }
 
-// maxCheckedStates limits how many states from History and Follow are checked for an Evolve that modifies its argument.
-// A check can take a hundred times as long as Evolve. The checks in Update are not enough, because Update removes the
-// spare capacity of slices, so that slices.Insert makes a copy there.
+// maxCheckedStates limits how often History and Follow check that the application's Evolve function leaves its argument
+// unchanged. A check can take a hundred times as long as Evolve itself.
 const maxCheckedStates = 1000
 
 // share records that the entry's values were handed to a caller, although more events will be applied to them.
 func (v *viewCore) share(en *entry) {
+	// Check the next Evolve call for changes in place. Update checks too, but can miss some: its slices have no spare
+	// capacity, so a call such as slices.Insert makes a copy there.
 	en.isShared = v.yielded.Add(1) <= maxCheckedStates
 
-	// Without Clone, this entry may keep appending to its slices. Everyone else removes the spare capacity of a slice
-	// before appending to it.
+	// The caller now holds these values, so have them cloned before the next event is applied. A view without a Clone
+	// function needs no copy: its Evolve may only append to slices, which the caller does not see.
 	if v.guard.Clones() {
 		en.generation++
 	}

@@ -91,10 +91,9 @@ func (j joined) copy(ctx context.Context, stream string) error {
 	}
 }
 
-// checkLast verifies that both storages agree on the last event that they have in common. newer and older are any pages
-// of the stream from the new and the old storage.
+// checkLast verifies that both storages agree on the last event that they have in common.
 func (j joined) checkLast(ctx context.Context, stream string, newer, older eventstore.Page) error {
-	number := min(newer.Last, older.Last)
+	number := min(newer.Last, older.Last) // any page of a stream reports the stream's last event number
 	if number < 0 {
 		return nil
 	}
@@ -185,7 +184,8 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 		}
 
 		compared := false
-		// Hide the caller's last loaded event from the new storage, which may not have a copy of it yet.
+		// The context may name the last event that the caller has read, so that Follow fails if the server lacks it.
+		// Clear that, because the event may not have been copied to the new storage yet.
 		unloaded := lastLoaded{}.in(ctx)
 		for e, err := range j.to.Follow(unloaded, stream, from) {
 			// Compare the storages once more. The new storage may have received events that differ from what was read

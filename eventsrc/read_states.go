@@ -57,8 +57,8 @@ func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, e
 	}
 	if o.atLeast >= 0 {
 		en := v.cache.Get(key)
-		// An entry has no event ID if its last event appeared to be deleted. That may have been temporary, so such an
-		// entry does not count.
+		// The cached state has no event ID if its last event seemed deleted when it was read. That event may be
+		// readable again by now, so do not answer from the cache in that case.
 		hasEvent := en != nil && en.Last >= o.atLeast && en.ID != uuid.Nil
 		if hasEvent && en.Connection == v.stream.engine.Streams.Connection() {
 			return en, nil
@@ -77,7 +77,8 @@ func (v *viewCore) getStored(ctx context.Context, key string, o getOptions) (*en
 	found := v.emptyEntry(key)
 	var unusable error
 	for en, err := range v.storedEntries(ctx, key, o.before-1, toShow) {
-		if isStop(ctx, err) { // the requested snapshot may not have been read yet
+		// Fail if the context is done or the client is closed. Carrying on could return the wrong snapshot.
+		if isStop(ctx, err) {
 			return nil, err
 		}
 		if err != nil {
@@ -150,11 +151,10 @@ func (v *viewCore) AtTime(ctx context.Context, key string, t time.Time) (State[a
 	if err != nil {
 		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
 	}
-	return v.At(ctx, key, sequence)
+	return v.At(ctx, key, sequence) // can fail with ErrTruncated if that event was deleted
 }
 
-// lastAt returns the number of the last event that was stored at or before t, or -1. The times of deleted events are
-// unknown, so the result can be the last deleted event, for which At reports ErrTruncated.
+// lastAt returns the number of the last event that was stored at or before t, or -1.
 func (v *viewCore) lastAt(ctx context.Context, key string, t time.Time) (int64, error) {
 	s := v.stream
 	page, err := s.storage.ReadPage(ctx, s.name(key), 0, 1)
@@ -165,10 +165,11 @@ func (v *viewCore) lastAt(ctx context.Context, key string, t time.Time) (int64, 
 		return page.Last, nil // -1 unless all events were deleted
 	}
 
-	// Binary search: the result is at least found, and less than after.
+	// Binary search for the event number, with the invariant found <= result < after.
 	found, after := int64(-1), page.Last+1
 	if len(page.Events) > 0 {
-		found = page.Events[0].Original().Number - 1 // earlier events may have been deleted
+		// Any earlier events were deleted and their times are unknown, so treat them as older than t.
+		found = page.Events[0].Original().Number - 1
 	}
 	for {
 		for _, e := range page.Events {
@@ -228,9 +229,7 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 	}
 }
 
-// startEntry returns the entry from which History and Follow start, and the number of the first event to report.
-// Normally that entry is the state just before event number first. With AllowTruncated, the number moves past deleted
-// events.
+// startEntry returns the state from which History and Follow start, and the number of the first event to report.
 func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (*entry, int64, error) {
 	isTruncated := false
 	if v.cfg.AllowTruncated {
@@ -241,16 +240,17 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 		if len(page.Events) > 0 {
 			oldest := page.Events[0].Original().Number
 			isTruncated = oldest >= first
-			first = max(first, oldest)
+			first = max(first, oldest) // skip the deleted events
 		}
 	}
 
 	if first == 0 {
 		return v.emptyEntry(stream), first, nil
 	}
-	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1))
+	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1)) // the state just before the first event to report
 
-	// The earlier events may be gone. A permanent snapshot that ends exactly at the first event can replace them.
+	// Deleted events cannot be replayed to reach the starting point. But View.Epoch saves a snapshot before it deletes
+	// events, so look for one that was taken exactly at the starting point.
 	mayNeedEpoch := isTruncated || errors.Is(err, ErrTruncated)
 	if mayNeedEpoch && v.cfg.Keys == nil {
 		epoch, epochErr := v.entryAt(ctx, stream, v.spanUntil(first))
@@ -283,7 +283,8 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			return
 		}
 
-		if en.ID == uuid.Nil { // the last event is unknown, so let the subscription find out which events are deleted
+		// The state has no event ID if its last events seemed deleted. They may still exist, so replay from the start.
+		if en.ID == uuid.Nil {
 			en = v.emptyEntry(stream)
 		}
 		en = en.copy()
@@ -313,8 +314,8 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 				return
 			}
 
-			// Skip the event if applying it could modify a value that another caller holds. The entry is rebuilt before
-			// it is yielded anyway.
+			// Do not apply the event if Evolve could modify a value that another caller holds. In that case the renew
+			// call below reloads the state from the storage, so the event is not lost.
 			if !it.mayBeCorrupt() {
 				v.add(en, stream, e)
 			}
@@ -349,10 +350,9 @@ func (v *viewCore) startIteration(ctx context.Context, key string) (context.Cont
 // modify its argument.
 func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
-// renew rebuilds the entry if its values may be corrupt, or were computed from personal data whose encryption key has
-// been erased. The entry is overwritten, so no other goroutine may have access to it.
+// renew reloads a state from the storage if it is no longer safe to hand to the application.
 func (it *iteration) renew(ctx context.Context, en *entry) error {
-	isValid, err := it.trace.Renew(ctx)
+	isValid, err := it.trace.Renew(ctx) // false if the state may contain personal data that has since been erased
 	if err != nil {
 		return err
 	}
@@ -368,7 +368,7 @@ func (it *iteration) renew(ctx context.Context, en *entry) error {
 	if again.Last != en.Last {
 		return engine.ErrOtherEvents
 	}
-	*en = *again.copy()
+	*en = *again.copy() // the caller must not share en with other goroutines
 	return nil
 }
 

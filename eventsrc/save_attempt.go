@@ -14,8 +14,7 @@ import (
 // operation is one part of a Save: new events and the condition for storing them. It is the non-generic form of
 // Operation.
 type operation struct {
-	// decide holds a decideFunc. Naming that type here would make every package that uses Operation compile the
-	// engine's generic types.
+	// decide holds a decideFunc. It is declared as any to keep users' builds fast; see docs/maintainers/aggregates.md.
 	decide      any
 	isBlind     bool // the events do not depend on what the stream contains
 	makesEvents bool // an application function computes the events from the current state
@@ -48,14 +47,14 @@ func insert(events func() []any) operation {
 	return operation{isBlind: true, decide: func(context.Context, *attempt) ([]any, error) { return events(), nil }}
 }
 
-// ifSequence returns an operation that appends events only if the stream's last event has the given number. The events
-// are fetched late, because the application may still fill its slice until it calls Save.
+// ifSequence returns an operation that appends events only if the stream's last event has the given number.
 func ifSequence(sequence int64, events func() []any) operation {
 	return operation{decide: func(ctx context.Context, a *attempt) ([]any, error) {
 		if sequence < -1 {
 			return nil, fmt.Errorf("%w: the sequence must be at least -1, got %d", eventstore.ErrArgument, sequence)
 		}
 
+		// The expected number includes the events of earlier operations in this Save, even rejected ones.
 		earlier := int64(len(a.data) + a.rejected)
 		if a.turn.Last() == engine.Unknown {
 			if err := a.turn.Guess(ctx, sequence-earlier); err != nil {
@@ -85,9 +84,8 @@ type round struct {
 	views  []*viewUse         // the views whose states the calls have read
 }
 
-// commit updates the caches of the views after a batch of events was stored. If snapshots are due, it returns a
-// function that stores them. That function runs before the next batch, which would otherwise find the same snapshots
-// due.
+// commit updates the caches of the views after a batch of events was stored. It returns a function that stores the
+// snapshots that are now due, or nil if there are none.
 func commit(_ string, r round) func(context.Context) {
 	var due []*viewUse
 	for _, v := range r.views {
@@ -99,6 +97,7 @@ func commit(_ string, r round) func(context.Context) {
 	if len(due) == 0 {
 		return nil
 	}
+	// This runs before the next batch starts, so that the next batch does not try to store these snapshots too.
 	return func(ctx context.Context) {
 		for _, v := range due {
 			v.saveSnapshot(ctx)
@@ -116,15 +115,15 @@ type attempt struct {
 
 	turn     *engine.Turn[round]
 	keysRead *erasure.Trace  // the encryption keys used for the states that were read; nil without Registry.Personal
-	round                    // the shared batch, including this call's events so far
+	round                    // what this call and the calls before it have added to their combined append
 	data     typed.NewEvents // only this call's events, encoded
 	reasons  []error         // the errors of the conditions that were not met
-	rejected int             // the number of events whose condition was not met; IfSequence counts them too
+	rejected int             // counts the events that were left out because their condition was not met
 	earlier  *engine.Earlier // set if an earlier call with the same request ID has stored the events
 }
 
-// save runs the operations and appends their events, retrying after conflicts. If it returns no error, either the
-// events are stored, or it is certain that a condition is not met. The attempt's reasons field then says why.
+// save runs the operations and appends their events, retrying after conflicts. If an operation's precondition does not
+// hold, save stores nothing and reports that in the result's reasons field, not as an error.
 func (s *streamCore) save(ctx context.Context, key string, operations []operation) (*attempt, error) {
 	a := &attempt{stream: s, key: key, operations: operations, result: Result{Sequence: -1}}
 	a.request = engine.Request[round]{Stream: s.name(key), Blind: true, Decide: a.decide}
@@ -148,7 +147,7 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 	}
 
 	switch {
-	case err != nil && len(a.reasons) > 0:
+	case err != nil && len(a.reasons) > 0: // the condition may have failed only because the state was outdated
 		return a, fmt.Errorf("store in %q: the condition was not met (%s), but the stream may have newer events: %w",
 			a.request.Stream, a.reasons[0].Error(), err)
 	case err != nil:
@@ -171,7 +170,8 @@ func (a *attempt) check() (err error) {
 		if err != nil {
 			return err
 		}
-		if len(o.ids) > 0 && !o.isOnce { // a repeat with Once does not need the cache to keep earlier states
+		// A repeated call with RequestID must return its original result, so have the views cache earlier states too.
+		if len(o.ids) > 0 && !o.isOnce {
 			a.stream.usesIDs.Store(true)
 		}
 
@@ -181,8 +181,8 @@ func (a *attempt) check() (err error) {
 	return checkKey(a.key)
 }
 
-// onlyID returns the single request ID of a call. It validates the IDs of an operation, and fails if they differ from
-// each other or from id, the ID found so far. id is empty if none was found yet.
+// onlyID checks that all operations of a Save use the same request ID, and returns that ID. Call it for each operation
+// in turn, passing in the previous result, or "" the first time.
 func onlyID(id string, o operation) (string, error) {
 	what := "RequestID"
 	if o.isOnce {
@@ -238,8 +238,8 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 			a.rejected += len(events)
 		case o.makesEvents:
 			err = a.add(ctx, events, o.options, nil)
-		// These events are fixed, so a retry cannot help if they contain a copy of erased data. Encoding them with the
-		// caller's context keeps that error from causing a retry.
+		// These events were built in advance, so if they contain erased personal data, a retry would fail again. Encode
+		// them with the caller's context, because with ctx that failure would trigger a retry.
 		default:
 			err = a.add(caller, events, o.options, read)
 		}
@@ -250,8 +250,8 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 
 	hasOutcome := len(a.data) > 0 || len(a.reasons) > 0
 	if a.request.Once && !hasOutcome && slices.ContainsFunc(a.operations, operation.needsState) {
-		// Report this as a failed condition. An error would end the call at once, but a failed condition counts only
-		// after the state is confirmed to be current.
+		// A call with Once must store an event, but this one produced none. Newer events could change that, so do not
+		// return an error yet. Record a rejection, which makes the engine check for newer events first.
 		a.reasons = []error{errNoOutcome}
 	}
 	if len(a.reasons) > 0 {
@@ -270,12 +270,11 @@ func (a *attempt) finish() []eventstore.EventData {
 	return a.data
 }
 
-// add encodes events and adds them to the pending append. It fails if they may derive from erased personal data: the
-// encryption keys recorded in ctx are checked before encoding, and the keys in unchecked afterwards. unchecked may be
-// nil.
+// add encodes events and adds them to the pending append. It fails if they may derive from erased personal data.
 func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, unchecked *erasure.Trace) error {
 	encoded, err := engine.Encode(ctx, &a.stream.engine, &a.request, a.stream.events, events, options)
 	if err == nil {
+		// Encode looks for erased encryption keys only among those recorded in ctx. Check the remaining ones, if any.
 		err = unchecked.CheckEncoded(ctx, encoded.Expiry)
 	}
 	if err != nil {
