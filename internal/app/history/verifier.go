@@ -17,7 +17,7 @@ type Verifier struct {
 	Point
 
 	connection int64       // identifies the connection on which the reader last subscribed
-	result     CheckResult // whether the server still has the fingerprinted record
+	result     CheckResult // outcome of the last check that the server has not lost events already read
 }
 
 // Advance moves the point after an event that the reader has received.
@@ -74,7 +74,8 @@ func (t *Verifier) Identify(ctx context.Context) Point {
 	return t.Point
 }
 
-// fingerprintTimeout limits how long a reader waits for a new fingerprint. It can continue without it.
+// fingerprintTimeout limits the request for the ID of the last event before a checkpoint. That ID only serves to detect
+// lost events later, so a reader can continue without it.
 const fingerprintTimeout = 5 * time.Second
 
 func (t *Verifier) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) {
@@ -85,7 +86,7 @@ func (t *Verifier) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) 
 	ctx, cancel := context.WithTimeout(ctx, fingerprintTimeout)
 	defer cancel()
 	m, err := t.fingerprintBefore(ctx, to)
-	// A record from another connection says nothing about the history that the reader has passed.
+	// After a reconnect, the reply may come from a server with different events, such as one restored from a backup.
 	if err != nil || t.Reconnected() {
 		return
 	}

@@ -8,8 +8,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// longStream is the event number from which a binary search of a stream is likely to be cheaper than scanning past its
-// events. A scan of the log also reads this many events before it first tries to skip ahead.
+// longStream is the stream length at which a binary search is likely to become cheaper than a scan.
 const longStream = 1000
 
 // searchAll returns the last event in the global log that was created before t, or nil. It scans backward from the end,
@@ -20,7 +19,7 @@ func (f Finder) searchAll(ctx context.Context, t time.Time) (*eventstore.Resolve
 	}
 
 	from := eventstore.End
-	examined, nextSkip := 0, longStream
+	examined, nextSkip := 0, longStream // scan this many events before first trying to skip ahead
 	if f.Resume != (eventstore.Position{}) {
 		from = eventstore.AfterPosition(f.Resume)
 	}
@@ -44,12 +43,10 @@ reading:
 				continue
 			}
 
-			// Any event created at or after t is as good a start for the scan as the end of the log. This event belongs
-			// to a long stream, so find the oldest such event there by binary search, and skip to its log position.
-			// Only gRPC reports that position.
+			// This event's stream is long, so try a shortcut: binary-search it for its first event at or after t.
 			nextSkip = 2 * examined // try ever more rarely, so that useless attempts stay a small part of the work
 			if p, ok := f.oldestPosition(ctx, strings.Clone(event.Stream), event.Number, t); ok && p.Compare(e.Position) < 0 {
-				from = eventstore.AfterPosition(p)
+				from = eventstore.AfterPosition(p) // the event that we want is older still, so it is not skipped
 				continue reading
 			}
 		}
@@ -57,13 +54,15 @@ reading:
 	}
 }
 
-// oldestPosition returns the log position of a stream's first event created at or after t, searching up to event number
-// last. It ignores read errors, which only cost a shortcut: the stream may be deleted, or the user may lack access.
+// oldestPosition returns the log position of the first event in a stream that was created at or after t. It searches
+// only the events numbered from 0 to last.
 func (f Finder) oldestPosition(ctx context.Context, stream string, last int64, t time.Time) (p eventstore.Position, ok bool) {
 	// An event written in a transaction has a position other than its commit's, and a read cannot start there.
 	usable := func(e *eventstore.ResolvedEvent) bool {
+		// Only gRPC reports log positions when reading a single stream.
 		return e != nil && e.Position.Commit > 0 && e.Position.Commit == e.Position.Prepare
 	}
+	// A read fails if the stream is deleted or access is denied. Ignore that: the caller just keeps scanning.
 	if e, _ := f.First(ctx, stream, eventstore.At(last)); !usable(e) {
 		return p, false
 	}

@@ -151,7 +151,8 @@ func (s Server) checksLinks(ctx context.Context) (bool, error) {
 	return !since20, err
 }
 
-// openedByLinks describes how links would expose a protected stream in the sink, although they do not in the source.
+// openedByLinks lists the ways in which users could bypass a stream's ACL in the copy, but not in the source. A link is
+// an event that points into another stream, and some servers follow it without checking that stream's ACL.
 func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	checks, err := t.checksLinks(ctx)
 	if checks || err != nil {

@@ -61,16 +61,16 @@ func (p *Plan) check(s *Stream) {
 	}
 }
 
-// checkErasure fails a stream of encryption keys if a key is erased on one side and would stay readable on the other. A
-// run cannot erase it there, because it never changes the source, nor a completely copied stream that applications may
-// be using.
+// checkErasure reports an encryption key that was erased in one database but would stay readable in the other.
 func (p *Plan) checkErasure(s *Stream) {
 	from, to := &s.From, &s.To
 	switch {
 	case !from.IsKey && !to.IsKey:
 	case p.Moved(s) && s.First <= from.Last && (to.Hard || to.first() > s.First || to.erased > from.erased):
+		// Only the user can fix this, because a copy never changes its source.
 		s.fail("a key that was erased on the target is still readable in the source; erase it in the source too")
 	case p.Moved(s) && !to.Hard && to.first() < s.First:
+		// Only the user can fix this, because we never truncate a complete copy that applications may be using.
 		s.fail("a key that was erased in the source is still readable on the target; erase it on the target too")
 	case !to.Hard && to.first() < min(s.First, to.Last+1):
 		p.Note(noteErased, s.Name)
@@ -108,7 +108,7 @@ func (p *Plan) VerifyStream(s *Stream) {
 	switch {
 	case s.Err != nil:
 	case to.Hard && (from.Hard || p.Moved(s)):
-	case from.Hard && p.Moved(s): // a completely copied stream that may be in use is never deleted
+	case from.Hard && p.Moved(s): // deleted in the source, but we keep the copy, as applications may be using it
 	case s.Stored < from.Last:
 		s.fail("event %d was removed from the source during the copy; rerun the command", s.Stored+1)
 	case from.Hard != to.Hard:
@@ -117,7 +117,7 @@ func (p *Plan) VerifyStream(s *Stream) {
 		s.fail("the last event number is %d in the copy but %d in the source", to.Last, from.Last)
 	case s.want != s.Got:
 		s.fail(eventDiffers)
-	case p.InUse: // programs may have changed the rest
+	case p.InUse: // skip the checks below: applications may have deleted the copy or changed its metadata
 	case from.Soft != to.Soft:
 		s.fail("the stream is soft-deleted on only one side")
 	case from.Soft && SameRules(from.Metadata, to.Metadata):

@@ -43,7 +43,9 @@ func (p *Plan) compare(ctx context.Context) error {
 		}
 	}
 	for _, s := range p.Round {
-		if s.From.Last >= 0 && s.From.LastID != uuid.Nil { // an export file has this ID even if it lacks the event
+		// The ID of the source's last event may be known even though the event is gone, as in an export file. That ID
+		// is enough to recognize an earlier copy of the stream.
+		if s.From.Last >= 0 && s.From.LastID != uuid.Nil {
 			s.compareLast(s.From.Last, s.From.LastID)
 		}
 		p.check(s)
@@ -52,8 +54,8 @@ func (p *Plan) compare(ctx context.Context) error {
 	return p.checkOrder(ctx, skips, nil)
 }
 
-// compareLast compares the ID of a source event with the ID of the sink's last event, if their numbers are equal. This
-// recognizes an earlier copy even if that event has since been deleted.
+// compareLast checks that the target's last event came from the source. Given a source event with the same number, it
+// fails the stream unless the IDs match too.
 func (s *Stream) compareLast(number int64, id uuid.UUID) {
 	if number != s.To.Last || number == s.To.filler || s.To.LastID == uuid.Nil {
 		return
@@ -72,7 +74,8 @@ func (p *Plan) recordSinkEvent(s *Stream, e *eventstore.Event, isMetadata bool) 
 	}
 
 	if !isMetadata && s.compares(e.Number) {
-		if p.InUse && s.To.Last < 0 { // programs may have removed the events before it
+		// Applications may have deleted the oldest events of the copy, so compare from the first that is left.
+		if p.InUse && s.To.Last < 0 {
 			s.start = e.Number
 		}
 		s.Got += p.Hash(e)

@@ -51,14 +51,14 @@ func (p *Plan) copy(ctx context.Context) error {
 	return nil
 }
 
-// forward passes an event to the sink if it is the next event that its stream lacks there. A nil event is a delete.
+// forward applies one change from the source to the target: it appends an event, or deletes the stream if e is nil.
 func (p *Plan) forward(ctx context.Context, s *Stream, e *eventstore.Event) error {
 	switch {
 	case s.failed():
 	case e == nil && s.deletes:
 		s.deletes = false
 		return p.To.Remove(ctx, p, s)
-	case e != nil && s.compares(e.Number) && e.Number == s.Stored+1: // after a gap, no event of the stream is written
+	case e != nil && s.compares(e.Number) && e.Number == s.Stored+1: // never skip an event number
 		s.Stored = e.Number
 		s.want += p.Hash(e)
 		p.hashOrder(&p.inSource, s, e.Number)

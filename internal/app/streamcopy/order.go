@@ -9,11 +9,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// In each round, the sink's events must be a prefix of the source's events, in the same order. This is checked before
-// and after writing, by comparing a hash of each sequence. Both sides are read again only if they may differ.
-//
-// Only events that are readable in the source count. Metadata, fillers and deletes do not, because a stream can have
-// many, and the copy has only the last.
+// The target's events must be a prefix of the source's, in the same order across all streams. To check that cheaply, we
+// compare a hash of each side's order, both before and after writing.
 
 // ErrOrder means that the sink has events in a different order than the source.
 var ErrOrder = errors.New("the order of $all differs")
@@ -52,17 +49,19 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 	return ErrIncomplete
 }
 
-// checkOrder verifies that the events last read from the sink are in the same order as in the source. If suspect is
-// set, it compares them even though their hashes match. If had is not nil, it has an event number for each stream of
-// the round, and only later events are compared.
+// checkOrder verifies that the events last read from the target are in the same order as in the source.
 func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
+	// Rereading both sides is slow. Do it only if the hashes of their order differ, or if the caller suspects a fault.
 	suspect = suspect || p.inSource != p.inSink
 	p.sequences = sequences{}
 	if !suspect || !p.checksOrder() {
 		return nil
 	}
 
+	// Compare only events that are readable in the source. Metadata writes and deletes cannot be matched up, because a
+	// stream can have many and only the last is copied.
 	counts := func(s *Stream, number int64) bool {
+		// To check only new events, the caller passes the last event number that each stream had before the write.
 		return s != nil && s.Err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
 	t := p.toServer

@@ -57,7 +57,7 @@ func (o Others) assumeEnabled() {
 	}
 }
 
-// add records an event of a stream whose events are not copied.
+// add collects a server's configuration, such as default ACLs and user names, from one event of a system stream.
 func (o Others) add(e *eventstore.Event) {
 	name, isMetadata := StreamOf(e)
 	other, kind := Other{Stream: name}, scope.KindOf(name)

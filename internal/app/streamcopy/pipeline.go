@@ -13,22 +13,13 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// To keep the global order and still be fast, a run has many appends in flight on one connection. If the process is
-// killed or the connection is lost, only the last appends are missing.
-//
-//   - Each append has one event. So a server can neither store just a part of it, nor reject it because a killed run
-//     has already stored a part.
-//   - The first append is sent alone, as an ordinary call, and so is the first that has failed. That call finds the
-//     leader, waits until it is ready, makes it cache the credentials, and gets the error. Then the rest are resent.
-//   - An old server that steps down as leader can confirm appends that are then lost. So after a failure, the last
-//     confirmed appends are resent too. A server that already has them stores nothing.
-//   - The log positions in the replies show at once if one append has overtaken another.
+// A copy must keep the order of events across streams, but waiting for each reply would be slow. So it pipelines its
+// appends on one connection. If the process or the connection dies, only the last appends are missing.
 
 const (
 	// pipelineAppends and pipelineBytes limit what is in flight. A server must store it within its timeout of 2 s.
 	pipelineAppends, pipelineBytes = 1024, 2 << 20
-	// minBatchEvents is how many consecutive events of one stream are faster to write as one batch than to pipeline,
-	// although nothing else may be in flight during a batch.
+	// minBatchEvents is the number of events at which one large append becomes faster than pipelining them singly.
 	minBatchEvents = 256
 	// minWritesToProbe is how many writes make it worthwhile to test whether the server supports pipelining.
 	minWritesToProbe = 32
@@ -44,7 +35,7 @@ type pipeline struct {
 
 	chain     *transport.Chain // sends appends in order; nil before the first append of a round
 	inFlight  appendQueue
-	confirmed appendQueue      // the last confirmed appends, as many as can be in flight; resent after a failure
+	confirmed appendQueue      // recent successes, kept for resending because a failover can lose them
 	latest    *pipelinedAppend // the confirmed append with the highest position
 }
 
@@ -73,7 +64,8 @@ func (q *appendQueue) isFull() bool {
 	return len(q.appends) >= pipelineAppends || q.bytes >= pipelineBytes
 }
 
-// pipelinedAppend is an append of one event that goes through the pipeline.
+// pipelinedAppend is an append in the pipeline. It has only one event, so that it cannot be stored in part, which would
+// make the server reject it when a killed copy is rerun.
 type pipelinedAppend struct {
 	s        *Stream
 	stream   string // the stream to append to; for a soft delete, the metadata stream
@@ -124,12 +116,12 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 
 // pipeAll writes consecutive events of one stream, behind all appends in flight. first is the first event's number.
 func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int64, events []eventstore.EventData) (err error) {
-	// Send many events at once only if the transport supports batches. Otherwise a cluster could store just a part.
+	// An older cluster can store half of a large append if its leader fails, so ask whether batches are safe here.
 	whole := len(events) >= minBatchEvents && t.Client.Transport().Batches()
 	for len(events) > 0 && err == nil && s.Err == nil {
 		part := batch(events, t.appendSize)
 		if whole && len(part) >= minBatchEvents {
-			err = t.drain(ctx, p)
+			err = t.drain(ctx, p) // nothing else may be in flight during a batch
 			if err == nil && s.Err == nil {
 				err = p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, part))
 			}
@@ -204,7 +196,7 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 		step.Done.Add(1)
 	}
 
-	// Keep the append to resend it after a failure, but only once, so that the run always makes progress.
+	// A failover can lose even a confirmed append, so keep it for resending.
 	if a.isStored() && !a.repeated {
 		for t.confirmed.isFull() {
 			t.confirmed.pop()
@@ -213,7 +205,7 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 	}
 
 	switch {
-	case a.position <= 0:
+	case a.position <= 0: // unknown, so we cannot tell whether one append has overtaken another
 	case t.latest == nil || a.position > t.latest.position:
 		t.latest = a
 	default:
@@ -231,9 +223,9 @@ func (t *ServerSink) rewind() {
 
 	for _, a := range again.appends {
 		a.link = nil
-		a.repeated = true
+		a.repeated = true // resend it only once, so that the copy always makes progress
 	}
-	again.push(t.inFlight.appends...)
+	again.push(t.inFlight.appends...) // resending is harmless: a server that has an event stores nothing
 	t.inFlight = again
 	t.confirmed = appendQueue{}
 	t.latest = nil
@@ -256,7 +248,8 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) e
 		return err
 	}
 
-	// Create the chain before the call, so that the chain breaks if the call needs another connection.
+	// A reconnect during the write below may mean a new leader that has lost recent appends. Bind the pipeline to the
+	// current connection first, so that a reconnect makes it fail and resend them.
 	t.chain = t.Client.Transport(t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
@@ -284,6 +277,8 @@ func storedOf(appends []*pipelinedAppend) string {
 	return fmt.Sprintf("%d events that come after it, from %v to %v", len(stored), stored[0], stored[len(stored)-1])
 }
 
+// storeAlone writes one event with an ordinary call, outside the pipeline. Such a call finds the leader, waits until it
+// is ready, and gets the credentials cached there. If the write fails, it also tells us why.
 func (t *ServerSink) storeAlone(ctx context.Context, a *pipelinedAppend) error {
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	a.position = written.Position.Commit

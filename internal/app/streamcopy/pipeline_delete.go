@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// A stream is soft-deleted by setting $tb, "truncate before", in its metadata to a special number. Writing that as an
-// ordinary append lets the delete be pipelined, and keeps the other keys of the metadata.
+// The server's delete call cannot be pipelined, and it discards the stream's metadata. So we can also soft-delete a
+// stream ourselves, by appending metadata that sets $tb, "truncate before", to a special number.
 
 // deletion holds the special "truncate before" number by which this server marks a stream as soft-deleted.
 type deletion struct {
@@ -65,8 +65,8 @@ func (t *ServerSink) deletedMetadata(s *Stream) []byte {
 // deleteInOrder deletes a stream after all appends in flight.
 func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) error {
 	plain := s.From.Soft && s.isPlainDelete()
-	// If applications may use the sink, do not pipeline: only a real delete notices that they have written to the
-	// stream meanwhile.
+	// Pipelining replaces the delete call with a metadata write, which would not notice new events in the stream. So do
+	// not pipeline if applications may be writing to the target.
 	pipes := t.keepsOrder && s.From.Soft && !p.InUse
 	if pipes && (t.seenTB || !plain) {
 		number := int64(s.prepared) + 1
@@ -84,7 +84,8 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 		return p.handleWriteError(s, err)
 	}
 
-	// Read back how the server marked the delete, so that later deletes can be pipelined.
+	// The server has marked the stream as deleted with a special number in its metadata. Read that number, so that we
+	// can pipeline later deletes as plain metadata writes.
 	to := NoStream
 	if err := t.readMetadata(ctx, s.Name, &to); err != nil && !transport.IsDeniedByNode(err) {
 		return p.handleWriteError(s, err)
@@ -112,7 +113,7 @@ func (t *ServerSink) delete(ctx context.Context, s *Stream) (err error) {
 	default:
 		to := NoStream
 		err = t.readMetadata(ctx, s.Name, &to)
-		if err == nil && !to.Soft { // a second write would restore the stream
+		if err == nil && !to.Soft { // writing metadata to a deleted stream would undelete it
 			_, err = t.setMetadata(ctx, s.Name, to.Version, t.deletedMetadata(s))
 		}
 	}
