@@ -37,8 +37,8 @@ func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	var followed []Token
 	for _, t := range result.Tokens {
-		// Ask whether the model follows the stream at all. A model that filters out the last event may still receive
-		// earlier events.
+		// Passing -1 only asks whether the model follows the stream. Asking about the token's own event would not tell
+		// us, because a model can filter out that event and still receive earlier ones.
 		err := model.WaitFor(ctx, t.Stream, -1)
 		if !errors.Is(err, listener.ErrNotFollowed) {
 			followed = append(followed, t)
@@ -46,7 +46,8 @@ func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	}
 
 	if len(followed) == 0 {
-		followed = result.Tokens // so that the model reports the mistake
+		// The model follows none of the streams. Wait for them anyway, so that the caller gets ErrNotFollowed.
+		followed = result.Tokens
 	}
 	return WaitFor(ctx, model, followed...)
 }

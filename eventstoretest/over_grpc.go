@@ -54,13 +54,13 @@ func httpOfGRPC(direct *url.URL) string {
 // encodeQuery encodes URL parameters with %20 for a space, because gRPC connection strings take + literally.
 func encodeQuery(query url.Values) string { return strings.ReplaceAll(query.Encode(), "+", "%20") }
 
-// relay lets interceptors see the traffic of a gRPC client. Such a client writes TCP protocol frames to an in-process
-// bridge, which translates them to gRPC calls. relay puts the proxy between the two, and returns the connection that
-// the bridge must use from then on.
+// relay routes a gRPC client's requests and replies through the proxy, so that interceptors can see them.
 func (p *proxy) relay(client net.Conn) net.Conn {
+	// Internally, the client always speaks the database's TCP protocol, and a bridge translates that to gRPC calls.
+	// Insert the proxy before that translation.
 	server, bridge := memnet.Pipe()
 	if !p.serve(client, false, func() (net.Conn, error) { return server, nil }) {
 		reset(server)
 	}
-	return bridge
+	return bridge // the bridge must use this connection from now on
 }

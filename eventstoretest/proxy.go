@@ -66,8 +66,8 @@ func (p *proxy) open(at *port) error {
 
 	l, err := p.network.Listen("tcp", "127.0.0.1:0")
 	if err == nil && slices.ContainsFunc(p.ports, func(o *port) bool { return o.addr == l.Addr().String() }) {
-		// We got the address of another port of this proxy, which is free only because the proxy is refusing
-		// connections. Hold that address while asking again, so that we get a different address.
+		// While the proxy refuses connections, its listeners are closed, so the system can hand out one of their
+		// addresses again. That has just happened, so keep the address occupied and ask for another.
 		taken := l
 		l, err = p.network.Listen("tcp", "127.0.0.1:0")
 		_ = taken.Close()
@@ -254,10 +254,6 @@ func (p *proxy) intercept(decide func(*Frame) Fault) (remove func()) {
 }
 
 // link is one proxied connection. It pairs a client's connection with the proxy's connection to the server.
-//
-// A link is first connecting and then open. In either state, a fault, an error or closing the proxy can sever it. An
-// open link is done when both directions have reached EOF. A severed link is done when both connections are closed.
-// After the faults Cut and CutAfter, it is the receiver of the frame that closes its own connection.
 type link struct {
 	proxy   *proxy
 	number  int
@@ -307,7 +303,7 @@ func (l *link) markInterrupted() bool {
 	return first
 }
 
-// sever resets both connections.
+// sever resets both connections after a fault or an error, or when the proxy closes. The link may still be connecting.
 func (l *link) sever() {
 	isFirst := l.markInterrupted()
 	if isFirst {

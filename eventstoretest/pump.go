@@ -18,26 +18,16 @@ const (
 // side is the proxy's connection to either the client or the server.
 type side struct {
 	net.Conn
-	// writeLock keeps two goroutines from interleaving their frames on the connection. A writer locks it by sending a
-	// value, and receives that value once it has written a whole frame. It is a channel, because the virtual time of
-	// synctest stops while a goroutine waits for a mutex.
-	writeLock chan struct{}
+	// writeLock is held for a whole frame, so that frames never interleave. Send to lock, receive to unlock.
+	writeLock chan struct{} // not a mutex, because waiting for a mutex stops synctest's virtual time
 }
 
 func newSide(c net.Conn) *side { return &side{Conn: c, writeLock: make(chan struct{}, 1)} }
 
-// pump forwards one direction of a proxied connection. It is the only reader of its source. Both pumps of a connection
-// may write to either side, because an interceptor can reply to a frame.
-//
-// With interceptors, a frame is forwarded once it is complete and they have decided what to do with it. Without them,
-// bytes are forwarded as they arrive, so that the receiver of a large frame sees that the connection is alive.
-//
-// When the source closes or fails, the pump passes that on to the destination, as EOF or as a reset. If the pump can no
-// longer write, it still reads and discards the rest of its input. That way, everything that the destination sent
-// before it closed still arrives.
+// pump forwards one direction of a proxied connection. It is the only reader of its source.
 type pump struct {
 	link       *link
-	from, to   *side
+	from, to   *side // both are written to, because an interceptor can reply to the sender of a frame
 	fromServer bool
 
 	reader      *messages.Reader
@@ -58,17 +48,16 @@ func newPump(l *link, from, to *side, fromServer bool) *pump {
 // errNotForwarded means that forwarding has stopped, because a write failed or the connection was interrupted.
 var errNotForwarded = errors.New("not passed")
 
-// forwardingReader feeds the frame parser from the connection. It keeps a copy of every byte in the pump's buffer, so
-// that frames can be forwarded unchanged, even if they are invalid.
+// forwardingReader is the frame parser's input. Before each read from the connection, it forwards what it can.
 type forwardingReader struct{ p *pump }
 
 func (k forwardingReader) Read(b []byte) (int, error) {
 	p := k.p
 
 	// The read below may block, so first forward all bytes that no interceptor needs to see.
-	upTo := p.parsed
+	upTo := p.parsed // hold back a partial frame, because interceptors decide on whole frames
 	if p.forwarded > p.parsed || len(p.interceptors()) == 0 {
-		upTo = len(p.buffer)
+		upTo = len(p.buffer) // send a partial frame too, so that the receiver sees that the connection is alive
 	}
 	if !p.forward(upTo) {
 		return 0, errNotForwarded
@@ -76,7 +65,7 @@ func (k forwardingReader) Read(b []byte) (int, error) {
 	p.compact()
 
 	n, err := p.read(b)
-	p.buffer = append(p.buffer, b[:n]...)
+	p.buffer = append(p.buffer, b[:n]...) // keep a copy, so that even an invalid frame can be forwarded unchanged
 	return n, err
 }
 
@@ -128,6 +117,8 @@ func (p *pump) run() {
 	}
 
 	if !isComplete {
+		// Forwarding has stopped, but keep reading. Closing a socket with unread input resets the connection, and the
+		// peer could then lose data that is still on its way to it.
 		_, _ = io.Copy(io.Discard, p.from)
 	}
 	p.hasReturned = true
@@ -244,8 +235,8 @@ func (p *pump) decide(interceptors []*interceptor, f *messages.Frame) Fault {
 	return Pass
 }
 
-// apply carries out the fault that an interceptor chose for a frame. The first result says whether to go on with the
-// next frame. If both results are false, the remaining input must be read and discarded.
+// apply carries out the fault that an interceptor chose for a frame. The first result is true if forwarding should
+// continue. The second is true if the fault has closed the source connection, so that no input is left to drain.
 func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComplete bool) {
 	switch fault.kind {
 	case drop:
@@ -268,11 +259,10 @@ func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComple
 	}
 }
 
-// cut interrupts the connection for the faults Cut and CutAfter, and delivers the final frame if one is given. It
-// returns false if the connection was interrupted while it waited.
+// cut breaks the connection for the faults Cut and CutAfter, and delivers the final frame if one is given.
 func (p *pump) cut(last []byte) bool {
 	if !p.link.waitWhilePaused() || !p.lockSide(p.to) {
-		return false
+		return false // something else broke the connection first
 	}
 
 	// Disconnect the sender first. Otherwise the receiver's reply to the final frame could still be forwarded to it.

@@ -9,13 +9,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// pacer limits how many documents are written per second. The generation that serves searches may use the whole rate,
-// and a generation that is being built gets the remainder.
+// pacer limits how many documents are written per second.
 type pacer struct {
 	rate float64 // documents per second; 0: no limit
 
-	mu        sync.Mutex  // guards the fields below
-	live, all tokenBucket // live counts only the live generation's documents, and all counts every document
+	mu sync.Mutex // guards the fields below
+	// Writes to the index that serves searches wait only for the first bucket, but take tokens from both. A rebuild of
+	// the index waits for the second bucket, so it gets only the rate that is left over.
+	live, all tokenBucket
 }
 
 // tokenBucket has a token for each document that may be sent now. Its capacity is one second's worth of tokens, or one
@@ -38,7 +39,7 @@ func (p *pacer) wait(ctx context.Context, isLive *atomic.Bool, n int) (waited bo
 		if d == 0 {
 			break
 		}
-		// Sleep in short steps, because the generation may become live and gain priority.
+		// Sleep in short steps. A rebuilt index can go live at any moment, and may then use the whole rate.
 		if err := pause.For(ctx, min(d, 50*time.Millisecond)); err != nil {
 			return true, err
 		}

@@ -22,12 +22,6 @@ type item struct {
 }
 
 // event is the stored form of an event. A deleted event keeps only its ID.
-//
-// An item is never removed, even when all its events are deleted. Otherwise this could happen:
-//
-//  1. Writer A reads that the last event has the number 5, and then stalls.
-//  2. Writer B stores the events 6 and 7 in one item each, and deletes all events before 7.
-//  3. Writer A stores another event 6. Nothing would stop it if the item with the first event 6 were gone.
 type event struct {
 	ID       uuid.UUID `dynamodbav:"id"`
 	Type     string    `dynamodbav:"type,omitempty"`
@@ -80,6 +74,10 @@ func (it *item) isSameAppend(other *item) bool {
 
 // deleteBefore strips the events before the given number down to their IDs. It reports whether anything changed.
 func (it *item) deleteBefore(number int64) (changed bool) {
+	// The item stays in the table even if all its events are deleted, because its key blocks a stale append:
+	//  1. Writer A reads that the last event is number 5, and then stalls.
+	//  2. Writer B appends event 6, appends event 7, and deletes event 6.
+	//  3. Writer A appends its own event 6. That fails only because B's item still occupies the key for number 6.
 	for i := range it.Events {
 		if e := &it.Events[i]; it.First+int64(i) < number && !e.deleted() {
 			*e = event{ID: e.ID}

@@ -32,14 +32,14 @@ func (it *item) key() map[string]types.AttributeValue {
 // allItems is a query limit so high that no reply reaches it.
 const allItems = 1 << 20
 
-// items queries up to limit items of a stream whose first event number lies in [first, last]. DynamoDB returns at most
-// 1 MB at once, so only an empty result proves that there are no more items.
+// items returns up to limit items of a stream. It selects the items that start at an event number in [first, last].
 func (s *Storage) items(ctx context.Context, stream string, first, last int64, limit int, newestFirst bool) ([]item, error) {
 	// The AWS client would replace invalid bytes, so different streams could end up under the same name.
 	if !utf8.ValidString(stream) {
 		return nil, fmt.Errorf("%w: the stream name is not valid UTF-8", eventstore.ErrArgument)
 	}
 
+	// DynamoDB returns at most 1 MB at once, so only an empty result proves that there are no more items.
 	reply, err := s.client.Query(ctx, &dynamodb.QueryInput{
 		TableName:              &s.table,
 		ConsistentRead:         aws.Bool(true),
@@ -68,12 +68,12 @@ func (s *Storage) items(ctx context.Context, stream string, first, last int64, l
 	return items, nil
 }
 
-// itemOf returns the item that holds the event with the given number. If the stream is shorter, it returns the last
-// item, or the zero item if there is none.
+// itemOf returns the item that holds the event with the given number. If the stream ends before that number, it returns
+// the stream's last item.
 func (s *Storage) itemOf(ctx context.Context, stream string, number int64) (item, error) {
 	items, err := s.items(ctx, stream, 0, max(number, 0), 1, true)
 	if err != nil || len(items) == 0 {
-		return item{}, err
+		return item{}, err // the zero item stands for a stream without events
 	}
 	return items[0], nil
 }

@@ -123,8 +123,7 @@ func (s *Storage) insert(ctx context.Context, tx *sql.Tx, stream string, first i
 // verifyTimeout limits how long an append tries to learn its outcome after the reply to its COMMIT was lost.
 const verifyTimeout = time.Minute
 
-// verifyCommit checks whether an append was stored after the reply to its COMMIT was lost. It returns nil if the events
-// are there. Otherwise it wraps the COMMIT's error to say that nothing was stored, or that the outcome is unknown.
+// verifyCommit handles a COMMIT whose reply was lost. It looks for the appended events, and returns nil if they exist.
 func (s *Storage) verifyCommit(ctx context.Context, stream string, first int64, events []eventstore.EventData, lost error) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()

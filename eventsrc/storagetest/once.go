@@ -13,8 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// testOnce checks that a call with eventsrc.Once is recognized as a duplicate even after many later events. If the
-// first call's events may have been deleted, the duplicate must fail instead.
+// testOnce checks that eventsrc.Once keeps a repeated write from being stored twice, even after many other events.
 func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	t.Helper()
 	storage, key := open(t), uuid.NewString()
@@ -48,6 +47,7 @@ func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.NoError(t, err)
 	require.Equal(t, eventsrc.Result{Sequence: 1103}, result)
 
+	// After events were deleted, a duplicate can no longer be recognized, so the write must fail.
 	require.NoError(t, storage.TruncateBefore(t.Context(), stream, 2))
 	_, err = react(storage, "post/é")
 	require.ErrorIs(t, err, eventsrc.ErrTruncated)

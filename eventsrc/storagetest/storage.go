@@ -343,7 +343,9 @@ func testFollow(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		require.Equal(t, int64(len(events)), next)
 	}
 
-	running.Wait() // the last event can arrive before the reply to its append, which cancel would interrupt
+	// The loop below cancels ctx at the last event. Let the writer finish first, or its last append could be canceled
+	// while it still waits for the reply.
+	running.Wait()
 	for e, err := range open(t).Follow(ctx, stream, 0) {
 		if err != nil {
 			require.ErrorIs(t, err, context.Canceled)
