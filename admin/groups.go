@@ -174,11 +174,10 @@ type settings struct {
 	Strategy        string `json:"namedConsumerStrategy"`
 }
 
-// eventNumber returns number, or -1 if the server has sent null in one of its text forms to say that there is no event.
-// For a group on $all it always returns number.
+// eventNumber returns the given event number, or -1 if any of the JSON values is null, which means "no such event".
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
 	for _, text := range texts {
-		if string(text) == "null" && g.Stream != eventstore.AllStreams {
+		if string(text) == "null" && g.Stream != eventstore.AllStreams { // $all uses positions, not numbers
 			return -1
 		}
 	}

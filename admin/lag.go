@@ -11,14 +11,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
-// A server reports the messages that a group has in memory, but not how far the group has read. There are three cases:
-//
-//   - A live group has read everything.
-//   - A group that has seen no append since it was loaded has an empty live buffer. It has read up to its last
-//     known event.
-//   - For any other group, the last known event is the end of the stream. The events after the checkpoint are
-//     waiting, unless they were already completed. For the number of completed events, only an upper bound is known.
-
 // Lag returns the number of messages that are neither acknowledged nor parked. The number may be a lower bound, see
 // [Group.LagIsLowerBound], and for an active group it can be up to a second old.
 func (g *Group) Lag() int64 { return max(g.lag.lower, g.inMemory()) }
@@ -48,8 +40,8 @@ type lagRange struct {
 	hasUpper     bool
 }
 
-// inMemory returns how many waiting messages the server holds in memory for the group. The live buffer is not counted,
-// because it holds copies of other events.
+// inMemory returns how many of the group's waiting messages the server has loaded into memory. LiveBuffer is left out,
+// because it only caches copies of recently appended events.
 func (g *Group) inMemory() int64 { return int64(g.ReadBuffer) + g.unfinished() }
 
 // unfinished returns how many messages were delivered or replayed, but are not yet acknowledged or parked.
@@ -88,14 +80,16 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	start, countable := m.readSettings()
 	m.readCheckpoint(ctx, start)
 
+	// The server does not report how far a group has read its stream, so infer that from the group's state.
 	known, hasKnown := g.lastKnown()
 	switch {
 	case !countable:
 	case g.summary:
 		m.fromCheckpoint(ctx, eventstore.End)
-	case g.isLive():
+	case g.isLive(): // the group has caught up, so it has read every event
 		m.findOldest(ctx, known)
 	case hasKnown && g.LiveBuffer == 0 && g.Settings.LiveBuffer > 0:
+		// Nothing was appended since the server loaded the group, so the last event it knows of is the last it read.
 		unread := m.span(ctx, known, eventstore.End, backlog.DefaultLimit)
 		g.lag = lagRange{lower: g.inMemory() + unread.count, upper: g.inMemory() + unread.count, hasUpper: unread.complete}
 		m.findOldest(ctx, known)
@@ -103,21 +97,22 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 			g.OldestWaiting = unread.created(0)
 		}
 	case hasKnown && g.LiveBuffer > 0:
+		// The group knows of newly appended events that it may not have read, so only its checkpoint shows progress.
 		m.fromCheckpoint(ctx, known)
 	default: // it has not read its first page yet
 		m.fromCheckpoint(ctx, eventstore.End)
 	}
 }
 
-// readSettings returns where the group was configured to start, or End if that is unknown. countable is false if the
-// group may have a filter that could not be read.
+// readSettings returns where the group was configured to start, or eventstore.End if that is unknown. The bool reports
+// whether enough is known about the group to count the events that it has yet to process.
 func (m *measurement) readSettings() (start eventstore.Checkpoint, countable bool) {
 	if m.Stream != eventstore.AllStreams && !m.summary {
 		return m.Settings.ForCreate().From, true
 	}
 
 	stored := m.reader.config(m.Group)
-	if stored == nil {
+	if stored == nil { // a group on $all may have a filter, and we cannot count its events without knowing it
 		return eventstore.End, m.Stream != eventstore.AllStreams
 	}
 	if m.summary {
@@ -137,7 +132,7 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 		return
 	}
 
-	// Read the stored checkpoint. After version 4.1 loads a group, it reports none until it writes the next.
+	// Read the checkpoint from the stream that stores it. A 4.1 server omits it from a freshly loaded group's status.
 	e, err := m.reader.event(ctx, groupconfig.CheckpointStream(m.Stream, m.Name), lastEvent)
 	m.hasWrittenAt = err == nil || errors.Is(err, ErrNotFound)
 	if e != nil {
@@ -162,33 +157,35 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpoint) {
 	from, hasOrigin := m.origin, !m.origin.IsEnd()
 	if !hasOrigin {
-		// Without a known starting point, count the events in the live buffer. It holds only events appended since the
-		// group was loaded. It has all of them until it fills up or a delivery frees capacity for a read. A group that
-		// started at the end of the stream waits for no other events.
+		// We do not know where the group started. Count only the new events that the server has buffered for it.
 		from = m.newest(ctx, end, m.LiveBuffer)
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
 	if !hasOrigin && m.hasWrittenAt && m.writtenAt.IsZero() && m.Processed == 0 {
+		// A group that started at the end of the stream waits only for new events. The server's buffer still has them
+		// all if nothing was delivered and it never filled up.
 		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
 	}
 
 	finished, inOrder := m.maxFinished(), m.maxFinishedInOrder(s)
-	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() { // nothing delays the checkpoint
+	// One stuck message can hold the checkpoint back while many later ones finish. Here no message is stuck, so the
+	// tighter limit for in-order processing applies.
+	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() {
 		finished = min(finished, inOrder)
 	}
 	m.lag.lower = s.count - finished
 
-	// With a filter the count is not an upper bound, because the checkpoint can be past any number of waiting events.
+	// Events that a filter skips still advance the checkpoint, even past waiting events. So for a filtered group,
+	// counting from the checkpoint gives no upper bound on the lag.
 	m.lag.hasUpper = hasOrigin && s.complete && m.Filter == ""
-	// Messages in memory can be older than the counted events, if they were replayed or were truncated after being
-	// read.
+	// Events deleted from the stream were not counted, but the server may have loaded them and still deliver them.
 	m.lag.upper = s.count + min(s.hidden, m.inMemory())
 	switch {
 	case !m.lag.hasUpper:
 	case m.summary:
 		m.lag.hasUpper = s.hidden == 0 && !m.mayHaveReplayed(ctx)
 	case m.unfinished() > 0 && (m.Processed == 0 || m.mayHaveReplayed(ctx)):
-		m.lag.upper += m.unfinished()
+		m.lag.upper += m.unfinished() // these may be replays of events from before the checkpoint
 	}
 
 	if s.complete {
@@ -202,14 +199,16 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 }
 
-// maxFinished returns an upper bound on the completed events after the checkpoint, minus the replayed messages that
-// still wait. When the server loads a group, it forgets which events were completed, and from then on it counts every
-// delivery. So the bound is that count minus the unfinished messages.
+// maxFinished returns how far the lag can be below the number of events after the checkpoint. Some of those events may
+// already be acknowledged or parked.
 func (m *measurement) maxFinished() int64 {
-	// Version 26.1 keeps events for a busy consumer in the retry buffer without counting a delivery.
+	// When events are pinned to a busy consumer, a 26.1 server queues them as retries without delivering them. They are
+	// not included in Processed, so do not subtract them.
 	if m.isPinned() && m.Processed > 0 {
 		return m.Processed - int64(m.InFlight)
 	}
+	// The server forgets which events are finished when it loads a group, so only deliveries since then matter.
+	// Replayed messages that still wait add to the lag, so they are subtracted as well.
 	return m.Processed - m.unfinished()
 }
 
@@ -219,13 +218,14 @@ func (m *measurement) isPinned() bool { return strings.HasPrefix(m.Settings.Stra
 // checkpointDelay is the longest that a server takes to write a checkpoint that is due. Servers check once a second.
 const checkpointDelay = 2 * time.Second
 
-// maxFinishedInOrder returns an upper bound on how many events in a row are completed right after the checkpoint. If
-// there were more, the server would have written a newer checkpoint. s must begin at the checkpoint.
+// maxFinishedInOrder returns the most events that can lie between the checkpoint and the first unacknowledged, unparked
+// event. The given span must begin at the checkpoint.
 func (m *measurement) maxFinishedInOrder(s span) int64 {
 	if m.Settings == (GroupSettings{}) {
 		return s.count
 	}
 
+	// Had this many events been finished in a row, the server would have written a newer checkpoint.
 	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
 	if m.hasWrittenAt && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
 		limit = min(limit, m.Settings.MinCheckpoint)
@@ -246,7 +246,7 @@ func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error)
 	return m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
 }
 
-// useReplayTime sets OldestWaiting for a group in which only replayed messages wait.
+// useReplayTime sets OldestWaiting to the time when the group's dead-lettered messages were last requeued.
 func (m *measurement) useReplayTime(ctx context.Context) {
 	replay, _ := m.lastReplay(ctx)
 	if replay != nil {
@@ -254,8 +254,8 @@ func (m *measurement) useReplayTime(ctx context.Context) {
 	}
 }
 
-// findOldest estimates when the oldest message in the server's memory was written, and stores that in OldestWaiting. No
-// such message may be later than end.
+// findOldest sets OldestWaiting to the estimated write time of the oldest message that the server has in memory. The
+// caller passes how far the group has read, so that the search can stop there.
 func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint) {
 	waiting := m.inMemory()
 	if waiting == 0 {
@@ -266,9 +266,9 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 		return
 	}
 
-	// The checkpoint can be past waiting events if the group has a filter, or if it was written while an update
-	// reloaded the group. So count back from end if there is a filter, or if the checkpoint is unknown or past end.
-	order, _ := m.origin.Compare(end)
+	// The oldest waiting event is normally found by counting forward from the checkpoint. If the checkpoint is unknown
+	// or may have passed that event, count backward from the last event read instead.
+	order, _ := m.origin.Compare(end) // positive if an update reloaded the group during a checkpoint write
 	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
@@ -278,7 +278,7 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	limit := min(2*enough, backlog.DefaultLimit) // $all also has events that groups never receive
 	s := m.span(ctx, m.origin, end, limit)
 	switch {
-	case s.complete && s.count+s.hidden == 0: // only replayed messages are before the checkpoint
+	case s.complete && s.count+s.hidden == 0: // no events after the checkpoint, so the backlog came from a replay
 		m.useReplayTime(ctx)
 	case s.complete || s.count >= enough:
 		m.OldestWaiting = s.created(max(min(s.count-waiting, m.maxFinishedInOrder(s)), 0))

@@ -29,13 +29,12 @@ func (s span) created(i int64) time.Time {
 	return s.read(i)
 }
 
-// span counts the events between two checkpoints. end must be End or lie just after an event. If from is End, the start
-// is unknown and the result is incomplete. limit applies only to $all, where counting requires reading the events.
+// span counts the events between two checkpoints. The second must be eventstore.End or lie just after an event.
 func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint, limit int64) span {
 	switch {
-	case from.IsEnd():
+	case from.IsEnd(): // stands for an unknown start, so the count is incomplete
 		return span{}
-	case m.Stream == eventstore.AllStreams:
+	case m.Stream == eventstore.AllStreams: // counting $all means reading every event, so only it needs a limit
 		return m.spanOfAll(ctx, from, end, limit)
 	}
 
@@ -100,8 +99,8 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 	return span{count: int64(len(times)), complete: err == nil && !b.IsLowerBound, read: func(i int64) time.Time { return times[i] }}
 }
 
-// newest returns the checkpoint from which a read yields the last n events up to end, or End if that is unknown. In
-// $all it may cover fewer than n events.
+// newest steps back at most n events from a checkpoint, and returns where to start reading to get those events. It
+// returns eventstore.End if it cannot tell.
 func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n int64) eventstore.Checkpoint {
 	if n <= 0 || end.IsEnd() {
 		return eventstore.End
@@ -124,7 +123,7 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 	from := eventstore.End
 	last, _ := end.Position()
 	page, _ := c.ReadPage(ctx, m.Stream, eventstore.AtPosition(last), int(min(count, eventstore.MaxPageSize)), opts...)
-	for _, e := range page.Events {
+	for _, e := range page.Events { // one page of $all may hold fewer than n events for this group
 		if n > 0 && !isOfGroupOnAll(e.Original().Stream) {
 			from = eventstore.AtPosition(e.Position)
 			n--

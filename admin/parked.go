@@ -139,6 +139,7 @@ func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count i
 
 	page, err := a.newestPage(ctx, op, stream, name, count, "?embed=body")
 	if errors.Is(err, ErrNotFound) {
+		// Since 20.6, servers serve streams over HTTP only if EnableAtomPubOverHttp is set. Try the other endpoint.
 		page, err = a.viewParked(ctx, op, stream, name, "head", count, "?embed=body")
 	}
 	if errors.Is(err, ErrNotFound) {
@@ -193,9 +194,8 @@ type parkedPage struct {
 // atomJSON is the media type of a page of a stream.
 const atomJSON = "application/vnd.eventstore.atom+json"
 
-// newestPage reads the newest parked messages through the HTTP API for streams. It returns ErrNotFound if the group has
-// never parked a message. Since 20.6, servers disable that API unless EnableAtomPubOverHttp is set, which also results
-// in ErrNotFound. viewParked works on those servers.
+// newestPage reads a group's newest parked messages through the HTTP API for streams. It returns ErrNotFound if the
+// group has never parked a message, or if the server has that API turned off.
 func (a *Admin) newestPage(ctx context.Context, op, stream, name string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{
@@ -209,8 +209,8 @@ func (a *Admin) newestPage(ctx context.Context, op, stream, name string, count i
 	return page, err
 }
 
-// viewParked reads parked messages backward from a number, or from "head". It returns ErrNotFound when the group has
-// never parked a message, and when the server is older than 20.6.
+// viewParked reads parked messages backward, starting at a given message number or at "head" for the newest. It returns
+// ErrNotFound if the group has never parked a message, or if the server is older than 20.6.
 func (a *Admin) viewParked(ctx context.Context, op, stream, name, from string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{

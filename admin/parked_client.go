@@ -97,9 +97,9 @@ func (a *Admin) withTimeout(ctx context.Context, op, stream string, f func(conte
 	return err
 }
 
-// readerOfParked returns a connected reader for a group's parked messages, or nil if the caller should use HTTP. A
-// reader is preferred if the program has supplied a client, or if the names are not safe in a URL.
+// readerOfParked returns a reader that fetches a group's parked messages over TCP or gRPC, or nil to use HTTP instead.
 func (a *Admin) readerOfParked(ctx context.Context, stream, name string) *reader {
+	// Prefer HTTP, unless the application supplied a client or the stream or group name is unsafe in a URL.
 	if a.givenClient == nil && fitsInPath(stream+name) {
 		return nil
 	}

@@ -114,8 +114,8 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 		return a.doProjection(ctx, r)
 	}
 
-	// The caller wants to keep the emit setting. Over HTTP, omitting it does that. Over gRPC, servers treat even the
-	// explicit no_emit_options as false, so read the current value and send it back.
+	// The caller wants to keep the current emit setting. A gRPC update turns it off even when told to leave it alone
+	// with no_emit_options, so read the current value and send it back.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
 			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+
@@ -176,8 +176,7 @@ func (a *Admin) ResetProjection(ctx context.Context, name string) error {
 	return a.projectionCommand(ctx, name, "reset", "Reset", named(name))
 }
 
-// rejectEngine2 returns an error if a projection runs on version 2 of the projection engine. Servers do not report the
-// engine, so it is inferred: only engine 1 reports a position once loaded, or a nonzero epoch.
+// rejectEngine2 returns an error if a projection runs on version 2 of the server's projection engine.
 func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 	if strings.HasPrefix(name, "$") {
 		return nil
@@ -191,10 +190,13 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 	if errors.Is(err, ErrNotFound) { // the reset request will report this error
 		return nil
 	}
+	// Servers do not report the engine, but only engine 1 reports how far a projection has read.
 	if err != nil || p.Position != "" {
 		return err
 	}
 
+	// Engine 1 also reports no position until it has loaded the projection, so check that the status is past that. A
+	// nonzero Epoch rules out engine 2, which always reports 0.
 	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
 		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, "+

@@ -23,10 +23,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
-// Requests for projections use the HTTP API, which all versions have, which followers forward, and whose failures say
-// why. But that API cannot carry metadata, and servers misread some names in a URL path. Such requests are gRPC calls
-// to the leader.
-
 // projectionRequest holds both the HTTP and the gRPC form of a request about one projection.
 type projectionRequest struct {
 	request // for HTTP
@@ -71,10 +67,12 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 	}
 
 	r.textErrors = true
+	// Prefer HTTP: every server version has it, followers forward it to the leader, and its errors give a reason.
 	if isPlain(r.name) && !r.hasMetadata && !r.hasEngine2 {
 		return a.do(ctx, r.request)
 	}
 
+	// HTTP cannot carry metadata, and servers misread some names in a URL. The server's version decides what to do.
 	var info Info
 	if err := a.do(ctx, request{op: r.op, method: http.MethodGet, path: "/info", into: &info}); err != nil {
 		return err
@@ -127,10 +125,9 @@ func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info)
 	})
 }
 
-// findLeader returns a copy of a that talks to the cluster's leader. It fails if the connection string names a single
-// node, because credentials meant for that node must not be sent to another.
+// findLeader returns a copy of the Admin that talks to the cluster's leader.
 func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, error) {
-	if !a.isCluster {
+	if !a.isCluster { // credentials meant for a single node must not be sent to another
 		cluster := "kurrentdb+discover://" + a.side.Addrs[0]
 		if a.side.TLS == nil {
 			cluster += "?tls=false"

@@ -63,8 +63,8 @@ func connector(
 		}
 
 		quiet := eventstore.WithLogger(slog.New(slog.DiscardHandler))
-		// Connect now, even if the program asked for lazy connections. A lazy client would hide an unreachable port,
-		// and its reads would block for as long as the caller allows.
+		// Connect now, even if the application asked for lazy connections. Otherwise an unreachable port would go
+		// unnoticed, and reads would block until their context is done.
 		isLazy := func(o eventstore.Option) bool { return o == eventstore.WithLazyConnect() }
 		eager := slices.DeleteFunc(slices.Concat(opts, more), isLazy)
 		return eventstore.ConnectTarget(ctx, t, append(eager, eventstore.WithDialer(dial), quiet)...)
@@ -117,13 +117,13 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 // errInterrupted is returned in place of a cached result when the function that was computing it has panicked.
 var errInterrupted = errors.New("an earlier read panicked")
 
-// once returns a function that calls f the first time and caches the result. It avoids sync.OnceValues, because the
-// fake clock of testing/synctest stops while a goroutine waits for a mutex, but not for a channel.
+// once returns a function that calls f the first time and caches the result.
 func once[T any](f func() (T, error)) func() (T, error) {
 	var value T
 	var err error
 	claim, done := make(chan struct{}, 1), make(chan struct{}) // the first caller fills claim and closes done
 	return func() (T, error) {
+		// Wait on a channel, because the mutex in sync.OnceValues would stop the fake clock of testing/synctest.
 		select {
 		case claim <- struct{}{}:
 			defer close(done) // also after a panic, so that the other callers do not hang
@@ -160,12 +160,12 @@ func (r *reader) config(g *Group) *groupconfig.Group {
 // lastEvent is passed in place of an event number to ask for the last event of a stream.
 const lastEvent = -1
 
-// event reads the first event whose number is at least from, or the last event if from is lastEvent. It returns nil if
-// there is none. If no client can connect, it reads over HTTP. ErrNotFound can then also mean that the server does not
-// serve streams over HTTP.
+// event reads the first event at or after the given event number, or returns nil if there is none. Pass lastEvent to
+// read the last event of the stream.
 func (r *reader) event(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
 	c, err := r.client()
 	if err != nil {
+		// Fall back to HTTP, where ErrNotFound can also mean that the server has turned off its API for streams.
 		return r.admin.eventOverHTTP(ctx, stream, from)
 	}
 

@@ -6,8 +6,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// These functions convert between the application's types and the any values that the store uses internally. Their
-// struct literals are unkeyed, so that forgetting a new field is a compile error.
+// Internally, the store keeps the application's events and states as type any. These functions convert both ways.
 
 func boxedConfig[E any](c Config[E]) Config[any] {
 	var scope func(any) string
@@ -15,6 +14,7 @@ func boxedConfig[E any](c Config[E]) Config[any] {
 		scope = func(event any) string { return c.Scope(box.Open[E](event)) }
 	}
 	events := (*typed.Registry[any])(c.Events)
+	// The struct literals in this file are unkeyed, so that forgetting a new field is a compile error.
 	return Config[any]{c.Category, events, scope, c.Timeout, c.Queue, c.CacheSize, c.CacheBytes, c.AllowTruncated, c.CallOptions}
 }
 

@@ -7,9 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Store and FoldedStore are thin generic wrappers around a core without type parameters, to save compile time. Go
-// compiles a generic type again in each package that can reach it through fields. The core has many fields of such
-// types, so an interface hides it. See docs/maintainers/aggregates.md, "Fronts and cores".
+// To save compile time, Store and FoldedStore are thin generic wrappers around a core without type parameters. See
+// docs/maintainers/aggregates.md, "Fronts and cores".
 
 // anyScopes hides the core of a store from the generic types. Its only implementation is *scopes.
 type anyScopes interface {
