@@ -16,7 +16,7 @@ type Stream struct {
 	From, To     State   // in the source and in the sink
 	First        int64   // the first event that can be read in the source, or From.Last+1
 	verifiedUpTo int64   // earlier rounds have verified the stream up to this event number
-	largest      [2]Size // this round's largest events: by data alone, and by total size
+	largest      [2]Size // the largest event sizes seen: [0] ranks by payload only, [1] by the whole event
 	Err          error   // why the stream is not copied
 
 	Repeats    map[int64]*Repeat   // the event numbers that $all of the source has twice in this round
@@ -42,7 +42,7 @@ type Stream struct {
 type Size struct{ data, metadata, eventType int32 }
 
 func sizeOf(e *eventstore.Event) Size {
-	// #nosec G115 -- a frame and a line have at most 64 MiB
+	// #nosec G115 -- events come from network messages or lines of an export file, both limited to 64 MiB
 	return Size{int32(len(e.Data)), int32(len(e.Metadata)), int32(len(e.Type))}
 }
 
@@ -106,7 +106,7 @@ type Plan struct {
 	Others        Others              // the source's system streams
 	OthersKnown   bool                // Others is complete; an old export file may lack these streams
 	target        Others              // the sink's system streams
-	cannotReadLog bool                // the user may not read the sink's $all, so its placeholders are unknown
+	cannotReadLog bool                // access to the target's $all is denied, so we cannot see truncated events there
 	unmatched     []string            // the exclusion patterns that no stream has matched yet
 	ChecksLinks   bool                // the source checks the ACL of an event that is read through a link
 	linked        []*Stream           // the streams that another stream links to
@@ -162,7 +162,8 @@ func (p *Plan) recordLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)
 	}
-	// Only one linking stream is kept. Prefer a stream without metadata, because it has no ACL.
+	// We check only one of the streams that link here for leaks. Prefer one without metadata: it has no ACL of its own,
+	// so it is likely to have the most readers.
 	if to.linkedBy == nil || from.From.Metadata == nil {
 		to.linkedBy = from
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// protections returns the metadata that users have set on selected streams that system projections write, such as an
-// ACL on $ce-salary. It omits the truncation point, because the events in these streams get other numbers in the sink.
+// protections returns the user-set metadata to copy for streams that the server generates, such as an ACL on the
+// category stream $ce-salary.
 func (p *Plan) protections() []Other {
 	return slices.DeleteFunc(p.Others.Sorted(), func(o Other) bool {
 		return scope.KindOf(o.Stream).Treatment != scope.Projected || !p.Select.HasGroupsOf(o.Stream)
@@ -77,7 +77,8 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 // checkProjections tells the user about system projections that run in the source but not in the sink, because the sink
 // will not rebuild their streams.
 func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool) {
-	// An empty server may not show which projections it runs, so a run that writes asks again at its end.
+	// An empty server may not show which projections it runs. For the final check, forget such uncertain answers so
+	// that we ask again.
 	if isLast {
 		maps.DeleteFunc(t.Projections, func(_ string, state ProjectionState) bool { return state == PerhapsRunning })
 	}
@@ -102,12 +103,11 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool)
 	}
 }
 
-// protectInterval is how often a copy restores the ACLs that the sink's projections may have overwritten.
+// protectInterval is how often we check and repair the ACLs of streams that the target server generates. The server
+// overwrites such a stream's ACL when it creates the stream.
 const protectInterval = 250 * time.Millisecond
 
-// protecting calls f while it restores the user-set metadata, such as ACLs, of projection streams. When a projection
-// writes the first link to its stream, it overwrites the metadata and lets everybody read. So the metadata is written
-// before f, and repeatedly while f runs, until the streams exist.
+// protecting runs f, and meanwhile keeps the user's ACLs in place on streams that the target server generates.
 func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if err := t.protect(ctx); err != nil {
 		return err
@@ -117,6 +117,7 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
+	// The server makes such a stream public when it writes the first event, so keep repairing the ACLs.
 	if len(t.protections) > 0 {
 		running.Go(func() {
 			for pause.For(during, protectInterval) == nil {
@@ -152,8 +153,8 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 	return nil
 }
 
-// projectionTimeout limits the wait for projections to create their streams at the end of a copy. It is short, because
-// applications have stopped writing for the move, and a stream may never be created.
+// projectionTimeout limits the wait, at the end of a copy, for the target server to create its generated streams. It is
+// short because applications are paused until the copy ends, and some streams may never appear.
 const projectionTimeout = 2 * time.Second
 
 func (t *ServerSink) pendingProtections() (list []*protection) {
@@ -165,16 +166,19 @@ func (t *ServerSink) pendingProtections() (list []*protection) {
 	return list
 }
 
-// protect writes the user-set metadata of each projection stream that may still lose it or lack it.
+// protect writes the user's metadata, such as ACLs, to streams that the target server generates. It must be called
+// repeatedly, because the server overwrites that metadata when it creates such a stream.
 func (t *ServerSink) protect(ctx context.Context) error {
 	list := t.pendingProtections()
 	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {
 		o, to := list[i], NoStream
-		link, err := t.Last(ctx, o.Stream) // the projection writes its metadata before the first link
+		// Look for an event before reading the metadata. Once the stream has one, the server is done overwriting it.
+		link, err := t.Last(ctx, o.Stream)
 		if err == nil {
 			err = t.readMetadata(ctx, o.Stream, &to)
 		}
 		if err == nil && (to.Metadata == nil || !SameRules(to.Metadata, []byte(o.Metadata))) {
+			// Keep the target's truncation point, because this stream's events are numbered differently there.
 			metadata := streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore)
 			_, err = t.setMetadata(ctx, o.Stream, to.Version, metadata)
 		}

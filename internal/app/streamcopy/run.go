@@ -172,7 +172,8 @@ func (p *Plan) Run(ctx context.Context, from Source, to Sink) (Report, error) {
 	return r, err
 }
 
-// run copies round after round. Without Options.Stop, the first round is also the last.
+// run copies what the source has now. If the caller gave a Stop channel, it keeps copying new events until that channel
+// is closed.
 func (p *Plan) run(ctx context.Context, r *Report) error {
 	var took time.Duration
 	for first, last := true, p.Stop == nil; ; first = false {

@@ -44,8 +44,7 @@ type ServerSink struct {
 	protections        map[string]*protection
 }
 
-// handleWriteError decides whether a write error stops the run, and returns nil if it does not. An error that concerns
-// only one stream fails that stream. The run then continues only if Options.InUse is set.
+// handleWriteError handles a failed write to one stream. It returns nil if the other streams can still be copied.
 func (p *Plan) handleWriteError(s *Stream, err error) error {
 	ofStream := errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) ||
 		errors.Is(err, eventstore.ErrTooLarge)
@@ -58,7 +57,7 @@ func (p *Plan) handleWriteError(s *Stream, err error) error {
 		return err
 	}
 
-	if p.InUse {
+	if p.InUse { // if applications already use the target, one failed stream does not stop the others
 		return nil
 	}
 	return ErrIncomplete
@@ -72,6 +71,7 @@ func (*ServerSink) BetweenRounds(context.Context, *Plan) error { return nil }
 // Store implements [Sink].
 func (t *ServerSink) Store(ctx context.Context, p *Plan, events func() error) error {
 	return t.protecting(ctx, func() error {
+		// The order of these writes across streams does not matter, so prepare the streams concurrently.
 		err := each(ctx, p.Round, func(ctx context.Context, s *Stream) error { return p.handleWriteError(s, t.prepare(ctx, p, s)) })
 		if err != nil {
 			return err
@@ -94,14 +94,14 @@ func FillerID(stream string, number int64) uuid.UUID {
 	return uuid.NewSHA1(uuid.NameSpaceURL, []byte(scope.FillerType+"/"+strconv.FormatInt(number, 10)+"@"+stream))
 }
 
-// prepare writes a stream's metadata, and then the placeholders for its deleted events. The metadata comes first so
-// that no reader sees a placeholder, or an event without its ACL. The order of these writes among streams does not
-// matter, so streams are prepared concurrently.
+// prepare readies a stream on the target for its events. It writes the metadata, and then a placeholder for each
+// deleted event, so that the remaining events keep their numbers.
 func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
 	isAlreadyDeleted := s.From.Soft && !s.deletes
 	if s.failed() || s.To.Hard || s.From.Hard || isAlreadyDeleted {
 		return nil
 	}
+	// The metadata must come first: it hides the placeholders from readers, and holds the ACL for the events.
 	if err := t.writeMetadata(ctx, p, s); err != nil {
 		return err
 	}
@@ -148,7 +148,8 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 		written, err := t.setMetadata(ctx, s.Name, to.Version, metadata)
 		s.prepared = written.Last
 		switch {
-		// Writing metadata restores a soft-deleted stream. The server then rewrites the metadata with its own $tb.
+		// Writing metadata undeletes a soft-deleted stream. The server then writes the metadata once more, changed to
+		// keep the old events hidden, so account for that extra write.
 		case err == nil && to.Soft:
 			to.Soft = false
 			to.Copied = true

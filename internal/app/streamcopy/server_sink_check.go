@@ -16,8 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// wrongVersion is an expected version that no stream has, for test writes that store nothing. Servers do not report
-// their size limits or a user's permissions, but they check both before they reject the version.
+// wrongVersion is an expected version that no stream has, so a write with it stores nothing. We use it to probe for
+// size limits and permissions, which a server does not report but checks before the version.
 const wrongVersion = math.MaxInt32 - 1
 
 // Check finds what the server would reject later, and what it would expose.
@@ -59,7 +59,8 @@ func unlessConflict(err error) error {
 
 // checkPermissions finds the streams that a user who is not an administrator cannot copy.
 func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
-	if t.IsAdmin || p.InUse { // with InUse, such a stream fails on its own
+	// If applications are using the target, a denied write fails only its own stream, so we need not check ahead.
+	if t.IsAdmin || p.InUse {
 		return nil
 	}
 	return each(ctx, p.Round, func(ctx context.Context, s *Stream) (err error) {

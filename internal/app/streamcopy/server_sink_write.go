@@ -45,7 +45,7 @@ type writer struct {
 	size    int       // the total bytes of the buffered events
 }
 
-// writeAll calls events, which feeds the round's events and deletes to the sink, and waits until all are stored.
+// writeAll runs a callback that submits the appends and deletions to copy, and waits until the target has stored them.
 func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error) error {
 	t.chain = nil
 	t.confirmed = appendQueue{}
@@ -64,7 +64,7 @@ func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error)
 		return err
 	}
 
-	// Apply the remaining deletes, which have no position among the events.
+	// Now apply the deletions that were not replayed in order with the events, as in an unordered copy.
 	return each(ctx, p.Round, func(ctx context.Context, s *Stream) error {
 		if s.failed() || !s.deletes {
 			return nil
@@ -149,8 +149,8 @@ func (t *ServerSink) append(ctx context.Context, name string, first int64, event
 		return err
 	}
 
-	// Another run or a program may have stored the first events since the sink was read. A server accepts a repeated
-	// append only if it has all of its events, so send each half separately.
+	// Another writer may have stored the first of these events already. The server accepts a duplicate append, but not
+	// one that is only partly a duplicate, so retry each half separately.
 	half := len(events) / 2
 	if err := t.append(ctx, name, first, events[:half]); err != nil {
 		return err

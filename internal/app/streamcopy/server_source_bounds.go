@@ -11,9 +11,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// The log, $all, does not tell which events of a stream are readable. It includes hidden events, it can have events of
-// an append that was never completed, and some servers leave out events of transactions. So after scanning the log, a
-// round also reads each stream that has changed.
+// A scan of the global log, $all, cannot tell which events of a stream are readable. The log includes truncated and
+// expired events, and leftovers of incomplete appends. On some servers it also lacks events written in transactions. So
+// after the scan, we read each changed stream directly.
 
 // streamBounds is the result of reading a stream directly from the source, shortly after the log was scanned.
 type streamBounds struct {
@@ -61,7 +61,7 @@ func (r *Repeat) IsShown(id uuid.UUID, position eventstore.Position) bool {
 	return id == r.shown
 }
 
-// readAllBounds reads each stream of the round from the source, to find its first and last readable event.
+// readAllBounds finds the first and last readable event of each stream that has changed in the source.
 func (f *ServerSource) readAllBounds(ctx context.Context, p *Plan) error {
 	if len(p.Round) == 0 {
 		return nil
@@ -103,8 +103,7 @@ func (f *ServerSource) readAllBounds(ctx context.Context, p *Plan) error {
 	return err
 }
 
-// readBounds finds the first and last readable event of one stream. If the source rejects the read, the stream fails,
-// unless the log alone tells which events are readable.
+// readBounds finds the first and last readable event of one stream, by reading it from the source.
 func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBounds) error {
 	*a = streamBounds{first: s.From.Last + 1, last: -1, next: -1}
 	if s.From.Hard {
@@ -115,7 +114,8 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 	var rejected *eventstore.ServerError
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
-	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0: // nothing expires, so the log suffices
+	// Access is denied, but these events never expire, so the earlier scan of $all shows which are readable.
+	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0:
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		s.fail("%w", err)
 	case errors.As(err, &rejected):
@@ -178,7 +178,9 @@ func (s *Stream) correctLast(a *streamBounds) {
 	from := &s.From
 	confirmsLast := a.last == from.Last && a.lastID != uuid.Nil
 	switch {
-	case a.next >= 0 && a.next <= from.Last: // numbers were reused, so they belonged to an incomplete append
+	// A new event has reused a number that we saw in $all. So the old events from that number on never became part of
+	// the stream: they are left over from an incomplete append.
+	case a.next >= 0 && a.next <= from.Last:
 		from.Last = a.next - 1
 		from.LastID = uuid.Nil
 	case !a.known: // in these three cases, the read tells nothing about the last event
@@ -205,7 +207,8 @@ func (s *Stream) determineFirst(a *streamBounds) {
 		s.First = byRules
 	case a.changed && from.Soft:
 		s.First = byRules
-	case a.changed && !expires: // the read may reflect a truncation that came after the scan
+	// The stream may have been truncated since we scanned $all. Include the events that were still readable then.
+	case a.changed && !expires:
 		s.First = min(s.First, byRules)
 	case a.changed || !a.known || from.Last < 0:
 	// The source shows events that its metadata should hide. For example, a server before 4.0 ignores numbers of more

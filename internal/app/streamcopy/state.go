@@ -20,8 +20,8 @@ const (
 	ErasedKeyType = "personal-key-erased"
 	keyType       = "personal-key"
 
-	// copiedIDSuffix ends the ID of each metadata event that a run writes. It lets a later run tell an outdated copy
-	// from metadata that somebody has set on the sink.
+	// copiedIDSuffix marks the event ID of each metadata event that this package writes. A later copy can then tell
+	// metadata that it may update from metadata that somebody else has set on the target.
 	copiedIDSuffix = "copied"
 )
 
@@ -110,8 +110,8 @@ func (s *State) FirstByRules() int64 {
 	return min(first, s.Last+1)
 }
 
-// first returns the number of the first readable event, allowing for the stream's metadata and for events that the
-// server has removed from its log. It does not know which events have expired.
+// first returns the number of the first event that is neither truncated, beyond the stream's maximum count, nor purged
+// from the log. That event may still have expired by age.
 func (s *State) first() int64 {
 	first := s.FirstByRules()
 	if first > s.beforeRun {

@@ -52,7 +52,9 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 		return other
 	case other.Until.IsZero():
 		return e
-	case e.Erasures != other.Erasures: // two key caches, but only one counter can be watched, so expire now
+	// The values were decrypted through different key caches, each with its own count of erased keys. The result can
+	// watch only one count and could miss an erasure, so make it expire at once.
+	case e.Erasures != other.Erasures:
 		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
 	}
 
@@ -78,8 +80,8 @@ type Trace struct {
 	trustedUntil time.Time // until this time, Renew trusts the keys without reading them again
 }
 
-// fewKeys is the largest number of uncached encryption keys that Renew rereads on every call. With more keys, it
-// trusts them for a while after each reread.
+// fewKeys is the number of uncached encryption keys up to which it is cheap enough to check, on every use, that none
+// has been erased. With more keys, the result of a check is reused for a while.
 const fewKeys = 16
 
 type traceKey struct{}
@@ -172,7 +174,8 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// take empties the trace. It returns the key lookups that the trace held, and whether that list was incomplete.
+// take removes and returns the encryption keys recorded so far, each with a function that checks whether it still
+// exists. isPartial reports that some keys are missing, because a value decrypted earlier came from a cache.
 func (t *Trace) take() (keys map[KeyID]Find, isPartial bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -26,11 +26,10 @@ func (k *Key) compare(other *Key) int {
 
 // keySet is an immutable set of encryption keys. Nil is the empty set.
 //
-// It is a treap whose priorities are hashes of the keys, so equal sets have the same shape. Adding a key copies only
-// O(log n) nodes, so the state after an event shares all other nodes with the state before that event.
+// It is a treap, so a set with one more key shares all but O(log n) nodes with the original.
 type keySet struct {
 	key         *Key
-	priority    uint64
+	priority    uint64 // a hash of the key, so that equal sets have the same shape
 	size        int
 	left, right *keySet
 }

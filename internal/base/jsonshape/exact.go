@@ -152,12 +152,10 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 	return nil
 }
 
-// WasExact reports whether JSON data is certain to decode to the value that it was encoded from. It is for data that
-// was stored without calling Exact, so it has no original to compare with, and must rely on the type. The type must
-// pass Check.
+// WasExact reports whether stored JSON is certain to decode to the value that it was encoded from, when that value is
+// no longer available to compare with. The caller must have verified with [Check] that JSON can store the type.
 func WasExact(t reflect.Type, data []byte) bool {
-	// encoding/json replaces invalid UTF-8 with U+FFFD. Before Go 1.27 it escapes that character, so look for both
-	// forms.
+	// encoding/json replaces invalid UTF-8 with U+FFFD, which it writes as an escape sequence before Go 1.27.
 	isReplaced := bytes.Contains(data, []byte(`\ufffd`)) || bytes.Contains(data, []byte("\ufffd"))
 	return !isReplaced && isAlwaysExact(t, make(map[reflect.Type]bool))
 }
@@ -211,7 +209,9 @@ func Describe(t reflect.Type) string {
 		seen[t] = len(seen)
 
 		fmt.Fprintf(&text, "(%s", t.Kind())
-		if hasMethodsBeforeV2(t) { // counting methods that only Go 1.27 and later call would change stored checksums
+		// Ignore the marshaling methods that only Go 1.27 and later call. Checksums of this text are already stored,
+		// and must not change.
+		if hasMethodsBeforeV2(t) {
 			fmt.Fprintf(&text, " %s", Name(t))
 		}
 

@@ -56,11 +56,8 @@ const (
 	TypePrefix       = "$et-"
 )
 
-// table decides how each stream whose name starts with $ is treated. The first row with a matching pattern applies. A
-// trailing * in a pattern matches any suffix. A stream with a name that servers use is left behind unless a row says
-// otherwise.
-//
-// Applications may use names with $ too, so the last row copies every name that no server is known to use.
+// table decides how a copy treats each stream whose name starts with $. The first row that matches applies, and a
+// trailing * in a pattern matches any suffix.
 var table = []*Kind{
 	{Treatment: Projected, patterns: []string{CategoryPrefix + "*", "$et", TypePrefix + "*", "$bc-*", "$category-*", "$streams"}},
 	{Treatment: OfGroups, patterns: []string{groupconfig.Stream + "*", groupconfig.Prefix + "*"}},
@@ -71,6 +68,7 @@ var table = []*Kind{
 	}},
 	Settings, Policies, Users, Definitions,
 	{
+		// With no Treatment set, these streams are left behind.
 		Note: "these streams configure server features and are not copied; set up the features on the target",
 		patterns: []string{
 			"$connectors*", "$conn-*", "$auto-scavenge*", "$registry", "$registry-*", "$registry/*", "$UserIndex-*", "$all-indexes",
@@ -78,6 +76,7 @@ var table = []*Kind{
 		},
 	},
 	{
+		// Applications may use names with $ too, so copy every name that no server is known to use.
 		Treatment: Copied,
 		Note:      "streams whose names start with $ are copied, because they are not known system streams",
 		patterns:  []string{"$*"},

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// examples is how many names a message lists as examples. A message whose names each need action lists them all.
+// examples is how many stream or group names a message lists before it is cut short with "and more".
 const examples = 3
 
 // Notes collects messages for the user, each with the names of the streams or groups that it is about. It is safe for
