@@ -39,23 +39,25 @@ type reference struct {
 	hidden  bool
 }
 
-// elementIndex is the field index of a value in a map, slice, array or interface. It matches no encrypted field.
+// elementIndex stands in for the field path of a value inside a map, slice, array or interface. No real field has this
+// path, so such a value never counts as encrypted.
 var elementIndex = []int{-1}
 
-// in returns the name of an unencrypted personal field in v, or "". index is the path of fields from the event to v.
-// hidden is true if a custom encoder writes v, because it may write fields that encoding/json omits.
+// in searches v for a personal field that would be stored unencrypted, and returns its name or "". The index argument
+// is the path of struct fields from the event to v.
 func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 	if !v.IsValid() || !mayHaveTags(v.Type()) || s.visited(v, index, hidden) {
 		return ""
 	}
 
+	// A custom encoder may write fields that encoding/json omits, such as unexported ones, so search those too.
 	hidden = hidden || jsonshape.EncodesItself(v.Type())
 	switch v.Kind() {
 	case reflect.Pointer:
 		return s.in(v.Elem(), index, hidden)
 	case reflect.Interface:
-		// An interface may hold something like a logger that is in use, so do not search its private fields
-		// merely because an enclosing value has a custom encoder.
+		// An interface may hold a live object, such as a logger that is in use. So leave its unexported fields alone,
+		// even if a custom encoder further out could write them.
 		return s.in(v.Elem(), elementIndex, false)
 	case reflect.Struct:
 		for i := 0; i < v.NumField() && name == ""; i++ {
@@ -90,8 +92,8 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	r := reference{t: v.Type(), hidden: hidden}
 	switch v.Kind() {
 	case reflect.Pointer:
-		// Do not record a pointer that leads to an encrypted field. A second pointer to the same struct would expose
-		// that field, so it must still be searched.
+		// Two pointers can share a struct whose personal field is encrypted only when reached through this one. Do not
+		// mark the struct as visited, or the search would miss the plaintext copy behind the other pointer.
 		leadsTo := func(f personalField) bool {
 			return len(index) < len(f.index) && slices.Equal(f.index[:len(index)], index)
 		}
@@ -152,9 +154,8 @@ func mayHaveTags(t reflect.Type) bool {
 	return may
 }
 
-// checkJSONKeys returns an error if a personal field of v leaks into another key of its JSON, where it would not be
-// encrypted. If it cannot rule out a leak, it encodes v again with the personal fields zeroed, and requires the other
-// keys to stay the same.
+// checkJSONKeys returns an error if a personal field of v is written under a JSON name other than its own, as a custom
+// MarshalJSON might do. The data would not be encrypted there.
 func checkJSONKeys(v any, fields []personalField, all map[string]json.RawMessage) error {
 	event := reflect.Indirect(reflect.ValueOf(v))
 	if len(fields) == 0 || !event.IsValid() {
@@ -173,6 +174,7 @@ func checkJSONKeys(v any, fields []personalField, all map[string]json.RawMessage
 	if !mayLeak || names == nil {
 		return nil
 	}
+	// Encode the event again with its personal fields zeroed. If any other JSON value changes, it held personal data.
 	for _, f := range fields {
 		event = without(event, f.index)
 	}

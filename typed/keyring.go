@@ -91,7 +91,7 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		k, expiry, err = cached.findID(ctx, person, id)
 		found = expiry != nil
 	} else {
-		expiry = &erasure.Expiry{Until: time.Now()}
+		expiry = &erasure.Expiry{Until: time.Now()} // without a cache, state built with this key expires at once
 		k, found, err = findStored(ctx, l.keys, person, id)
 	}
 	if err != nil {
@@ -136,7 +136,7 @@ func isStored(ctx context.Context, keys Keys, person string, id keyID) (bool, er
 		return true, nil
 	}
 
-	// The key was erased, so expire the values that were computed with it. Without a cache, they have expired already.
+	// The key was erased. Tell the cache, so that in-memory state built from the decrypted data is no longer used.
 	if cached, ok := keys.(*cachedKeys); ok {
 		cached.forget(person)
 	}

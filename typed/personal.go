@@ -22,18 +22,19 @@ const personalTag = "personal"
 
 // personalField describes a struct field that is encrypted, and the field that identifies the person it belongs to.
 type personalField struct {
-	name, key, person string       // the Go name, the JSON key, and the JSON key of the person's ID
-	ownPerson         string       // the JSON key of the ID in the field's own struct, which an outer field can shadow
-	index             []int        // the path to the field, for reflect.Value.FieldByIndex
-	personIndex       []int        // the path to the field with the person's ID
-	hasOwnKey         bool         // false if the field's content may be spread over other JSON keys
-	hasLoggedZeroID   *atomic.Bool // set once an unset person ID has been logged for this field
+	name, key, person string // the Go name, the JSON key, and the JSON key of the person's ID
+	// ownPerson is the JSON key of the person's ID in the struct that declares this field. It can differ from the key
+	// above if that struct is embedded in one that has an ID field with the same Go name.
+	ownPerson       string
+	index           []int        // the path to the field, for reflect.Value.FieldByIndex
+	personIndex     []int        // the path to the field with the person's ID
+	hasOwnKey       bool         // false if JSON may inline the field into its parent, like an embedded struct
+	hasLoggedZeroID *atomic.Bool // set once an unset person ID has been logged for this field
 }
 
-// secret is the JSON object that replaces a personal value in a stored event. It names the person, so that the value
-// can be decrypted even after the Go type has changed.
+// secret is the JSON object that replaces a personal value in a stored event.
 type secret struct {
-	Person string `json:"$person"`
+	Person string `json:"$person"` // whose key to use; stored here in case the event's ID field changes later
 	Sealed []byte `json:"$sealed"` // the key's ID, a nonce and the encrypted JSON value
 }
 

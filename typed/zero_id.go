@@ -10,9 +10,8 @@ import (
 
 var zeroUUID = uuid.Nil.String()
 
-// logZeroIDs logs an error, once for each field, if personal data belongs to a person whose ID was never set. An unset
-// ID such as a zero UUID is not empty in JSON, so all such events share one encryption key. They are still accepted,
-// because an application may store guests that way.
+// logZeroIDs logs an error if an event has personal data but the person's ID was left unset, such as a zero UUID.
+// Encryption keys are chosen by that ID, so all such events share one key.
 func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage) {
 	event := indirect(reflect.ValueOf(v))
 	if !event.IsValid() {
@@ -22,6 +21,7 @@ func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage)
 	for _, f := range t.personal {
 		id := fieldOf(event, f.personIndex)
 		isAffected := isZeroID(id, all[f.person]) && hasData(fieldOf(event, f.index))
+		// Log once per field, but accept the event: an application may store guests this way on purpose.
 		if isAffected && !f.hasLoggedZeroID.Swap(true) {
 			keys.logger().Error("an event has personal data, but the ID of the person is zero",
 				slog.String("type", t.name), slog.String("field", f.name),
@@ -30,18 +30,17 @@ func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage)
 	}
 }
 
-// isZeroID reports whether a person's ID is an unset UUID or a similar array or struct. A non-empty string was set on
-// purpose, and the number 0 can be a real ID, even inside a struct.
+// isZeroID reports whether a person's ID is an unset UUID or a similar array or struct.
 func isZeroID(id reflect.Value, encoded json.RawMessage) bool {
 	if id.Kind() != reflect.Array && id.Kind() != reflect.Struct {
-		return false
+		return false // a non-empty string was set on purpose, and the number 0 can be a real ID
 	}
 
 	person := personIn(encoded)
 	if id.IsZero() {
-		return person != "" && person != "0"
+		return person != "" && person != "0" // the number 0 can be a real ID, even wrapped in a struct
 	}
-	return person == zeroUUID // as in a uuid.NullUUID that is marked valid
+	return person == zeroUUID // a non-zero struct can still hold the zero UUID: uuid.NullUUID{Valid: true}
 }
 
 func hasData(value reflect.Value) bool {

@@ -102,7 +102,7 @@ Restore the tag, or write "dropped" before its line in the file`
 
 // hasLostName reports whether the file has an event name that the registry lacks.
 func (d difference) hasLostName(events Events) bool {
-	isRegistered := make(map[string]bool, len(events)) // by path
+	isRegistered := make(map[string]bool, len(events)) // keyed by quoted event name, as the file spells it
 	for name := range events {
 		isRegistered[quote(name)] = true
 	}

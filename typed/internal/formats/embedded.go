@@ -8,9 +8,8 @@ import (
 	"slices"
 )
 
-// checkEmbedded returns an error if a struct inherits UnmarshalJSON from an embedded type whose JSON keys differ from
-// its own. Decoding then calls only that method and leaves the other fields zero, which the list of fields would not
-// show.
+// checkEmbedded rejects a struct that inherits UnmarshalJSON from an embedded type but has other JSON fields too.
+// Decoding would call only that method and leave those fields zero, although the schema file lists them.
 func checkEmbedded(path string, t reflect.Type) error {
 	if exists, isOwn := unmarshalOf(t); !exists || isOwn {
 		return nil

@@ -116,15 +116,14 @@ func parseRow(text string) (row, error) {
 	return row{text: text, line: l, isDropped: parts[1] != ""}, nil
 }
 
-// with returns the text of the file with new lines merged in, which must be sorted. Each goes before the first line
-// that sorts after it, and above any comment on that line.
+// with returns the file's text after inserting the given entries in sort order. They must already be sorted.
 func (f file) with(added []line) string {
 	var out, comment strings.Builder
 	out.WriteString(f.start)
 
 	for _, r := range f.rows {
 		if r.isComment {
-			comment.WriteString(r.text)
+			comment.WriteString(r.text) // hold it back, so that no insertion separates it from the line below
 			continue
 		}
 		for r.path != "" && len(added) > 0 && added[0].String() < r.String() {

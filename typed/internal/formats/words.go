@@ -13,8 +13,8 @@ import (
 
 var plainWord = lazy.Regexp(`^[\w$@-]+$`)
 
-// word returns s as it is written in the file: quoted, unless it is a run of ASCII letters, digits and _$@-, which
-// cannot be mistaken for the syntax of a line.
+// word formats a name for the schema file. It adds quotes unless the name has only ASCII letters, digits and _$@-, so
+// that a dot or a space in it is not mistaken for a separator.
 func word(s string) string {
 	if plainWord().MatchString(s) {
 		return s
