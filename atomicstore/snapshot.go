@@ -148,6 +148,8 @@ func (s *scopes) saveSnapshot(ctx context.Context, scope string, p *scopeState) 
 }
 
 func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *scopeState) (err error) {
+	// Events that this process appended carry the local time instead of the server's. Keep that out of the snapshot by
+	// rebuilding the state from the stored events.
 	if read := &p.progress.read; read.Load() != nil {
 		p, err = s.stateAt(ctx, scope, read.Load(), p.Last)
 		if err != nil || p.Expiry != nil || p.ID == uuid.Nil {
@@ -162,12 +164,13 @@ func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *scopeState)
 		return fmt.Errorf("encode the state: %w", err)
 	}
 
-	// Check that the state survives a round trip. Compare after encoding, because MarshalJSON may modify the state.
+	// Check that the state survives a round trip through JSON.
 	restored := reflect.New(s.stateType)
 	err = json.Unmarshal(data, restored.Interface())
 	if err != nil {
 		return fmt.Errorf("the state cannot be read back: %w", err)
 	}
+	// Compare with the state as it is now, because its MarshalJSON method may have modified it.
 	err = jsonshape.Exact(s.stateType, state.Interface(), restored.Elem().Interface())
 	if err != nil {
 		return err

@@ -18,22 +18,20 @@ import (
 type scopeState struct {
 	engine.Entry
 	state     any
-	ownsState bool              // false if any part of state may be shared, so a fold needs Guard.Own
+	ownsState bool              // nothing else refers to the state's memory, so it needs no defensive copy
 	isDeleted bool              // the stream was deleted, and has no new event yet
 	isPartial bool              // an event was skipped or could not be decoded
 	progress  *snapshotProgress // snapshot progress, shared with the states that derive from this state
 
-	// earlierStates holds older states, from which a FoldedStore rebuilds the result of a repeated request. The Expiry
-	// of this state covers them too.
+	// earlierStates keeps a few older states. When a caller retries a request that already succeeded, its original
+	// result is recomputed from one of them.
 	earlierStates engine.EarlierStates[*scopeState]
 }
 
-// snapshotProgress tracks how much of a scope is in a snapshot, and from which state the next snapshot is computed.
+// snapshotProgress holds what is needed to decide when a stream's next snapshot is due, and to compute it.
 type snapshotProgress struct {
-	atomic.Int64 // the number of the last event that is in a snapshot, or -1
-	// read is a state that was built only from events read from the server. Snapshots start from it, because events
-	// that this process appended carry the local time instead of the server's. It is nil until this process appends.
-	read atomic.Pointer[scopeState]
+	atomic.Int64                            // the number of the last event that is in a snapshot, or -1
+	read         atomic.Pointer[scopeState] // the state before our own appends, to replay from; nil if none
 }
 
 func newScopeState(m engine.Watermark, state any) *scopeState {
@@ -65,9 +63,9 @@ func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
 		older := *p
 		older.earlierStates = engine.EarlierStates[*scopeState]{}
-		p.earlierStates.Add(&older)
-		// The saved copy shares the state. That matters even without Clone: a fold that calls slices.Insert would move
-		// the copy's elements, and no check would notice.
+		p.earlierStates.Add(&older) // expires together with p, so it needs no expiry check of its own
+		// The saved copy shares the state's memory. Mark it as shared, or a later slices.Insert by the application
+		// could silently shift the copy's elements.
 		p.ownsState = false
 	}
 
@@ -99,7 +97,7 @@ func (s *scopes) logChange(err error) {
 		slog.String("category", s.cfg.Category), slog.Any("err", err))
 }
 
-// latest reads a scope to its end, and caches and returns the resulting state.
+// latest returns the current state of a stream, reading any new events and updating the cache.
 func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) {
 	stream := s.stream(scope)
 	return s.cache.Load(ctx, stream, func(known *scopeState) (*scopeState, error) {
@@ -126,11 +124,11 @@ const (
 	fromSnapshot
 	fromFirstEvent
 	fromLastResort // a snapshot that may differ from what a replay would give
-	fromRecreation // the first event after a deletion; tried once more if the stream was recreated meanwhile
+	fromRecreation // an empty state, for a stream that was deleted and starts over
 )
 
-// stateAt computes the state of a scope up to and including the event with the number until. It continues from known,
-// which may be nil, if the stream still has the events of that state.
+// stateAt computes a stream's state up to and including the given event number. The caller may pass an earlier state,
+// to avoid replaying the stream from its start.
 func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, until int64) (*scopeState, error) {
 	var found foundSnapshot
 	for source := fromCache; ; source++ {
@@ -153,13 +151,15 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 			return nil, err
 		}
 
-		// If Fold was caught modifying its argument, its call for another request may have corrupted the cached state.
+		// The application's Fold must not modify its argument. Once a runtime check has seen it do so, the cached state
+		// cannot be trusted, because other requests pass it to Fold too.
 		isCorrupted := func() bool { return start == known && s.cache.Purity.IsBroken() }
 		if start == nil || start.Last > until || isCorrupted() {
 			continue
 		}
 
 		p, err := s.advance(ctx, scope, start, until)
+		// Someone can recreate a deleted stream between two of our reads. In that case, try once more.
 		onlyLookedDeleted := source == fromRecreation && start.isDeleted && errors.Is(err, engine.ErrOtherEvents)
 		if isCorrupted() || onlyLookedDeleted {
 			continue
@@ -167,7 +167,7 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 
 		isBadStart := errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated)
 		if source >= fromRecreation || !isBadStart || errors.Is(err, eventstore.ErrHistoryChanged) {
-			// The snapshot may hold personal data in plaintext, and the scope has turned out not to need it.
+			// An old snapshot may hold personal data in plaintext. Remove it, now that we know we can do without it.
 			isUnneeded := err == nil || errors.Is(err, eventstore.ErrStreamDeleted)
 			if found.isPersonal && isUnneeded {
 				s.removeSnapshots(ctx, scope)
@@ -177,8 +177,8 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 	}
 }
 
-// advance reads the events that follow a state, and returns the state with them applied. If a page cannot be read, it
-// returns the error together with the state after the earlier pages, if there were any.
+// advance brings a state forward by reading and applying newer events. If a read fails partway, it returns the state
+// reached so far along with the error.
 func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, until int64) (*scopeState, error) {
 	p := from.copy()
 	registry, trace := engine.Traced(ctx, s.cfg.Events)
@@ -210,8 +210,8 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, un
 	return &p, err
 }
 
-// firstKey is a metadata key that marks the first event written after a scope's stream was deleted. Without it, a
-// recreated stream could not be told from a truncated stream, because the server reports both in the same way.
+// firstKey is a metadata key that marks the first event written after a stream was deleted. Without it, a recreated
+// stream could not be told from a truncated one, because the server reports both in the same way.
 const firstKey = "atomicStoreFirst"
 
 // afterDeletion returns the empty state from which a deleted or recreated scope starts over. It fails with ErrTruncated
@@ -229,7 +229,9 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	if err != nil {
 		return nil, err
 	}
-	if failed != nil && len(page.Events) == 0 { // only the first read can tell whether an empty stream was deleted
+	// The stream has no events, perhaps because it was deleted. Only the backward read above reports a deletion, so we
+	// cannot go on if that read failed.
+	if failed != nil && len(page.Events) == 0 {
 		return nil, failed
 	}
 

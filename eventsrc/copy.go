@@ -90,8 +90,8 @@ func copyBetweenServers(ctx context.Context, to, from clientStorage, category st
 	}
 }
 
-// checkAndCopy compares all events that both storages have of a stream, and then copies the rest. The comparison is too
-// slow to run on each append, but is needed once before the old storage is retired.
+// checkAndCopy copies a stream from the old storage to the new one, after checking that the events already there match.
+// That check is too slow for every append, but must run once before the old storage is retired.
 func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	var older eventstore.Page
 	hasEvents := false

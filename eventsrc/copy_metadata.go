@@ -12,8 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
-// copyMetadata copies a stream's metadata from the old storage to the new one. It leaves out TruncateBefore, so that
-// deleting the old stream after the move does not delete the new stream too.
+// copyMetadata copies a stream's metadata, such as its ACL and retention settings, from the old storage to the new.
 func (j joined) copyMetadata(ctx context.Context, stream string) error {
 	old, err := metadataOf(ctx, j.from, stream)
 	if err != nil {
@@ -31,8 +30,8 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 			return fmt.Errorf("copy the metadata to the new storage: %w", err)
 		}
 	case joined:
-		// The destination is itself in the middle of a move. Copy from its old storage first, because that has the
-		// newer metadata.
+		// Moves can be chained: we copy from A to B while B is being moved to C. B's settings are newer than A's and
+		// must win, so copy from B to C first.
 		if err := to.copy(ctx, stream); err != nil {
 			return err
 		}
@@ -72,13 +71,15 @@ func (s clientStorage) addMetadata(ctx context.Context, stream string, old event
 			return err
 		}
 
-		// A stream with both metadata and events has already moved, so any missing setting was removed on purpose.
+		// If the destination stream already has metadata and events, it was copied earlier. Leave it alone, or we would
+		// bring back settings that someone has since removed on purpose.
 		if own.Version != eventstore.NoStream {
 			if page, err := s.ReadPage(ctx, stream, 0, 1); err != nil || page.Last >= 0 {
 				return err
 			}
 		}
 
+		// Do not copy TruncateBefore. Deleting the old stream sets it, so copying it would delete the new stream too.
 		m := own
 		m.ACL = cmp.Or(own.ACL, old.ACL)
 		m.CacheControl = cmp.Or(own.CacheControl, old.CacheControl)
