@@ -29,10 +29,9 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 	case err == nil && en.ID != uuid.Nil:
 		err = v.replaceSnapshots(ctx, stream, en)
 	case err == nil || errors.Is(err, ErrTruncated) || errors.Is(err, eventstore.ErrStreamDeleted):
-		// A deleted stream always causes an error here. If the cleanup fails too, report that failure instead, so that
-		// the caller does not overlook it.
+		// The stream is empty or has lost events, so no new snapshot can be built. Just clean up the old ones.
 		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeLegacy(ctx, stream, true)); failed != nil {
-			err = failed
+			err = failed // replace the error, because a caller that expects "deleted" would overlook a joined one
 		}
 	}
 
@@ -49,7 +48,7 @@ func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
 		return en, err
 	}
 
-	// Events were deleted. Even with AllowTruncated, a replay accepts that only if no events are left.
+	// Events were deleted, so a full replay is impossible. But if none are left at all, treat the stream as empty.
 	page, failed := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
 	if failed != nil {
 		return nil, failed
@@ -63,14 +62,15 @@ func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
 	return en, nil
 }
 
-// replaceSnapshots replaces all snapshots of a stream with a single snapshot of en. If there are epochs, which are
-// permanent snapshots, it replaces them in the same way. If en cannot be stored, it only removes the old ones.
+// replaceSnapshots replaces all snapshots of a stream with one that holds the given state.
 func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) error {
 	s, encodeErr := v.snapshotOf(key, en)
+	// If the state cannot be stored, carry on, so that the old snapshots are still removed.
 	if encodeErr != nil && en.Expiry == nil {
 		v.warn(ctx, "store", key, encodeErr)
 	}
 
+	// The snapshots that View.Epoch saves are stored separately. Write a new one there only if some exist.
 	hasEpochs := false
 	for _, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 		hasEpochs = true
@@ -105,8 +105,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 // longer in the stream.
 func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
-	// If a stream still has events but was truncated too far, its snapshots can be the only record of the deleted
-	// events. Keep them, unless they may contain personal data.
+	// If only part of the stream was deleted, a snapshot may be all that is left of those events. Keep the snapshots in
+	// that case, unless they may contain personal data.
 	mayBeOnlyRecord := len(page.Events) > 0 && !v.isPersonal
 	mustKeep := err != nil || mayBeOnlyRecord
 	if mustKeep && !errors.Is(err, eventstore.ErrStreamDeleted) {
@@ -162,8 +162,7 @@ func (v *viewCore) tryRemoveLegacy(ctx context.Context, key string) {
 	}
 }
 
-// removeLegacy deletes snapshots from earlier releases if they may contain personal data. Unless always is set, it
-// keeps a snapshot that is the only record of deleted events, because only the application can decide to lose that.
+// removeLegacy deletes snapshots from earlier releases if they may contain personal data.
 func (v *viewCore) removeLegacy(ctx context.Context, key string, always bool) error {
 	if !v.isPersonal {
 		return nil
@@ -175,6 +174,7 @@ func (v *viewCore) removeLegacy(ctx context.Context, key string, always bool) er
 		s, err := v.newest(ctx, name)
 		isOld := s.Event != uuid.Nil && strings.Count(s.Version, ".") < strings.Count(v.snapshotVersion, ".")
 		isNeeded := false
+		// The snapshot may be all that is left of deleted events. Only the application may decide to lose that.
 		if isOld && !always {
 			isNeeded, err = v.isOnlyRecord(ctx, key, s)
 		}

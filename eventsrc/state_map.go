@@ -4,12 +4,11 @@ import (
 	"maps"
 )
 
-// states is a copy-on-write map from view keys to their states. A copy of the struct shares both maps with the
-// original, so set shared to true before you modify the copy.
+// states is a copy-on-write map from view keys to their states.
 type states struct {
 	base   map[string]State[any] // the bulk of the states; never modified
 	recent map[string]State[any] // the states that have changed since base was built
-	shared bool                  // another copy may use the same recent map
+	shared bool                  // must be set after copying the struct, because both copies then use the same maps
 }
 
 func (s *states) get(key string) State[any] {
@@ -22,8 +21,8 @@ func (s *states) get(key string) State[any] {
 // set stores the state of a key. A deleted value is dropped, so that memory use depends only on the values that exist.
 func (s *states) set(key string, state State[any]) {
 	if s.shared || s.recent == nil {
-		// Copy only the recent changes, so that a change does not cost a copy of all states. Once their number reaches
-		// about the square root of the total, merge them into the large map.
+		// The map of recent changes is cloned below, so keep it small. Merge it into the large map once its size
+		// reaches about the square root of the total.
 		if n := len(s.recent); n*n > len(s.base)+1000 {
 			joined := make(map[string]State[any], len(s.base)+n)
 			s.all(func(key string, state State[any]) { joined[key] = state })

@@ -68,8 +68,8 @@ func (s *streamCore) allViews() []*viewCore {
 	return s.views
 }
 
-// invalidate makes all views reread the stream of a key before they use its cached state. It is needed when events were
-// deleted. Deleting keeps the stream's version, so an append would not notice it.
+// invalidate makes all views reread a stream before they use its cached state. Call it when events were deleted. A
+// stale cache normally causes a version conflict on the next append, but a deletion does not change the version.
 func (s *streamCore) invalidate(key string) {
 	for _, v := range s.allViews() {
 		v.cache.Invalidate(key, (*entry).copy)

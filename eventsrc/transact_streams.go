@@ -26,8 +26,8 @@ func (v *viewCore) Emit(tx *Tx, key string, events ...any) {
 	}
 }
 
-// join adds the stream of a key to a transaction. It returns the pending append for that stream, and the key's state.
-// If the transaction's current run has failed, the pending append is nil.
+// join adds an aggregate's stream to a transaction, and returns the stream's pending append and the aggregate's state.
+// The pending append is nil if the transaction has hit an error.
 func (v *viewCore) join(tx *Tx, key string) (*attempt, State[any]) {
 	if tx.run == nil {
 		panic("eventsrc: Tx used after the function passed to Transact returned")

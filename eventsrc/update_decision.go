@@ -42,14 +42,14 @@ func (v *viewCore) update(
 	switch {
 	case err != nil:
 		u.after = State[any]{Sequence: -1}
-	// A repeat with Once returns a state that includes the original events, and possibly later ones. Rebuilding the
-	// original state would mean reading the stream from its start, unless the view needs only the last event.
+	// This call is a duplicate: an earlier one with the same idempotency ID has stored the events. For the Once option,
+	// return a recent state, because rebuilding the one from back then would mean replaying the stream.
 	case a.earlier != nil && a.request.Once && v.tail == 0:
 		u.after, err = v.Get(ctx, key, AtLeast(a.earlier.Last))
 		if err != nil {
 			err = engine.NoResult(a.request.Stream, err)
 		}
-	case a.earlier != nil:
+	case a.earlier != nil: // a duplicate with RequestID, or in a view that needs only one event to rebuild its state
 		u.after, err = v.repeated(ctx, key, a.earlier.Last)
 	case len(a.reasons) > 0:
 		u.after = u.before
@@ -127,7 +127,8 @@ func (v *viewCore) indexIn(a *attempt) int {
 	return slices.IndexFunc(a.views, func(u *viewUse) bool { return u.view == v })
 }
 
-// maxUnread is how many events this process can append to a cached state before the view reads them back.
+// maxUnread limits how many newly appended events a view applies to its cached state straight from memory. The view
+// then rereads them from the storage, which has their real timestamps.
 const maxUnread = engine.PageSize - 1
 
 // use returns the state of a key for a call that is deciding what to append. The state includes the pending events so
@@ -206,12 +207,13 @@ func (u *viewUse) commit() bool {
 	return u.view.isSnapshotDue(u.now) && !u.view.outage.isActive()
 }
 
-// saveSnapshot reads the new events back from the storage, which also stores the snapshot that is due.
+// saveSnapshot stores the snapshot that became due when the new events were appended.
 func (u *viewUse) saveSnapshot(ctx context.Context) {
 	limited, cancel := context.WithTimeoutCause(ctx, u.view.cfg.SnapshotTimeout, errSnapshotTimeout)
 	defer cancel()
 	defer u.view.outage.recordTimeout(ctx, limited)
 
+	// A snapshot needs the events' real timestamps. The refresh method reads the events back, and then stores it.
 	if _, err := u.view.refresh(limited, u.key, u.now); err != nil {
 		u.view.warn(ctx, "store", u.key, err)
 	}

@@ -50,7 +50,9 @@ func (s valuesCore) Save(
 			err = engine.NoResult(s.view.stream.name(key), err)
 		case !u.after.Exists():
 			kind = Deleted
-		case u.before.Status != StatusDeleted && u.earlier.First > 0: // the old value may have been truncated away
+		// The key had earlier events and was not marked as deleted, so this was an update. Testing whether the old
+		// value exists would not work, because its event may have been truncated away.
+		case u.before.Status != StatusDeleted && u.earlier.First > 0:
 			kind = Updated
 		default:
 			kind = Inserted

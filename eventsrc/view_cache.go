@@ -32,12 +32,12 @@ type viewCore struct {
 
 	// version is stored with permanent snapshots. It is ViewConfig.Version plus a checksum of the value's fields.
 	version string
-	// oldVersion is what earlier releases stored with ordinary snapshots. It adds a checksum of the value's package and
-	// of the names of the event types, because during an upgrade an old program may skip new event types.
+	// oldVersion is the version string that earlier releases of this library stored with periodic snapshots.
 	oldVersion string
-	// snapshotVersion is stored with ordinary snapshots. It is oldVersion plus the checksum of the event registry.
+	// snapshotVersion is stored with each periodic snapshot, to detect that the view or its event types have changed.
 	snapshotVersion string
-	// formerVersion is the version string for permanent snapshots as earlier releases computed it on Go 1.27.
+	// formerVersion lets the view read snapshots that earlier releases wrote on Go 1.27. That Go version renamed
+	// json.RawMessage, which changed the checksum in their version strings.
 	formerVersion string
 	isPersonal    bool // the view stores snapshots, and its events may contain personal data
 }
@@ -98,6 +98,8 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 
 		v.version = fmt.Sprintf("%d.%s", cfg.Version, shape)
 		v.formerVersion = fmt.Sprintf("%d.%s", cfg.Version, formerShape)
+		// During an upgrade, an old program may skip new event types and store incomplete snapshots. Include the type
+		// names in the version, so that the new program can tell.
 		types := append(stream.events.Names(), typePath)
 		v.oldVersion = fmt.Sprintf("%s.%08x", v.version, crc32.ChecksumIEEE([]byte(strings.Join(types, "\n"))))
 		v.snapshotVersion = v.oldVersion + "." + stream.events.Checksum()
@@ -158,8 +160,8 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 
 	if errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated) {
 		if known != nil {
-			// The failed read replaced the cached entry with an invalidated copy. Replace, below, must be given that
-			// copy.
+			// The cache update below works like a compare-and-swap. The failed read has changed the cached entry, so
+			// fetch it again.
 			known = v.cache.Get(key)
 		}
 		next, err = v.load(ctx, key, v.spanUntil(engine.End))
@@ -218,8 +220,8 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 
 var errNoSnapshot = errors.New("the view has no snapshot that replaces them")
 
-// loadStored computes an entry from a snapshot and the events after it. If no snapshot fits, the error matches
-// errNoSnapshot. If a snapshot could not be used, the error also wraps the reason.
+// loadStored computes an entry from a snapshot and the events after it. If it finds no usable snapshot, the error
+// matches errNoSnapshot.
 func (v *viewCore) loadStored(ctx context.Context, key string, s span, why purpose) (*entry, error) {
 	none := errNoSnapshot
 	for en, err := range v.storedEntries(ctx, key, s.Until, why) {

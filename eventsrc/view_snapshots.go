@@ -59,8 +59,8 @@ func (v *viewCore) isSnapshotDue(en *entry) bool {
 	return c.SnapshotAfter > 0 && time.Since(age.first) >= c.SnapshotAfter
 }
 
-// saveSnapshot stores a snapshot of a cached entry if one is due, and returns the entry to use from now on. A failure
-// is only logged. The entry must be built only from events that were read from the storage.
+// saveSnapshot stores a snapshot of a cached entry if one is due, and returns the entry to use from now on. Events that
+// this process appended must be read back first, because until then they have only local timestamps.
 func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *entry {
 	if !v.isSnapshotDue(en) || v.outage.isActive() {
 		return en
@@ -86,13 +86,14 @@ func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *ent
 	return saved
 }
 
-// store writes a snapshot of the given kind, ordinary or permanent. keep is how many of the newest snapshots the
-// storage must retain. It may retain more, unless keep is 1.
+// store writes a snapshot, and tells the storage how many of the newest snapshots to keep.
 func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep int) error {
 	switch {
 	case kind == kindSnapshot:
 		if keep > 1 && v.removeLegacy(ctx, key, false) != nil {
-			keep = 1 // drop all older snapshots, or their personal data would stay hidden behind the new one
+			// Old snapshots with personal data may remain. The cleanup looks only at the newest snapshot, so after this
+			// write it would never find them. Have the write delete them.
+			keep = 1
 		}
 		s.Version = v.snapshotVersion
 	case v.isPersonal:
@@ -113,10 +114,9 @@ const outageTime = 10 * time.Second
 
 func (o *outage) isActive() bool { return time.Now().UnixNano() < o.until.Load() }
 
-// recordTimeout starts an outage if a request has timed out: its context, limited, is done, but the caller's ctx is
-// not.
+// recordTimeout suspends the optional use of snapshots for a while if a request to their storage has timed out.
 func (o *outage) recordTimeout(ctx, limited context.Context) {
-	if limited.Err() != nil && ctx.Err() == nil {
+	if limited.Err() != nil && ctx.Err() == nil { // the request ran out of time, but its caller is still waiting
 		o.until.Store(time.Now().Add(outageTime).UnixNano())
 	}
 }
@@ -139,9 +139,8 @@ func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, k
 	return withTimeoutCause(ctx, v.cfg.Snapshots.Store(ctx, name, s, keep))
 }
 
-// withTimeoutCause makes an error of the snapshot storage mention SnapshotTimeout if that timeout has canceled ctx. A
-// storage may return only ctx.Err(), which hides the cause. Do not use it for reads of events, which the same timeout
-// can cancel.
+// withTimeoutCause makes an error say that the snapshot storage has timed out, if that is why ctx was canceled. Use it
+// only for errors from that storage, or it would get the blame for a slow read of events.
 func withTimeoutCause(ctx context.Context, err error) error {
 	switch {
 	case err == nil || !errors.Is(context.Cause(ctx), errSnapshotTimeout) || errors.Is(err, errSnapshotTimeout):
@@ -220,17 +219,15 @@ const (
 	kindEpoch    = "epoch"
 )
 
-// snapshotNames returns the names under which a view's snapshots of one kind may be stored. New snapshots use the first
-// name.
-//
-// The parts of a name are joined with "_", so names can collide if the category or the view contains "_". In that case
-// the first name also includes the length of the category. The second name is the ambiguous form that earlier releases
-// used, and may hold snapshots of other views too.
+// snapshotNames returns the names under which a view's snapshots of one kind may be stored. New snapshots are written
+// under the first name.
 func snapshotNames(category, view, kind, key string) []string {
 	name := category + "_" + view + "_" + kind
 	if !strings.Contains(category, "_") && !strings.Contains(view, "_") {
 		return []string{name + "-" + key}
 	}
+	// Category "a_b" with view "c" would collide with category "a" with view "b_c", so add the category's length.
+	// Earlier releases did not, so list their ambiguous name too.
 	return []string{name + strconv.Itoa(len(category)) + "-" + key, name + "-" + key}
 }
 
@@ -242,13 +239,13 @@ func (v *viewCore) names(kind, key string) []string {
 type purpose int
 
 const (
-	toSaveTime      purpose = iota // to speed up a load: exact snapshots only, waiting at most SnapshotTimeout
-	toShow                         // to return a stored state: permanent snapshots too
-	toReplaceEvents                // to replace deleted events: as a last resort, even snapshots that may be inexact
+	toSaveTime      purpose = iota // to load a state faster than by replaying all its events
+	toShow                         // to return the snapshot itself to the application
+	toReplaceEvents                // to recover a state whose events were deleted
 )
 
-// storedEntries yields the decoded snapshots that include no event after number until. Within each kind, the newest
-// comes first. If a snapshot cannot be read or decoded, it yields the error and continues.
+// storedEntries yields the decoded snapshots that end at or before the given event number. Periodic snapshots come
+// first, from newest to oldest, and then those saved by View.Epoch.
 func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
 	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
@@ -261,8 +258,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 		}
 
 		var unverified []Snapshot
-		// hasChanged is set once a snapshot turns out to have the checksum of a different event registry. Snapshots
-		// from earlier releases lack that checksum and cannot show such a change, so they are then no longer trusted.
+		// hasChanged is set once we see a snapshot that was built with different definitions of the event types.
 		hasChanged := false
 		for s, err := range v.snapshotsOfKind(ctx, limit, kindSnapshot, key) {
 			isOld := s.Version == v.oldVersion && !v.isPersonal
@@ -270,6 +266,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
 			isUnverified := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
+			// Earlier releases did not record event definitions, so trust their snapshots only until we see a change.
 			isTrustedOld := isOld && !hasChanged
 
 			switch {
@@ -290,6 +287,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 		if why == toSaveTime || !v.yieldEpochs(ctx, key, until, why, yield) {
 			return
 		}
+		// As a last resort, offer the snapshots that may differ from what a replay would produce.
 		for _, s := range unverified {
 			if !yield(v.restore(key, s)) {
 				return
@@ -298,11 +296,11 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 	}
 }
 
-// yieldEpochs passes the view's usable permanent snapshots to yield, skipping any that end after event number until. It
-// returns false if yield does.
+// yieldEpochs yields the snapshots that View.Epoch has saved at or before the given event number. It reports whether
+// the iteration should continue.
 func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry, error) bool) bool {
 	for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
-		// An epoch whose version lacks this suffix comes from an earlier release, and may contain personal data.
+		// Earlier releases could store personal data in these snapshots. Assume they did, unless marked otherwise.
 		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal)
 		isForbidden := isPersonal && why != toReplaceEvents
 		isSkipped := s.Sequence > until || isForbidden
@@ -315,7 +313,8 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 			en, err = v.restore(key, s)
 		}
 		if err == nil && isPersonal {
-			en.Expiry = new(erasure.Expiry) // marks the data as personal, so that it is never stored again
+			// Any non-nil Expiry marks a state as containing personal data, which keeps it out of new snapshots.
+			en.Expiry = new(erasure.Expiry)
 		}
 		if !yield(en, err) {
 			return false
@@ -334,8 +333,8 @@ func (v *viewCore) wasExact(s Snapshot) bool {
 	return true
 }
 
-// snapshotsOfKind yields the view's snapshots of one kind, from all names that they may be stored under. Each wait for
-// the storage times out after limit, unless limit is 0.
+// snapshotsOfKind yields the view's snapshots of one kind, including any that earlier releases stored under an old
+// name. A nonzero limit is the timeout for each wait for the storage.
 func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		for i, name := range v.names(kind, key) {
@@ -390,7 +389,9 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 
-	if v.cfg.Keys == nil { // EvolveState sees the sequence and time even if there is no value
+	// A view without Keys has a single state, which the snapshot omits if no event has given it a value. Restore its
+	// event number and time anyway, because the application's EvolveState function can read them.
+	if v.cfg.Keys == nil {
 		en.one.Sequence = s.Sequence
 		en.one.Time = s.Time
 	}
