@@ -79,11 +79,11 @@ func (m *measurement) addWhole(v reflect.Value, depth int) {
 	m.add(v, depth)
 }
 
-// addBoxed adds the value inside an interface. A value without pointers counts as fully measured even if it has a lock.
+// addBoxed adds the size of the value inside an interface to the total.
 func (m *measurement) addBoxed(v reflect.Value, depth int) {
 	switch {
 	case !v.IsValid():
-	case shapeOf(v.Type()).isFlat:
+	case shapeOf(v.Type()).isFlat: // without pointers the size is exact, even for a struct that we skip for its lock
 		m.bytes += int(v.Type().Size())
 	default:
 		m.addWhole(v, depth)

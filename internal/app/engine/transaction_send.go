@@ -13,9 +13,10 @@ import (
 )
 
 // check verifies that no stream has changed since the transaction read it. All reads came before any check, so success
-// proves that the states were all current at one moment. If isChecked is true, it checks only the streams whose client
-// has reconnected.
+// proves that the transaction saw a consistent snapshot.
 func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
+	// isChecked means that the streams' versions are verified elsewhere. A stream then needs a read only after a
+	// reconnect, because the server may have been restored from a backup.
 	errs := inParallel(tx.parts, func(p *part) bool {
 		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown means that the read failed
 	}, func(p *part) error { return p.streams.confirm(ctx, p.stream, p.base, isChecked, nil).err })
@@ -33,11 +34,10 @@ func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated erro
 
 func (p *part) hasReconnected() bool { return p.base.Connection != p.streams.Connection() }
 
-// isUnchecked reports whether the state comes from memory, and no conflict has named the stream.
+// isUnchecked reports whether this stream's state came from the cache, and we do not know yet whether it is stale.
 func (p *part) isUnchecked() bool { return !*p.wasRead && p.changed == unchanged }
 
-// conflictsBeforeCheck is after how many conflicts a transaction checks all its streams. Some storages report only one
-// stream per conflict. Without the check, each outdated state would cost an attempt, and the attempts could run out.
+// conflictsBeforeCheck is the number of conflicts at which a transaction checks all its streams for newer events.
 const conflictsBeforeCheck = 3
 
 // store sends the append, and updates the states in memory.
@@ -67,7 +67,9 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 
 		end := Watermark{int64(results[i].Last), p.events[n-1].ID, p.base.Connection}
 		stored = append(stored, Stored{p.stream, end.Last})
-		if end.Last != p.base.Last+int64(n) { // a deleted stream has continued its old numbering
+		// If the stream was soft-deleted, the server continues its old event numbering. The state that we computed then
+		// has the wrong numbers, so do not cache it.
+		if end.Last != p.base.Last+int64(n) {
 			continue
 		}
 		if f := p.commit(end); f != nil {
@@ -95,11 +97,14 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	case IsConflict(err):
 		tx.markConflicts(err)
 		tx.conflicts++
+		// Some storages report only one stream per conflict. Finding the stale streams one at a time could use up all
+		// our attempts, so check them all at once.
 		if tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
 			_ = tx.check(ctx, false) // marks the outdated streams; if it fails, later attempts find them
 		}
 	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):
-		// With the newest states, the run may emit events that the storage can store.
+		// The storage may refuse only this kind of append, such as one that checks a stream without writing to it. If
+		// we built the append from stale data, a retry may produce one that the storage accepts.
 		if outdated := tx.check(ctx, false); errors.Is(outdated, errOutdated) {
 			err = outdated
 		}
@@ -119,8 +124,7 @@ func (tx *Transaction) markConflicts(err error) {
 	}
 }
 
-// find resolves an append with an unknown outcome by looking for its events in the streams. If a stream has a different
-// event at their position, the append can never succeed.
+// find works out whether an append with an unknown outcome was stored, by looking for its events in the streams.
 func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]eventstore.WriteResult, error) {
 	results := make([]eventstore.WriteResult, len(parts))
 	for i, p := range parts {
@@ -129,7 +133,7 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 		}
 
 		o := p.streams.find(ctx, p.stream, p.base.Last, p.events, cause)
-		if errors.Is(o.err, errOutdated) {
+		if errors.Is(o.err, errOutdated) { // another event took our place, so even an append still in flight must fail
 			tx.markChanged(p.stream, byAnother)
 		}
 		if o.err != nil {
@@ -143,8 +147,7 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 // maxParallelReads is how many streams a transaction checks at the same time.
 const maxParallelReads = 128
 
-// inParallel calls read concurrently for the parts that pass the filter. It returns an error or nil for every part, or
-// a nil slice if no part passes. If a call panics, the panic is raised again in the calling goroutine.
+// inParallel calls read concurrently for each part that needs it. It returns the errors at the indexes of their parts.
 func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) []error {
 	if !slices.ContainsFunc(parts, needs) {
 		return nil
@@ -166,7 +169,7 @@ func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) [
 	reads.Wait()
 
 	for _, relay := range relays {
-		relay.Raise()
+		relay.Raise() // if a read panicked, panic again in the calling goroutine
 	}
 	return errs
 }

@@ -8,7 +8,7 @@ import (
 
 // These constants limit the size of the blocks from which a Cloner takes its copies.
 const (
-	sharedEvents = 30 // they take 4 KiB
+	sharedEvents = 30 // events per block, which makes a block about 4 KiB
 	sharedBytes  = 64 << 10
 )
 
@@ -74,5 +74,5 @@ func (c *Cloner) cloneBytes(b []byte) []byte {
 // because a reference to one frame pins the buffer of the whole burst.
 func Forget(record *messages.ResolvedEvent, d *eventstore.EventDecoder) {
 	*record = messages.ResolvedEvent{HasEvent: true, HasLink: true}
-	d.Lend(record) // overwrites the event and the link that were lent last
+	d.Lend(record) // the decoder still holds its previous event and link, so replace them with empty ones
 }

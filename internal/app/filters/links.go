@@ -28,8 +28,8 @@ func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
 	}
 }
 
-// asksForLinks reports whether a filter explicitly selects links. It does if one of its prefixes or its pattern
-// contains the given stream name, or "$>", the event type of links.
+// asksForLinks reports whether a filter explicitly asks for link events. It can do so by mentioning their event type,
+// "$>", or the given stream, which holds links.
 func asksForLinks(f *eventstore.Filter, stream string) bool {
 	if f == nil || f.IsZero() {
 		return false

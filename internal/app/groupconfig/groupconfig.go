@@ -104,7 +104,8 @@ func (f *Filter) String() string {
 		subject = "type"
 	}
 	if f.Regexp != "" {
-		// Expand the pattern, as copying a group does, so that a group and its copy have the same description.
+		// Our client expands classes such as [:alpha:] when it copies a subscription group to another server. Expand
+		// them here too, so that the original filter and its copy print the same.
 		return fmt.Sprintf("%s pattern %q", subject, dotnet.ExpandPOSIXClasses(f.Regexp))
 	}
 	return fmt.Sprintf("%s prefix %q", subject, strings.Join(f.Prefixes, ","))

@@ -23,7 +23,7 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 		start++
 	}
 
-	n := func(n int) *int32 { return proto.Int32(int32(n)) } // #nosec G115 -- see above
+	n := func(n int) *int32 { return proto.Int32(int32(n)) } // #nosec G115 -- the caller's settings must fit in 32 bits
 	m := &pb.CreatePersistentSubscription{                   // an update has the same fields
 		SubscriptionGroupName:      &s.Name,
 		EventStreamId:              &s.Stream,

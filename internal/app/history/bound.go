@@ -17,11 +17,11 @@ type Bound struct {
 	Options []eventstore.ReadOption // such as a login, but no filter
 
 	pages int                   // how often IsReached has been called
-	end   eventstore.Checkpoint // where to stop: after the log's last event, looked up once; Start until then
+	end   eventstore.Checkpoint // where to stop: after the log's last event; zero until it has been looked up
 }
 
-// quietPages is how many pages are read before the end of the log is looked up. A short read of an idle log needs no
-// more: one page with its events, and an empty page.
+// quietPages is how many pages we read before spending a request on finding the end of the log. A short read of an idle
+// log avoids that request, because it finishes after one page of events and one empty page.
 const quietPages = 2
 
 // IsReached reports whether the loop has read every event that was stored before it started. Call it before each page,
@@ -35,7 +35,9 @@ func (b *Bound) IsReached(ctx context.Context, next eventstore.Checkpoint) (bool
 	if b.end.IsStart() {
 		last, err := b.Client.LastEvent(ctx, eventstore.AllStreams, append(slices.Clip(b.Options), eventstore.RawLinks())...)
 		if errors.Is(err, eventstore.ErrEventNotFound) {
-			return false, nil // server 21.6 says this if it hides the last record, so retry after the next page
+			// Server 21.6 hides some internal records, and answers "not found" if the log ends with one. Ask again
+			// after the next page, when the log may have grown.
+			return false, nil
 		}
 		if err != nil {
 			return false, err

@@ -74,7 +74,9 @@ func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint)
 	switch {
 	case isPosition && at.Exclusive():
 		at = eventstore.AtPosition(p)
-	case isPosition: // a page's Next; reading backward from its prepare position would skip the last record
+	// The server usually gives the start of the next page as (commit, 0). A backward read from there would skip the
+	// record that we want, so read from (commit, commit).
+	case isPosition:
 		at = eventstore.AfterPosition(eventstore.Position{Commit: p.Commit, Prepare: p.Commit})
 	case isNumber && at.Exclusive():
 		at = eventstore.At(number)

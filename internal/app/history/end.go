@@ -32,13 +32,15 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	switch {
 	case !ordering.Before(confirmed, at):
 		return false, nil
-	// Over gRPC, the confirmation omits the records that $all hides, so it proves nothing there.
+	// The checkpoint follows an event that lies beyond the end reported by the server, so that event does not exist.
 	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
 		return true, nil
 	case !s.isAll():
 		return false, nil
 	}
-	end, err := s.End(ctx, at) // the end of the log is after the confirmed position
+	// The server has only told us its last event, and the log extends past that. Over gRPC, hidden internal records may
+	// follow too. So look up the real end before rejecting the checkpoint.
+	end, err := s.End(ctx, at)
 	return err == nil && ordering.Before(end, at), err
 }
 
@@ -57,20 +59,21 @@ func endOfLog(
 		return eventstore.AtPosition(next), nil // the next event gets this position
 	}
 
-	// gRPC reports only the last visible event. The caller's checkpoint may be later and still inside the log. To find
-	// out, read backward from there: a server rejects such a read from beyond its log.
+	// gRPC reports only the last event that clients can read, but hidden internal records may follow it in the log. So
+	// a checkpoint beyond that event can still be valid.
 	at, _ := unverified.Position()
 	if at.Commit <= next.Commit {
 		return eventstore.AfterPosition(next), nil
 	}
+	// Test the checkpoint with a backward read, which the server rejects if it starts beyond the log.
 	page, err = readOne(ctx, c, &messages.AllRead{Commit: at.Commit, Prepare: at.Commit, Count: 1, Backward: true}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
 		return eventstore.AfterPosition(next), err
 	}
 
-	// A checkpoint after a record is valid only if a record starts there, so it must not be the very end of the log.
-	// Newer servers name that end when they reject a read.
+	// A checkpoint that means "after the record at P" is invalid if the log ends at P, because no record is there yet.
 	if unverified.Exclusive() {
+		// Read from an impossible position on purpose. Newer servers say in their error where the log ends.
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)
 		if err != nil || servertext.NamesLogEnd(page.Error, at.Commit) {
 			return eventstore.AtPosition(at), err

@@ -11,8 +11,8 @@ import (
 )
 
 // When a server-side projection is reset or recreated, it truncates its output streams and writes them again with
-// higher event numbers. The metadata of each event that it writes starts with {"$v":"PROJECTION:EPOCH:. So a stream has
-// started over if the last event that a reader saw is gone, and the next event has another projection or epoch.
+// higher event numbers. A reader must not take these for new events. It can tell because the last event that it saw is
+// gone, and the next one comes from a different run of the projection.
 
 // ErrStartedOver comes with eventstore.ErrHistoryChanged if a projection writes its stream again.
 var ErrStartedOver = errors.New("a projection was reset and writes its stream again")
@@ -22,6 +22,7 @@ const firstEpoch = -1
 
 // epochOf returns the ID and the epoch of the projection that wrote an event. The ID is 0 if no projection wrote it.
 func epochOf(e *eventstore.ResolvedEvent) (projection, epoch int) {
+	// A projection starts each event's metadata with `{"$v":"ID:EPOCH:`, where the epoch changes at every reset.
 	version, isStamped := bytes.CutPrefix(e.Original().Metadata, []byte(`{"$v":"`))
 	if !isStamped || e.All {
 		return 0, 0
@@ -46,7 +47,9 @@ func MayStartOver(m *Fingerprint, next *eventstore.ResolvedEvent) bool {
 	switch {
 	case projection == 0 || m.IsZero():
 		return false
-	case m.Projection == 0: // an earlier release may have stored the fingerprint without an epoch
+	// We do not know which projection wrote the previous event, perhaps because an older release did not record it. So
+	// suspect a restart if the next event's projection has ever been reset.
+	case m.Projection == 0:
 		return epoch != firstEpoch
 	default:
 		return projection != m.Projection || epoch != m.Epoch
