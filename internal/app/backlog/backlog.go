@@ -75,8 +75,8 @@ func Count(ctx context.Context, c *eventstore.Client, q Query) (Backlog, error) 
 	return b, err
 }
 
-// subtract counts events from the numbers of the first and the last, without reading the rest. A stream loses events
-// only at its start, so there are no gaps in between.
+// subtract counts the waiting events by subtracting the first one's number from the last one's. That is exact, because
+// a stream loses events only at its start, so its numbers have no gaps.
 func subtract(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) {
 	opts := append(slices.Clip(q.Options), eventstore.RawLinks())
 	for first, err := range c.ReadStream(ctx, q.Stream, q.From, append(opts, eventstore.Limit(1))...) {
@@ -101,7 +101,7 @@ func subtract(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, err
 	return Backlog{Next: q.From}, nil
 }
 
-// scan counts by reading the events.
+// scan counts the events that a query selects by reading through them, page by page.
 func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) {
 	opts := slices.Clip(q.Options)
 	isAll := q.Stream == eventstore.AllStreams
@@ -118,12 +118,11 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 
 	size, reading := firstPageSize, ctx
 	if isAll && !q.Where.IsZero() && c.Transport().Protocol().FillsFilteredPages && !q.Until.IsZero() {
-		// The server searches until the page is full, however long that takes. So set a timeout, and start with a page
-		// of one event, which at least finds the oldest match.
+		// With a filter, the server keeps searching until the page is full, however long that takes. So set a timeout.
 		var cancel context.CancelFunc
 		reading, cancel = context.WithTimeout(ctx, max(time.Until(q.Until), 0)+lastPageTimeout)
 		defer cancel()
-		size = 1
+		size = 1 // a larger first page could time out, and we would not even learn the oldest match
 	}
 
 	b := Backlog{Next: q.From}

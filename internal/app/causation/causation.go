@@ -9,9 +9,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// wantsCauses is true once the program has a typed.Registry that reads the causing event from a context. Other programs
-// should not pay an allocation for each event. The flag is global because a listener cannot tell which registries its
-// handler uses.
+// wantsCauses is true once the program has asked that a handler's context carry the event being handled. It is global,
+// because the code that calls a handler cannot tell whether that handler needs the event.
 var wantsCauses atomic.Bool
 
 // Enable makes HandlerContext add the event from now on.
@@ -20,7 +19,7 @@ func Enable() { wantsCauses.Store(true) }
 // HandlerContext returns the context for a handler of e.
 func HandlerContext(ctx context.Context, e eventstore.ResolvedEvent) context.Context {
 	if !wantsCauses.Load() {
-		return ctx
+		return ctx // no handler needs the event, so avoid allocating a context for it
 	}
 	return With(ctx, e)
 }

@@ -43,7 +43,7 @@ func IsBookkeeping(e *eventstore.Event) bool {
 	return e.Type == HeldType || e.Type == RemovedType || isReport(e)
 }
 
-// isReport reports whether an event of $all is a report, the metadata of its stream, or a link to one of them.
+// isReport reports whether an event belongs or links to a stream in which a listener publishes its status.
 func isReport(e *eventstore.Event) bool {
 	stream := e.Stream
 	switch e.Type {
@@ -53,5 +53,5 @@ func isReport(e *eventstore.Event) bool {
 	case "$@": // a link to a stream
 		stream = string(e.Data)
 	}
-	return strings.HasPrefix(strings.TrimPrefix(stream, "$$"), ReportPrefix)
+	return strings.HasPrefix(strings.TrimPrefix(stream, "$$"), ReportPrefix) // "$$x" holds the metadata of stream x
 }

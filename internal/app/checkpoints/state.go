@@ -61,9 +61,10 @@ const (
 	tagSeparator = ", "
 
 	epochTag = "epoch %d"
-	// This tag has a warning, because releases without partitions quote it in an error that advises clearing it.
+	// The words "do not clear" are meant for operators. Older versions of this library cannot parse this text, and
+	// print it in an error message that wrongly advises clearing the checkpoint.
 	layoutTag  = "partitions %d epochs %d-%d (in use: do not clear)"
-	roundTag   = "reset %d" // follows layoutTag
+	roundTag   = "reset %d" // appended to the text above while a reset is unfinished
 	partialTag = "partly unknown"
 )
 
@@ -184,12 +185,15 @@ func parseLayout(tag string) (in Layout, round int) {
 	return in, max(round, 0)
 }
 
-// cutSuffix returns the position, the text after "held" and the text after "with".
+// cutSuffix splits a stored checkpoint into its three parts. For example, "after 5 held 17 with epoch 2" yields the
+// position "after 5" and the strings "17" and "epoch 2".
 func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, tag string) {
 	rest, tag, _ := strings.Cut(stored.String(), tagWord)
 	position, held, _ := strings.Cut(rest, heldWord)
 	at = stored
-	_ = at.UnmarshalText([]byte(position)) // it fails only for a negative position, which cannot have a suffix
+	// Parsing fails only for a negative position. Such a checkpoint has no suffix to remove, so the copy made above is
+	// already the right result.
+	_ = at.UnmarshalText([]byte(position))
 	return at, held, tag
 }
 

@@ -5,13 +5,14 @@ import (
 	"errors"
 )
 
-// Request.Once must detect a repeated request however old the original is, so it uses an index of every request ID in
-// the stream. The index has no gaps from event 0 to its last event, and the append expects that same last event. So if
-// the append succeeds, an ID that the index lacks was not in the stream.
+// This file supports Request.Once, which must recognize a repeated request however old the original is. For that, it
+// keeps an index of every request ID in the stream.
 
 // NewAllRequests returns Requests that never miss a request. If they need deleted events, the error is ErrTruncated.
 func NewAllRequests(key string, cacheBytes int) *Requests {
 	r := NewRequests(key, 0, cacheBytes)
+	// The index must cover every event from 0 on. An append succeeds only if the last indexed event is still the
+	// stream's last event, so no request ID can be missed.
 	r.allowsGaps = false
 	return r
 }
@@ -36,12 +37,13 @@ func (r *Requests) IsCached(stream string) bool { return r.cache.Get(stream) != 
 // If it has read the stream and found the ID, it returns that request's events. Otherwise Turn.Repeated has the answer.
 func (r *Requests) Search(ctx context.Context, streams *Streams, stream, id string) (earlier *Earlier, err error) {
 	_, err = r.cache.Load(ctx, stream, func(known *index) (*index, error) {
-		// An empty stream is always read again. Another process may have stored the ID since, and if the stream was
-		// then soft-deleted, it still accepts an append with NoStream.
+		// A cached index is normally safe to reuse. If it is outdated, the append fails its version check.
 		if known != nil && known.Last >= 0 && !known.wasInterrupted {
 			return known, nil
 		}
 
+		// A stream that was empty is always read again. Another process may have stored the ID and then soft-deleted
+		// the stream, and a version check cannot tell that from an empty stream.
 		in, err := r.read(ctx, streams, stream, known, r.window)
 		if err != nil {
 			return nil, err

@@ -189,7 +189,9 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	}
 	if c.Purity.IsBroken() {
 		c.mu.Unlock()
-		return true // act as if the state was cached and evicted, so that the caller still stores a snapshot
+		// Caching is off, because the application was caught mutating a shared state. Report success anyway, or the
+		// caller would skip saving its snapshot.
+		return true
 	}
 
 	if element != nil {
