@@ -46,15 +46,39 @@ func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopA
 		return a.failed(op, stream, fmt.Errorf("%w: version %s can replay only all parked messages", ErrUnsupported, info.Version))
 	}
 
-	oldest, _, err := a.parkedRange(ctx, op, stream, name)
+	needed, err := a.needsReplay(ctx, op, stream, name, stopAt)
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied): // a user who may not read the messages may still replay them
 	case err != nil:
 		return err
-	case stopAt <= oldest:
+	case !needed:
 		return nil
 	}
 	return a.replay(ctx, stream, name, query("stopAt", strconv.FormatInt(stopAt, 10)))
+}
+
+// needsReplay reports whether a message whose number is less than stopAt may be parked.
+func (a *Admin) needsReplay(ctx context.Context, op, stream, name string, stopAt int64) (bool, error) {
+	r := a.readerOfParked(ctx, stream, name)
+	if r == nil {
+		oldest, _, err := a.parkedRangeOverHTTP(ctx, op, stream, name)
+		return oldest < stopAt, err
+	}
+	defer r.close()
+
+	var oldest *eventstore.Event
+	err := a.withTimeout(ctx, op, stream, func(ctx context.Context) (err error) {
+		oldest, err = r.event(ctx, ParkedStream(stream, name), 0)
+		return err
+	})
+	if err != nil {
+		return false, err
+	}
+	if oldest == nil {
+		_, err = a.find(ctx, stream, name) // a group that does not exist is still an error
+		return false, err
+	}
+	return oldest.Number < stopAt, nil
 }
 
 func checkStopAt(op, stream string, stopAt int64) error {

@@ -1,10 +1,13 @@
 package admin_test
 
 import (
+	"context"
 	"fmt"
 	"math"
+	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,4 +92,48 @@ func TestDiscardParkedUpTo(t *testing.T) {
 		require.True(t, counted)
 		require.EqualValues(t, 2, n, "those that were parked later stay")
 	})
+}
+
+func TestReplayParkedUpToDoesNothingWithoutParkedMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, server.Config{Dialect: server.Dialect261()}, true)
+		ctx := t.Context()
+		require.ErrorIs(t, s.admin.WithClient(s.client).ReplayParkedUpTo(ctx, "jobs", "g", 2), admin.ErrNotFound)
+
+		s.append("jobs", 5)
+		s.create("jobs", "g")
+		s.park("jobs", "g", "a", "b", "c", "d", "e")
+		require.NoError(t, s.admin.ReplayParked(ctx, "jobs", "g"))
+		s.ack("jobs", "g", 5)
+
+		var sent atomic.Bool
+		a := s.adminOf(s.target, eventstore.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			c, err := s.network.Dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return replayWatcher{Conn: c, sent: &sent}, nil
+		})).WithClient(s.client)
+		require.NoError(t, a.ReplayParkedUpTo(ctx, "jobs", "g", 2))
+		require.False(t, sent.Load())
+
+		s.append("jobs", 1)
+		s.park("jobs", "g", "f")
+		require.NoError(t, a.ReplayParkedUpTo(ctx, "jobs", "g", 6))
+		require.True(t, sent.Load())
+	})
+}
+
+// replayWatcher records whether a request to replay parked messages was written to a connection.
+type replayWatcher struct {
+	net.Conn
+
+	sent *atomic.Bool
+}
+
+func (w replayWatcher) Write(b []byte) (int, error) {
+	if strings.Contains(string(b), "/replayParked") {
+		w.sent.Store(true)
+	}
+	return w.Conn.Write(b)
 }
