@@ -96,3 +96,20 @@ func TestALowLimitForAppendsIsFoundFirst(t *testing.T) {
 		})
 	}
 }
+
+func TestACopyOfACategorySeesAllSystemProjectionsOfTheSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, from := plainSide(t, "23.10").overGRPC(), plainSide(t, "23.10").overGRPC()
+		from.Add("a-1")
+		from.PutMetadata("a-1", `{"$acl":{"$r":"hr"}}`)
+		from.Put("$projections-$streams", "$ProjectionUpdated", `{"enabled":true}`)
+		from.Put("$projections-$stream_by_category", "$ProjectionUpdated", `{"enabled":true}`)
+		to.Put("$projections-$streams", "$ProjectionUpdated", `{"enabled":true}`)
+		to.Put("$projections-$stream_by_category", "$ProjectionUpdated", `{"enabled":false}`)
+
+		j := job(to, from)
+		j.AcceptAccess = false
+		j.Select.Category = "a"
+		require.Contains(t, notes(run(t, j)), "$stream_by_category")
+	})
+}

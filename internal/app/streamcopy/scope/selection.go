@@ -59,7 +59,8 @@ func (s *Selection) Filter() eventstore.ReadOption {
 	names := slices.Clone(s.Streams)
 	prefixes := []string{
 		groupconfig.Stream, streammeta.Prefix + "$", access.SettingsStream,
-		"$authorization-policy-settings", "$policies", ProjectionPrefix + "$by_",
+		"$authorization-policy-settings", "$policies",
+		ProjectionPrefix + "$by_", ProjectionPrefix + "$streams", ProjectionPrefix + "$stream_by_category",
 	}
 	if s.Category != "" {
 		names = append(names, s.Category+"-")
