@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/google/uuid"
@@ -141,10 +142,42 @@ func (d valueDecoder) token() (json.Token, error) {
 	t, err := d.Token()
 
 	s, _ := t.(string)
-	if strings.ContainsRune(s, utf8.RuneError) && bytes.Contains(bytes.ToLower(d.text[start:d.InputOffset()]), []byte(`\ud`)) {
+	if strings.ContainsRune(s, utf8.RuneError) && hasUnpairedSurrogate(d.text[start:d.InputOffset()]) {
 		return nil, fmt.Errorf("the string %.100q is not valid Unicode", s)
 	}
 	return t, err
+}
+
+// hasUnpairedSurrogate reports whether valid JSON has the escape of half a UTF-16 surrogate pair without the other half.
+func hasUnpairedSurrogate(text []byte) bool {
+	for i := 0; i < len(text); i++ {
+		if text[i] != '\\' {
+			continue
+		}
+
+		first := escapedRune(text[i:])
+		switch {
+		case !utf16.IsSurrogate(first):
+			i++ // the escaped character may be a backslash
+		case utf16.DecodeRune(first, escapedRune(text[i+escapeLen:])) == unicode.ReplacementChar:
+			return true
+		default:
+			i += 2*escapeLen - 1
+		}
+	}
+	return false
+}
+
+// escapeLen is the length of a JSON escape of the form \uXXXX.
+const escapeLen = 6
+
+// escapedRune returns the value of the \uXXXX escape at the start of text, or 0 if there is none.
+func escapedRune(text []byte) rune {
+	if len(text) < escapeLen || !bytes.HasPrefix(text, []byte(`\u`)) {
+		return 0
+	}
+	n, _ := strconv.ParseInt(string(text[2:escapeLen]), 16, 32) // valid JSON has four hex digits here
+	return rune(n)
 }
 
 func (d valueDecoder) value(depth int) (*rpcpb.Value, error) {
