@@ -57,6 +57,10 @@ func (s *Status) Error() string { return fmt.Sprintf("gRPC status %d: %s", s.Cod
 // name. Clients drop a reply whose headers exceed 8 KiB in total.
 const maxHeaderValue = 1 << 10
 
+// maxDetailedMessage limits the bytes of the message that is repeated with the details of a status. It leaves about
+// as many bytes of the 8 KiB for the details, which the caller must limit.
+const maxDetailedMessage = 2560
+
 // Write adds the status to a header. Each name gets a prefix, which is http.TrailerPrefix after the first message.
 func (s *Status) Write(h http.Header, prefix string) {
 	h[prefix+"Grpc-Status"] = []string{strconv.Itoa(int(s.Code))}
@@ -69,7 +73,12 @@ func (s *Status) Write(h http.Header, prefix string) {
 	}
 
 	if len(s.Details) > 0 {
-		detailed := &rpcpb.Status{Code: int32(s.Code), Message: strings.ToValidUTF8(s.Message, "?"), Details: s.Details}
+		message := strings.ToValidUTF8(s.Message, "?")
+		if len(message) > maxDetailedMessage {
+			message = strings.ToValidUTF8(message[:maxDetailedMessage], "") // the cut may split a character
+		}
+
+		detailed := &rpcpb.Status{Code: int32(s.Code), Message: message, Details: s.Details}
 		encoded, _ := proto.Marshal(detailed) // it fails only for a string that is not UTF-8
 		h[prefix+"Grpc-Status-Details-Bin"] = []string{base64.RawStdEncoding.EncodeToString(encoded)}
 	}
