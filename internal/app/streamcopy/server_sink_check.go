@@ -114,6 +114,8 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		return nil
 	}
 
+	// A probe that fails for another reason counts as fitting, and the write reports a problem that lasts. A large
+	// probe can time out on a slow network that carries the real appends, so its error must not stop the run.
 	tooLarge := func(s *Stream, of Size) bool { return errors.Is(t.Probe(ctx, s.Name, of), eventstore.ErrTooLarge) }
 	if !t.sized && t.Client.Transport().Protocol().LimitsAppends { // over TCP, only the size of a frame is limited
 		t.sized = true
