@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"math/rand/v2"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -97,8 +98,12 @@ func Clock(now func() time.Time) Option {
 // event that you append. It implies [ForceEmbedded].
 func IDs(seed uint64) Option {
 	return option(func(c *config) {
+		var mu sync.Mutex // the nodes of a cluster share source
 		source := rand.NewPCG(seed, seed)
 		c.newID = func() (id uuid.UUID) {
+			mu.Lock()
+			defer mu.Unlock()
+
 			binary.BigEndian.PutUint64(id[:8], source.Uint64())
 			binary.BigEndian.PutUint64(id[8:], source.Uint64())
 			id[6] = id[6]&0x0F | 0x40 // version 4
