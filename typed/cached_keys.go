@@ -23,7 +23,7 @@ import (
 // remembers up to 100,000 values, and forgets them all when it is full. A copy can then go undetected, so use TrackKeys
 // if you decrypt that many.
 func CachedKeys(keys Keys, keep time.Duration) Keys {
-	return &cachedKeys{Keys: keys, keep: keep, known: make(map[keyID]cachedKey), origins: make(map[uint64]keyID)}
+	return &cachedKeys{Keys: keys, keep: keep, known: make(map[personKeyID]cachedKey), origins: make(map[uint64]keyID)}
 }
 
 // keyID is the public prefix of a Key. It is different for each new key.
@@ -37,12 +37,18 @@ type cachedKeys struct {
 
 	mu       sync.Mutex
 	erasures atomic.Int64 // counts erasures, so that a key that was read before an erasure is not cached
-	known    map[keyID]cachedKey
+	known    map[personKeyID]cachedKey
 	origins  map[uint64]keyID // maps the hash of a decrypted value to the key that decrypted it
 }
 
+// personKeyID identifies an entry of the cache. The ID alone is not enough, because a damaged event can name one person
+// and carry the key ID of another.
+type personKeyID struct {
+	person string
+	id     keyID
+}
+
 type cachedKey struct {
-	person   string
 	key      Key
 	isErased bool      // the key was erased
 	until    time.Time // when the key must be read from the store again
@@ -58,7 +64,7 @@ const (
 // is cached. The expiry is nil if the key was erased.
 func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, *erasure.Expiry, error) {
 	c.mu.Lock()
-	known := c.known[id]
+	known := c.known[personKeyID{person, id}]
 	erased := c.erasures.Load()
 	c.mu.Unlock()
 
@@ -67,8 +73,8 @@ func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, 
 		if err != nil {
 			return k, nil, err
 		}
-		known = cachedKey{person: person, key: k, isErased: !found || k.id() != id, until: now.Add(c.keep)}
-		c.remember(id, known, erased)
+		known = cachedKey{key: k, isErased: !found || k.id() != id, until: now.Add(c.keep)}
+		c.remember(personKeyID{person, id}, known, erased)
 	}
 
 	if known.isErased {
@@ -78,7 +84,7 @@ func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, 
 }
 
 // remember caches a key, unless an erasure has happened since the caller read the count of erasures.
-func (c *cachedKeys) remember(id keyID, k cachedKey, erased int64) {
+func (c *cachedKeys) remember(id personKeyID, k cachedKey, erased int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -122,7 +128,7 @@ func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool
 	defer c.mu.Unlock()
 
 	id, found = c.origins[hash]
-	known := c.known[id]
+	known := c.known[personKeyID{person, id}]
 	return id, found && !known.isErased && time.Now().Before(known.until)
 }
 
@@ -138,8 +144,8 @@ func (c *cachedKeys) forget(person string) {
 	defer c.mu.Unlock()
 
 	c.erasures.Add(1)
-	for id, k := range c.known {
-		if k.person == person {
+	for id := range c.known {
+		if id.person == person {
 			delete(c.known, id)
 		}
 	}
