@@ -47,7 +47,8 @@ func TestAStoppedEraseDoesNotTakeTheKeyForGone(t *testing.T) {
 		return store.Erase(ctx, "7")
 	}
 
-	require.NoError(t, erase(func() error { return errors.New("permission denied") }))
+	timeout := errors.New("canceling statement due to statement timeout")
+	require.ErrorIs(t, erase(func() error { return timeout }), timeout)
 
 	err := erase(func() error {
 		cancel()

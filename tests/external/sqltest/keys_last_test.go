@@ -58,3 +58,25 @@ func TestEraseFailsIfItSeesTheKeySurvive(t *testing.T) {
 	require.NoError(t, owner.QueryRowContext(t.Context(), `SELECT count(*) FROM person_keys WHERE person = '7'`).Scan(&left))
 	require.Zero(t, left)
 }
+
+func TestEraseFailsIfAnUnreadableKeySurvives(t *testing.T) {
+	t.Parallel()
+	for name, damage := range map[string]string{
+		"a key of the wrong length": `UPDATE person_keys SET secret = x'01'`,
+		"a query that fails":        `ALTER TABLE person_keys RENAME secret TO hidden`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := sqlite(t).open(t)
+			store, _ := keysOfPeople(t, db, sqlstore.SQLite)
+			mustExec(t, db, damage)
+			mustExec(t, db, `CREATE TRIGGER keeps BEFORE DELETE ON person_keys BEGIN SELECT RAISE(IGNORE); END`)
+			require.ErrorContains(t, store.Erase(t.Context(), "7"), "has not deleted the key")
+			require.NoError(t, store.Erase(t.Context(), "nobody"))
+
+			mustExec(t, db, `DROP TRIGGER keeps`)
+			for range 2 {
+				require.NoError(t, store.Erase(t.Context(), "7"))
+			}
+		})
+	}
+}
