@@ -279,3 +279,23 @@ func TestACanceledCallDoesNotBlameTheSnapshots(t *testing.T) {
 		})
 	}
 }
+
+func TestStoreWithKeepZeroKeepsTheNewSnapshot(t *testing.T) {
+	for name, storage := range map[string]eventsrc.SnapshotStorage{
+		"memory": eventsrc.MemorySnapshots(),
+		"server": eventsrc.SnapshotsOn(eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)),
+	} {
+		for i := range int64(3) {
+			require.NotPanics(t, func() {
+				require.NoError(t, storage.Store(t.Context(), "s", eventsrc.Snapshot{Sequence: i}, 0), name)
+			}, name)
+		}
+
+		var kept []int64
+		for s, err := range storage.Snapshots(t.Context(), "s") {
+			require.NoError(t, err, name)
+			kept = append(kept, s.Sequence)
+		}
+		require.Equal(t, []int64{2}, kept, name)
+	}
+}
