@@ -108,6 +108,9 @@ func (s *Storage) Append(
 		}
 
 		written = dbstorage.Written(first, events)
+		if len(events) == 0 { // put would create a bucket, which Streams would list
+			return nil
+		}
 		return put(streams, stream, events)
 	})
 	if err != nil {

@@ -285,3 +285,13 @@ func TestAWriteWaitsOnlyUntilItsContextEnds(t *testing.T) {
 	_, err = s.Append(t.Context(), "a", eventstore.NoStream, events)
 	require.NoError(t, err, "the others have stored nothing")
 }
+
+func TestAnAppendWithoutEventsCreatesNoStream(t *testing.T) {
+	s := storage(t)
+	_, err := s.Append(t.Context(), "account-7", eventstore.NoStream, nil)
+	require.NoError(t, err)
+	for name, err := range s.Streams(t.Context(), "") {
+		require.NoError(t, err)
+		require.Fail(t, "a stream is listed", name)
+	}
+}
