@@ -50,3 +50,23 @@ func TestFollowYieldsNoEventAfterItsContextHasEnded(t *testing.T) {
 		require.ErrorIs(t, results[1], context.Canceled, name)
 	}
 }
+
+// A program may retry after an outage by ranging over the same sequence, and must not get its events twice.
+func TestASecondLoopOverPollResumes(t *testing.T) {
+	storage := polled{eventsrc.Memory()}
+	_, err := storage.Append(t.Context(), "s", eventstore.NoStream, []eventstore.EventData{{Type: "a"}, {Type: "b"}})
+	require.NoError(t, err)
+
+	events := storage.Follow(t.Context(), "s", 0)
+	var got []string
+	for range 2 {
+		for e, err := range events {
+			require.NoError(t, err)
+			got = append(got, e.Event.Type)
+			if e.Event.Type == "b" {
+				break
+			}
+		}
+	}
+	require.Equal(t, []string{"a", "b", "b"}, got)
+}

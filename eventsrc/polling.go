@@ -11,7 +11,8 @@ import (
 )
 
 // Poll implements the Follow method of a [Storage] that has no change notifications. It yields all events starting at
-// number from, and then checks for new ones at the given interval.
+// number from, and then checks for new ones at the given interval. A second loop over the same sequence starts after
+// the last event that the first loop received without leaving.
 func Poll(
 	ctx context.Context, storage Storage, stream string, from int64, interval time.Duration,
 ) iter.Seq2[eventstore.ResolvedEvent, error] {
