@@ -157,8 +157,8 @@ func TestALayoutAdmitsItsEpochs(t *testing.T) {
 
 func TestTheStoredFormOfASeat(t *testing.T) {
 	const text = `at 7 with {"id":"4f2a","ttlMilliseconds":15000,"partitions":[2,0],"offers":[1],"paused":true,"handled":9}`
-	want := checkpoints.Member{ID: "4f2a", TTL: 15000, Partitions: []int{2, 0}, Offers: []int{1}, IsPaused: true, Handled: 9}
+	want := checkpoints.Seat{ID: "4f2a", TTL: 15000, Partitions: []int{2, 0}, Offers: []int{1}, IsPaused: true, Handled: 9}
 	require.Equal(t, text, want.Encode(7).String())
-	require.Equal(t, want, checkpoints.DecodeMember(parse(t, text)))
-	require.Zero(t, checkpoints.DecodeMember(parse(t, split)))
+	require.Equal(t, want, checkpoints.DecodeSeat(parse(t, text)))
+	require.Zero(t, checkpoints.DecodeSeat(parse(t, split)))
 }

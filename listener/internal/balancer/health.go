@@ -62,9 +62,9 @@ func (c *condition) wasUnhealthy() bool { return time.Since(c.unhealthyAt) < tim
 func (c *condition) severity() checkpoints.Severity {
 	switch {
 	case c.isDisconnected:
-		return checkpoints.Disconnected
+		return checkpoints.CutOff
 	case c.wasUnhealthy() || !c.hasCaughtUp:
-		return checkpoints.Overloaded
+		return checkpoints.NoRelief
 	}
 	return 0
 }
@@ -106,7 +106,7 @@ func (b *balancer) shedsPartitions() bool {
 func (b *balancer) canOthersTakeOver() bool {
 	working, _ := b.members.active()
 	others := slices.DeleteFunc(working, func(other member) bool {
-		return other.ID == b.members.own.ID || other.Strain == checkpoints.Disconnected
+		return other.ID == b.members.own.ID || other.Strain == checkpoints.CutOff
 	})
 	doesBetter := func(other member) bool { return other.Strain < b.condition.severity() }
 	return slices.ContainsFunc(others, doesBetter) || len(others) >= b.cfg.Partitions

@@ -29,7 +29,7 @@ import (
 // also acquire that partition's lease.
 
 // member is the membership record of one instance, in which it tells the others which partitions it claims.
-type member checkpoints.Member
+type member checkpoints.Seat
 
 // hasExpired reports whether the instance is presumed dead, given the time at which its record last changed.
 func (m *member) hasExpired(since time.Time) bool {
@@ -104,7 +104,7 @@ func (m *membership) decode(index int, stored eventstore.Checkpoint) seenMember 
 	if index < len(m.all) && m.all[index].stored == stored {
 		seen.since = m.all[index].since
 	}
-	seen.member = member(checkpoints.DecodeMember(stored))
+	seen.member = member(checkpoints.DecodeSeat(stored))
 	return seen
 }
 
@@ -135,7 +135,7 @@ func (m *membership) save(ctx context.Context, index int, before eventstore.Chec
 }
 
 func (*membership) encode(before eventstore.Checkpoint, next *member) eventstore.Checkpoint {
-	return (*checkpoints.Member)(next).Encode(ordering.NextNumber(before) + 1)
+	return (*checkpoints.Seat)(next).Encode(ordering.NextNumber(before) + 1)
 }
 
 // write saves this instance's membership record if it has changed, or if a heartbeat is due (2/5 of the lease TTL).

@@ -6,9 +6,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Member is a membership record: what one instance of a partitioned listener tells the other instances. It is stored as
+// Seat is a membership record: what one instance of a partitioned listener tells the other instances. It is stored as
 // a checkpoint whose number counts the writes, as in `at 7 with {"id":"4f2a"}`.
-type Member struct {
+type Seat struct {
 	ID         string `json:"id,omitzero"` // empty if no instance uses the record
 	TTL        int64  `json:"ttlMilliseconds,omitzero"`
 	Partitions []int  `json:"partitions,omitzero"` // the partitions it claims, then any it is giving up
@@ -30,22 +30,22 @@ type Severity int
 
 // Zero means that the instance is doing well.
 const (
-	// Overloaded means that the instance has not caught up with its partitions, or that in the last minutes it could
+	// NoRelief means that the instance has not caught up with its partitions, or that in the last minutes it could
 	// not keep up or reach the event store.
-	Overloaded Severity = 1
-	// Disconnected means that the instance still cannot reach the event store.
-	Disconnected Severity = 2
+	NoRelief Severity = 1
+	// CutOff means that the instance still cannot reach the event store.
+	CutOff Severity = 2
 )
 
 // Encode returns the record as a checkpoint for a store. write counts how often the record has been written.
-func (s *Member) Encode(write int64) eventstore.Checkpoint {
+func (s *Seat) Encode(write int64) eventstore.Checkpoint {
 	text, _ := json.Marshal(s) //nolint:errchkjson // it has only numbers and strings
 	return withSuffix(eventstore.At(write), tagWord+string(text))
 }
 
-// DecodeMember parses a membership record leniently, because the record is only a hint. It ignores unknown keys, and
+// DecodeSeat parses a membership record leniently, because the record is only a hint. It ignores unknown keys, and
 // returns a vacant record for any other kind of checkpoint.
-func DecodeMember(stored eventstore.Checkpoint) (s Member) {
+func DecodeSeat(stored eventstore.Checkpoint) (s Seat) {
 	_, _, tag := cutSuffix(stored)
 	_ = json.Unmarshal([]byte(tag), &s)
 	return s
