@@ -44,9 +44,11 @@ type round[S any] struct {
 	present  int // how many members are still waiting for the result
 	events   []eventstore.EventData
 	bytes    int
-	isSeen   bool               // a second caller got a turn, so it may depend on the first one's unsaved events
-	cancel   context.CancelFunc // cancels the append if it runs in its own goroutine
-	end      *Watermark         // where the stream ends after this batch; nil unless the batch succeeded
+	// Each caller in a batch updates an in-memory state and passes it to the next caller. isSeen means that the state
+	// has been passed on, so it is no longer private to the first caller.
+	isSeen bool
+	cancel context.CancelFunc // cancels the append if it runs in its own goroutine
+	end    *Watermark         // where the stream ends after this batch; nil unless the batch succeeded
 }
 
 // member is a caller whose events have been added to a batched append.
@@ -76,8 +78,11 @@ type callerState[S any] struct {
 	round     *round[S]     // the batch that it has joined; not valid while it is waiting or done
 	hasEvents bool          // it has added events to that round
 	conflict  *conflict     // set if its append was rejected and it must back off before it retries
-	late      *late[S]      // its events that missed their batch, kept for its next attempt
-	wasUnseen bool          // no other caller saw the state that its failed attempt produced
+	// A batch may be sent without waiting for a slow caller. late then keeps that caller's events for its next try.
+	late *late[S]
+	// A caller updates an in-memory state before its events are stored. wasUnseen means that the append then failed and
+	// no other caller has seen the update, so it is safe to undo.
+	wasUnseen bool
 	isUnused  bool          // no other caller refers to its embedded queue, so it can be recycled
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
 }
@@ -222,8 +227,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 
 	r := c.round
-	// Events that missed an earlier batch were computed to follow it directly. Discard them if that batch failed, or if
-	// another caller has gone first in this one.
+	// If this caller was too slow for an earlier batch, it kept its events. They are valid only directly after that
+	// batch in the stream, so discard them if the batch failed or another caller is now ahead of this one.
 	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
 		c.late = nil
 	}
@@ -306,8 +311,8 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 		return nil
 	}
 
-	// Store a stream's first events before the next caller relies on their numbers. They may not start at 0, because
-	// the server continues the old numbering of a soft-deleted stream.
+	// Let no more callers join a batch that creates the stream. They would assume that its events are numbered from 0,
+	// but if the stream existed before and was soft-deleted, the server continues the old numbering.
 	if r.base.Last == -1 && r.count > 0 {
 		return nil
 	}

@@ -25,8 +25,9 @@ type receipt struct {
 	Created []string `json:"created,omitempty"` // the streams' categories, if all streams were new
 }
 
-// errHasReceipt means that an append was rejected because its request ID has been used before.
-var errHasReceipt = errors.New("the request's receipt was deleted") // users see this only if the receipt is gone
+// errHasReceipt means that a request is a duplicate: an earlier call has already stored its result, called a receipt.
+// Users normally get that result instead of an error, so they see this message only if the receipt was since deleted.
+var errHasReceipt = errors.New("the request's receipt was deleted")
 
 // receiptPart builds the extra write that records the transaction's result under its request ID.
 func (tx *Transaction) receiptPart() *part {
@@ -39,8 +40,8 @@ func (tx *Transaction) receiptPart() *part {
 		}
 	}
 
-	// The request ID gets a stream of its own. In the events' metadata it could be missed, because a retry may return
-	// without reading any stream that the first call wrote to.
+	// Store the result in a stream named after the request ID, where a retry can always find it. Tagging the events
+	// with the ID would not be enough, because a retry reruns application code that may not read the same streams.
 	return &part{
 		stream:  receiptPrefix + tx.id,
 		streams: NewStreams(tx.storage),
@@ -72,16 +73,16 @@ func (tx *Transaction) createsLike(r *receipt) bool {
 		return categories != nil && slices.Equal(categories, r.Created)
 	}
 
-	// An attempt without events may have returned early, before it opened all its streams. So it only needs to share
-	// one stream name prefix with the original transaction.
+	// A retry should use the same kinds of streams as the first call, such as orders and invoices. But this attempt
+	// wrote nothing and may have returned halfway, so one kind in common is enough to count it as a retry.
 	return slices.ContainsFunc(categories, func(c string) bool { return slices.Contains(r.Created, c) })
 }
 
 // earlier returns what an earlier call with the same request ID has stored, or nil.
 func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	stream := receiptPrefix + tx.id
-	// This read must follow the transaction's last attempt. If that attempt saw an earlier call's events, the receipt
-	// that was stored with them is then visible too.
+	// A duplicate call may commit while our transaction runs, so look for its result only after our last attempt. A
+	// call stores its events and its result atomically, so if we saw the events, this read finds the result.
 	page, err := tx.storage.ReadPage(ctx, stream, 0, 1)
 	if err != nil || len(page.Events) == 0 {
 		return nil, err

@@ -83,7 +83,9 @@ func (m *measurement) addWhole(v reflect.Value, depth int) {
 func (m *measurement) addBoxed(v reflect.Value, depth int) {
 	switch {
 	case !v.IsValid():
-	case shapeOf(v.Type()).isFlat: // without pointers the size is exact, even for a struct that we skip for its lock
+	// A value without pointers has a fixed size, so count it directly. The default case would mark the total as
+	// incomplete if the value contained a mutex, because it does not look inside structs that have one.
+	case shapeOf(v.Type()).isFlat:
 		m.bytes += int(v.Type().Size())
 	default:
 		m.addWhole(v, depth)
