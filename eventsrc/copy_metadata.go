@@ -30,8 +30,8 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 			return fmt.Errorf("copy the metadata to the new storage: %w", err)
 		}
 	case joined:
-		// Moves can be chained: we copy from A to B while B is being moved to C. B's settings are newer than A's and
-		// must win, so copy from B to C first.
+		// The destination is itself being moved to a third storage. A copy never overwrites a setting, so the first
+		// copy to arrive wins. Finish that other move first, because its settings are newer than ours.
 		if err := to.copy(ctx, stream); err != nil {
 			return err
 		}

@@ -10,7 +10,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// viewOfStream is a view, in this program or another, whose snapshots determine which old events can be deleted.
+// viewOfStream is a reader, in this program or another, that computes a state from a stream's events. It needs the old
+// events until it has saved that state in a snapshot, so we check its snapshots before deleting any.
 type viewOfStream interface {
 	// epochs yields the permanent snapshots that the view can use for a stream key, newest first.
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]

@@ -8,7 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// noGeneration marks a value that other code may hold too, so that it is not modified in place.
+// noGeneration forces copy-on-write for a value that may be shared. A value is modified in place only if its generation
+// number equals its owner's. The owner's number is at least 1 by then, so 0 never matches.
 const noGeneration = 0
 
 // add applies an event to each value that it affects. The caller must first record the event with entry.include.
@@ -43,22 +44,25 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 		return v.callEvolve(key, s, e)
 	}
 
-	if s.generation != en.generation { // always true for noGeneration, because en.generation is at least 1 here
+	// Copy-on-write: if the generation numbers differ, other code may hold this value too, so detach it first.
+	if s.generation != en.generation {
 		s.Value = v.guard.Own(s.Value)
 	}
 	s.generation = noGeneration // hide this bookkeeping, because EvolveState may compare states
 
+	// IsNew requests a check that the application does not modify the old value. Checking only during writes would miss
+	// a faulty slices.Insert. A write starts with slices at full capacity, so Insert allocates and does no harm there.
 	step := engine.Step{Stream: en.name, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: en.lastRead != nil || en.isShared}
 	v.guard.Apply(step, s.Value, func() any {
 		s = v.callEvolve(key, s, e)
 		return s.Value
 	})
 
-	// Mark the new value as safe to modify, unless it may point into an event that other code uses too. That can happen
-	// with an event that this process appends, because retries and other views get the same event.
+	// The new value may have kept a map or slice from the event. If we are writing that event, the memory is not ours
+	// alone. The same event object is reused for retries of the write, and for other states built from this stream.
 	sharesMemory := en.lastRead != nil && engine.HasReferences(e.Value)
 	if !sharesMemory {
-		s.generation = en.generation
+		s.generation = en.generation // equal numbers let the next event skip the copy-on-write
 	}
 	return s
 }
@@ -82,12 +86,11 @@ const maxCheckedStates = 1000
 
 // share records that the entry's values were handed to a caller, although more events will be applied to them.
 func (v *viewCore) share(en *entry) {
-	// Check the next Evolve call for changes in place. Update checks too, but can miss some: its slices have no spare
-	// capacity, so a call such as slices.Insert makes a copy there.
+	// If the application's Evolve callback modified its argument, the caller's values would change. Watch for that bug.
 	en.isShared = v.yielded.Add(1) <= maxCheckedStates
 
-	// The caller now holds these values, so have them cloned before the next event is applied. A view without a Clone
-	// function needs no copy: its Evolve may only append to slices, which the caller does not see.
+	// An application that supplies a Clone function is allowed to modify values in place. Protect the caller's values
+	// by incrementing the generation, which triggers copy-on-write at the next event.
 	if v.guard.Clones() {
 		en.generation++
 	}

@@ -184,8 +184,8 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 		}
 
 		compared := false
-		// The context may name the last event that the caller has read, so that Follow fails if the server lacks it.
-		// Clear that, because the event may not have been copied to the new storage yet.
+		// A caller can attach the last event it has read to the context, to have us verify that the server still has
+		// it. So far that event may exist only in the old storage, so replace it with an empty value.
 		unloaded := lastLoaded{}.in(ctx)
 		for e, err := range j.to.Follow(unloaded, stream, from) {
 			// Compare the storages once more. The new storage may have received events that differ from what was read

@@ -57,8 +57,8 @@ func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, e
 	}
 	if o.atLeast >= 0 {
 		en := v.cache.Get(key)
-		// The cached state has no event ID if its last event seemed deleted when it was read. That event may be
-		// readable again by now, so do not answer from the cache in that case.
+		// A nil ID means that the cached state skipped its last event as deleted. But an event that the server is still
+		// committing can look deleted too. Such a state may be incomplete, so do not return it.
 		hasEvent := en != nil && en.Last >= o.atLeast && en.ID != uuid.Nil
 		if hasEvent && en.Connection == v.stream.engine.Streams.Connection() {
 			return en, nil
@@ -249,8 +249,8 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 	}
 	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1)) // the state just before the first event to report
 
-	// Deleted events cannot be replayed to reach the starting point. But View.Epoch saves a snapshot before it deletes
-	// events, so look for one that was taken exactly at the starting point.
+	// We cannot replay events that were deleted. But the application may have saved an epoch, a permanent snapshot,
+	// before it deleted them. If one ends exactly at the first event to report, start from that.
 	mayNeedEpoch := isTruncated || errors.Is(err, ErrTruncated)
 	if mayNeedEpoch && v.cfg.Keys == nil {
 		epoch, epochErr := v.entryAt(ctx, stream, v.spanUntil(first))
@@ -283,7 +283,8 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			return
 		}
 
-		// The state has no event ID if its last events seemed deleted. They may still exist, so replay from the start.
+		// A nil ID means that the read skipped the last events as deleted. But an event that the server is still
+		// committing can look deleted too. Continuing from this state would lose that event, so start over.
 		if en.ID == uuid.Nil {
 			en = v.emptyEntry(stream)
 		}
@@ -350,7 +351,8 @@ func (v *viewCore) startIteration(ctx context.Context, key string) (context.Cont
 // modify its argument.
 func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
-// renew reloads a state from the storage if it is no longer safe to hand to the application.
+// renew reloads a state from the storage if it is no longer safe to hand to the application. It overwrites en in
+// place, so no other goroutine may be using en.
 func (it *iteration) renew(ctx context.Context, en *entry) error {
 	isValid, err := it.trace.Renew(ctx) // false if the state may contain personal data that has since been erased
 	if err != nil {
@@ -368,7 +370,7 @@ func (it *iteration) renew(ctx context.Context, en *entry) error {
 	if again.Last != en.Last {
 		return engine.ErrOtherEvents
 	}
-	*en = *again.copy() // the caller must not share en with other goroutines
+	*en = *again.copy()
 	return nil
 }
 
