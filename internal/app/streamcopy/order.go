@@ -58,10 +58,10 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		return nil
 	}
 
-	// Compare only events that are readable in the source. Metadata writes and deletes cannot be matched up, because a
-	// stream can have many and only the last is copied.
+	// counts picks the events whose order we compare. It leaves out those that can no longer be read in the source.
 	counts := func(s *Stream, number int64) bool {
-		// To check only new events, the caller passes the last event number that each stream had before the write.
+		// After copying, we check only the events that we have just added. In that case, the had slice gives the number
+		// at which each stream ended before the copy.
 		return s != nil && s.Err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
 	t := p.toServer
@@ -81,6 +81,8 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 	defer stop()
 
 	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
+		// A nil event stands for a delete. A stream can be deleted or have its metadata changed many times, but we
+		// copy only the last change. So the two logs can be expected to agree only on ordinary events.
 		if e == nil || !counts(s, e.Number) {
 			return nil
 		}

@@ -64,8 +64,7 @@ func (q *appendQueue) isFull() bool {
 	return len(q.appends) >= pipelineAppends || q.bytes >= pipelineBytes
 }
 
-// pipelinedAppend is an append in the pipeline. It has only one event, so that it cannot be stored in part, which would
-// make the server reject it when a killed copy is rerun.
+// pipelinedAppend is a write of one event, which we send without waiting for the replies to earlier writes.
 type pipelinedAppend struct {
 	s        *Stream
 	stream   string // the stream to append to; for a soft delete, the metadata stream
@@ -126,6 +125,8 @@ func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int6
 				err = p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, part))
 			}
 		} else {
+			// Send each event in its own append. A crash could leave a larger append half stored, and the server would
+			// then reject our attempt to send it again.
 			for i := 0; i < len(part) && err == nil && s.Err == nil; i++ {
 				err = t.pipe(ctx, p, &pipelinedAppend{s: s, stream: s.Name, number: first + int64(i), event: part[i]})
 			}
@@ -196,7 +197,8 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 		step.Done.Add(1)
 	}
 
-	// A failover can lose even a confirmed append, so keep it for resending.
+	// A failover can lose even a confirmed append, so keep it for resending. Do that only once per append, or repeated
+	// failures could make us resend the same events forever.
 	if a.isStored() && !a.repeated {
 		for t.confirmed.isFull() {
 			t.confirmed.pop()
@@ -223,7 +225,7 @@ func (t *ServerSink) rewind() {
 
 	for _, a := range again.appends {
 		a.link = nil
-		a.repeated = true // resend it only once, so that the copy always makes progress
+		a.repeated = true
 	}
 	again.push(t.inFlight.appends...) // resending is harmless: a server that has an event stores nothing
 	t.inFlight = again
@@ -248,8 +250,8 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) e
 		return err
 	}
 
-	// A reconnect during the write below may mean a new leader that has lost recent appends. Bind the pipeline to the
-	// current connection first, so that a reconnect makes it fail and resend them.
+	// A new leader may have lost our recent appends, so we must notice a reconnect and resend them. A Chain tells us by
+	// failing once its connection is replaced. Create it now, because the write below may itself reconnect.
 	t.chain = t.Client.Transport(t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
@@ -277,9 +279,10 @@ func storedOf(appends []*pipelinedAppend) string {
 	return fmt.Sprintf("%d events that come after it, from %v to %v", len(stored), stored[0], stored[len(stored)-1])
 }
 
-// storeAlone writes one event with an ordinary call, outside the pipeline. Such a call finds the leader, waits until it
-// is ready, and gets the credentials cached there. If the write fails, it also tells us why.
+// storeAlone writes one event and waits for the result. Unlike a pipelined append, it waits for the cluster to have a
+// working leader, and reports why a write failed.
 func (t *ServerSink) storeAlone(ctx context.Context, a *pipelinedAppend) error {
+	// As a side effect, the leader caches our credentials, ready for the pipelined appends that follow.
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	a.position = written.Position.Commit
 	if a.isDelete() && engine.IsConflict(err) { // another run has changed the metadata

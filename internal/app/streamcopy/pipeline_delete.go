@@ -65,8 +65,8 @@ func (t *ServerSink) deletedMetadata(s *Stream) []byte {
 // deleteInOrder deletes a stream after all appends in flight.
 func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) error {
 	plain := s.From.Soft && s.isPlainDelete()
-	// Pipelining replaces the delete call with a metadata write, which would not notice new events in the stream. So do
-	// not pipeline if applications may be writing to the target.
+	// The server's delete call cannot be pipelined, but we can soft-delete a stream by writing its metadata instead.
+	// That write succeeds even if someone has just added events, so avoid it while applications are using the target.
 	pipes := t.keepsOrder && s.From.Soft && !p.InUse
 	if pipes && (t.seenTB || !plain) {
 		number := int64(s.prepared) + 1
@@ -84,8 +84,8 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 		return p.handleWriteError(s, err)
 	}
 
-	// The server has marked the stream as deleted with a special number in its metadata. Read that number, so that we
-	// can pipeline later deletes as plain metadata writes.
+	// A server marks a stream as deleted by setting "truncate before" in its metadata to a huge, version-specific
+	// number. Learn that number now, so that we can delete other streams faster, by pipelining the same metadata write.
 	to := NoStream
 	if err := t.readMetadata(ctx, s.Name, &to); err != nil && !transport.IsDeniedByNode(err) {
 		return p.handleWriteError(s, err)

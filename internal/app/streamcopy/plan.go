@@ -162,8 +162,8 @@ func (p *Plan) recordLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)
 	}
-	// We check only one of the streams that link here for leaks. Prefer one without metadata: it has no ACL of its own,
-	// so it is likely to have the most readers.
+	// A link can reveal a protected event to anyone who may read the stream that holds the link. We check only one such
+	// stream, so prefer the likely worst case: a stream without metadata, which has no ACL of its own.
 	if to.linkedBy == nil || from.From.Metadata == nil {
 		to.linkedBy = from
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// protections returns the user-set metadata to copy for streams that the server generates, such as an ACL on the
-// category stream $ce-salary.
+// protections returns the ACLs and other metadata that users have set on server-generated streams. The target rebuilds
+// those streams by itself, but without that metadata, so we have to copy it.
 func (p *Plan) protections() []Other {
 	return slices.DeleteFunc(p.Others.Sorted(), func(o Other) bool {
 		return scope.KindOf(o.Stream).Treatment != scope.Projected || !p.Select.HasGroupsOf(o.Stream)
@@ -117,7 +117,8 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	// The server makes such a stream public when it writes the first event, so keep repairing the ACLs.
+	// The server generates some streams itself, and resets their ACLs to public when it creates them. That can happen
+	// at any moment while we copy, so keep restoring the user's ACLs in the background.
 	if len(t.protections) > 0 {
 		running.Go(func() {
 			for pause.For(during, protectInterval) == nil {
@@ -172,7 +173,8 @@ func (t *ServerSink) protect(ctx context.Context) error {
 	list := t.pendingProtections()
 	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {
 		o, to := list[i], NoStream
-		// Look for an event before reading the metadata. Once the stream has one, the server is done overwriting it.
+		// The server resets this stream's metadata when it creates the stream, just before writing the first event. So
+		// look for an event first. If there is one, the reset is behind us, and the metadata that we set will last.
 		link, err := t.Last(ctx, o.Stream)
 		if err == nil {
 			err = t.readMetadata(ctx, o.Stream, &to)

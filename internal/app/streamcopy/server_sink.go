@@ -101,11 +101,12 @@ func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
 	if s.failed() || s.To.Hard || s.From.Hard || isAlreadyDeleted {
 		return nil
 	}
-	// The metadata must come first: it hides the placeholders from readers, and holds the ACL for the events.
+	// Write the metadata first, so that its ACL protects the events from the moment they arrive.
 	if err := t.writeMetadata(ctx, p, s); err != nil {
 		return err
 	}
 
+	// Write dummy events in place of deleted ones, to preserve the numbering. The metadata hides them from readers.
 	for next := s.To.Last + 1; next < s.First; next += fillersAtOnce {
 		fillers := make([]eventstore.EventData, min(s.First-next, fillersAtOnce))
 		for i := range fillers { // each run makes the same ids

@@ -45,7 +45,7 @@ type writer struct {
 	size    int       // the total bytes of the buffered events
 }
 
-// writeAll runs a callback that submits the appends and deletions to copy, and waits until the target has stored them.
+// writeAll writes the missing events and stream deletes to the target, and returns once they are all stored.
 func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error) error {
 	t.chain = nil
 	t.confirmed = appendQueue{}
@@ -64,7 +64,7 @@ func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error)
 		return err
 	}
 
-	// Now apply the deletions that were not replayed in order with the events, as in an unordered copy.
+	// Some streams may still need deleting. For example, an unordered copy postpones every delete until this point.
 	return each(ctx, p.Round, func(ctx context.Context, s *Stream) error {
 		if s.failed() || !s.deletes {
 			return nil

@@ -114,7 +114,8 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 	var rejected *eventstore.ServerError
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
-	// Access is denied, but these events never expire, so the earlier scan of $all shows which are readable.
+	// We lack permission to read this stream directly, but have already seen its events and metadata in the global log.
+	// That is enough to work out which events to copy, as long as none of them can expire by age.
 	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0:
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		s.fail("%w", err)
@@ -207,7 +208,8 @@ func (s *Stream) determineFirst(a *streamBounds) {
 		s.First = byRules
 	case a.changed && from.Soft:
 		s.First = byRules
-	// The stream may have been truncated since we scanned $all. Include the events that were still readable then.
+	// The stream changed after we scanned the source's log, so its oldest events may have just been deleted. We copy
+	// the stream as it was during the scan, so those events must still be copied.
 	case a.changed && !expires:
 		s.First = min(s.First, byRules)
 	case a.changed || !a.known || from.Last < 0:

@@ -52,8 +52,8 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 		return other
 	case other.Until.IsZero():
 		return e
-	// The values were decrypted through different key caches, each with its own count of erased keys. The result can
-	// watch only one count and could miss an erasure, so make it expire at once.
+	// An Expiry learns that an encryption key was erased by watching a counter in a key cache. These two watch
+	// different caches, but the combined Expiry can hold only one counter. It could miss an erasure, so expire it now.
 	case e.Erasures != other.Erasures:
 		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
 	}
@@ -80,8 +80,7 @@ type Trace struct {
 	trustedUntil time.Time // until this time, Renew trusts the keys without reading them again
 }
 
-// fewKeys is the number of uncached encryption keys up to which it is cheap enough to check, on every use, that none
-// has been erased. With more keys, the result of a check is reused for a while.
+// fewKeys is how many encryption keys we can afford to reread each time we check that none has been erased.
 const fewKeys = 16
 
 type traceKey struct{}
@@ -156,6 +155,7 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 
 	start := time.Now()
 	keys, isPartial := t.take()
+	// If some data came from a cache already decrypted, we cannot reread its keys here, so assume the worst.
 	if isPartial {
 		return false, nil
 	}
@@ -174,8 +174,7 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// take removes and returns the encryption keys recorded so far, each with a function that checks whether it still
-// exists. isPartial reports that some keys are missing, because a value decrypted earlier came from a cache.
+// take empties the trace, and returns the encryption keys that it had recorded.
 func (t *Trace) take() (keys map[KeyID]Find, isPartial bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
