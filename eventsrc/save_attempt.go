@@ -54,7 +54,8 @@ func ifSequence(sequence int64, events func() []any) operation {
 			return nil, fmt.Errorf("%w: the sequence must be at least -1, got %d", eventstore.ErrArgument, sequence)
 		}
 
-		// The expected number includes the events of earlier operations in this Save, even rejected ones.
+		// One Save can run several operations, and each expects the stream to end with the events of those before it.
+		// Count those events even if they were rejected, so that one failed check does not fail the later ones too.
 		earlier := int64(len(a.data) + a.rejected)
 		if a.turn.Last() == engine.Unknown {
 			if err := a.turn.Guess(ctx, sequence-earlier); err != nil {
@@ -97,7 +98,8 @@ func commit(_ string, r round) func(context.Context) {
 	if len(due) == 0 {
 		return nil
 	}
-	// This runs before the next batch starts, so that the next batch does not try to store these snapshots too.
+	// The next write to this stream waits for the function that we return. Otherwise it would find the same snapshots
+	// still due, and try to store them too.
 	return func(ctx context.Context) {
 		for _, v := range due {
 			v.saveSnapshot(ctx)
@@ -114,8 +116,9 @@ type attempt struct {
 	result     Result
 
 	turn     *engine.Turn[round]
-	keysRead *erasure.Trace  // the encryption keys used for the states that were read; nil without Registry.Personal
-	round                    // what this call and the calls before it have added to their combined append
+	keysRead *erasure.Trace // the encryption keys used for the states that were read; nil without Registry.Personal
+	// Concurrent Save calls on one stream are batched into a single append. round holds that batch so far.
+	round
 	data     typed.NewEvents // only this call's events, encoded
 	reasons  []error         // the errors of the conditions that were not met
 	rejected int             // counts the events that were left out because their condition was not met
@@ -238,8 +241,9 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 			a.rejected += len(events)
 		case o.makesEvents:
 			err = a.add(ctx, events, o.options, nil)
-		// These events were built in advance, so if they contain erased personal data, a retry would fail again. Encode
-		// them with the caller's context, because with ctx that failure would trigger a retry.
+		// Personal data is erased by deleting its encryption key. ctx tracks the keys that we use, so that we can
+		// recompute the events if one is deleted. These events came ready-made and cannot be recomputed, so use the
+		// parent of ctx.
 		default:
 			err = a.add(caller, events, o.options, read)
 		}
@@ -248,10 +252,11 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		}
 	}
 
+	// The Once option detects repeated calls by an ID in their events, so such a call must store at least one event.
 	hasOutcome := len(a.data) > 0 || len(a.reasons) > 0
 	if a.request.Once && !hasOutcome && slices.ContainsFunc(a.operations, operation.needsState) {
-		// A call with Once must store an event, but this one produced none. Newer events could change that, so do not
-		// return an error yet. Record a rejection, which makes the engine check for newer events first.
+		// The operations may have seen a stale cached state, and might produce events from a fresh one. An error would
+		// end the call, so report a failed condition instead, which is retried if the stream has changed.
 		a.reasons = []error{errNoOutcome}
 	}
 	if len(a.reasons) > 0 {
@@ -270,11 +275,12 @@ func (a *attempt) finish() []eventstore.EventData {
 	return a.data
 }
 
-// add encodes events and adds them to the pending append. It fails if they may derive from erased personal data.
+// add encodes events and adds them to the pending append.
 func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, unchecked *erasure.Trace) error {
 	encoded, err := engine.Encode(ctx, &a.stream.engine, &a.request, a.stream.events, events, options)
 	if err == nil {
-		// Encode looks for erased encryption keys only among those recorded in ctx. Check the remaining ones, if any.
+		// Personal data that was erased after we read it must not be stored again. Encode has checked that for data
+		// read with ctx. Do the same for any data that was read with another context.
 		err = unchecked.CheckEncoded(ctx, encoded.Expiry)
 	}
 	if err != nil {

@@ -31,7 +31,9 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 	case err == nil || errors.Is(err, ErrTruncated) || errors.Is(err, eventstore.ErrStreamDeleted):
 		// The stream is empty or has lost events, so no new snapshot can be built. Just clean up the old ones.
 		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeLegacy(ctx, stream, true)); failed != nil {
-			err = failed // replace the error, because a caller that expects "deleted" would overlook a joined one
+			// Return only the cleanup failure. If we joined it with ErrStreamDeleted, a caller that expects the stream
+			// to be deleted would ignore both errors.
+			err = failed
 		}
 	}
 

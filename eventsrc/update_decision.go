@@ -42,14 +42,15 @@ func (v *viewCore) update(
 	switch {
 	case err != nil:
 		u.after = State[any]{Sequence: -1}
-	// This call is a duplicate: an earlier one with the same idempotency ID has stored the events. For the Once option,
-	// return a recent state, because rebuilding the one from back then would mean replaying the stream.
+	// This call repeats one that has already stored its events. The Once option detects repeats of any age, and this
+	// view would have to replay the stream to rebuild so old a result. Return a recent state instead.
 	case a.earlier != nil && a.request.Once && v.tail == 0:
 		u.after, err = v.Get(ctx, key, AtLeast(a.earlier.Last))
 		if err != nil {
 			err = engine.NoResult(a.request.Stream, err)
 		}
-	case a.earlier != nil: // a duplicate with RequestID, or in a view that needs only one event to rebuild its state
+	// An earlier call with the same idempotency ID has already stored the events, so return the result that it got.
+	case a.earlier != nil:
 		u.after, err = v.repeated(ctx, key, a.earlier.Last)
 	case len(a.reasons) > 0:
 		u.after = u.before
@@ -127,8 +128,8 @@ func (v *viewCore) indexIn(a *attempt) int {
 	return slices.IndexFunc(a.views, func(u *viewUse) bool { return u.view == v })
 }
 
-// maxUnread limits how many newly appended events a view applies to its cached state straight from memory. The view
-// then rereads them from the storage, which has their real timestamps.
+// maxUnread limits how long a cached state relies on estimated timestamps. An append does not return the stored
+// timestamps, so we use the local clock. After this many appended events, we read them back to get the real times.
 const maxUnread = engine.PageSize - 1
 
 // use returns the state of a key for a call that is deciding what to append. The state includes the pending events so
@@ -213,7 +214,8 @@ func (u *viewUse) saveSnapshot(ctx context.Context) {
 	defer cancel()
 	defer u.view.outage.recordTimeout(ctx, limited)
 
-	// A snapshot needs the events' real timestamps. The refresh method reads the events back, and then stores it.
+	// An append does not return the events' timestamps, so the cached state has only estimates from the local clock. Go
+	// through refresh, which reads the real ones from the storage before it saves the snapshot.
 	if _, err := u.view.refresh(limited, u.key, u.now); err != nil {
 		u.view.warn(ctx, "store", u.key, err)
 	}

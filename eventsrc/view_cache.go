@@ -36,8 +36,8 @@ type viewCore struct {
 	oldVersion string
 	// snapshotVersion is stored with each periodic snapshot, to detect that the view or its event types have changed.
 	snapshotVersion string
-	// formerVersion lets the view read snapshots that earlier releases wrote on Go 1.27. That Go version renamed
-	// json.RawMessage, which changed the checksum in their version strings.
+	// formerVersion keeps snapshots from older releases of this library readable. A version string includes a hash of
+	// Go type names. Those releases computed a different hash on Go 1.27, which renamed json.RawMessage.
 	formerVersion string
 	isPersonal    bool // the view stores snapshots, and its events may contain personal data
 }

@@ -91,8 +91,8 @@ func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep
 	switch {
 	case kind == kindSnapshot:
 		if keep > 1 && v.removeLegacy(ctx, key, false) != nil {
-			// Old snapshots with personal data may remain. The cleanup looks only at the newest snapshot, so after this
-			// write it would never find them. Have the write delete them.
+			// Snapshots from older releases may hold personal data, and removeLegacy has failed to delete them. It
+			// checks only the newest snapshot, so it would miss them after this write. Have the storage keep only ours.
 			keep = 1
 		}
 		s.Version = v.snapshotVersion
@@ -266,7 +266,8 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
 			isUnverified := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
-			// Earlier releases did not record event definitions, so trust their snapshots only until we see a change.
+			// Older releases of this library did not record which event structs a snapshot was built from. Assume that
+			// they were the current ones, unless a newer snapshot shows that the structs have changed.
 			isTrustedOld := isOld && !hasChanged
 
 			switch {
@@ -389,9 +390,9 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 
-	// A view without Keys has a single state, which the snapshot omits if no event has given it a value. Restore its
-	// event number and time anyway, because the application's EvolveState function can read them.
-	if v.cfg.Keys == nil {
+	// Even events that set no value advance a state's event number and time, and application code can read both. A
+	// state without a value is missing from s.Values, so take the two from the snapshot itself.
+	if v.cfg.Keys == nil { // the stream has a single state, not one per key
 		en.one.Sequence = s.Sequence
 		en.one.Time = s.Time
 	}

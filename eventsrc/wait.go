@@ -37,8 +37,8 @@ func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	var followed []Token
 	for _, t := range result.Tokens {
-		// Passing -1 only asks whether the model follows the stream. Asking about the token's own event would not tell
-		// us, because a model can filter out that event and still receive earlier ones.
+		// Ask whether the model follows this stream; with -1, the call does not wait. Do not pass the token's event
+		// number: if the model ignores just that event's type, we would get ErrNotFollowed and skip the whole stream.
 		err := model.WaitFor(ctx, t.Stream, -1)
 		if !errors.Is(err, listener.ErrNotFollowed) {
 			followed = append(followed, t)

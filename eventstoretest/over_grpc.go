@@ -54,7 +54,8 @@ func httpOfGRPC(direct *url.URL) string {
 // encodeQuery encodes URL parameters with %20 for a space, because gRPC connection strings take + literally.
 func encodeQuery(query url.Values) string { return strings.ReplaceAll(query.Encode(), "+", "%20") }
 
-// relay routes a gRPC client's requests and replies through the proxy, so that interceptors can see them.
+// relay routes a gRPC client's requests and replies through the proxy, so that interceptors can see them. It returns
+// the connection to use in place of the one passed in.
 func (p *proxy) relay(client net.Conn) net.Conn {
 	// Internally, the client always speaks the database's TCP protocol, and a bridge translates that to gRPC calls.
 	// Insert the proxy before that translation.
@@ -62,5 +63,5 @@ func (p *proxy) relay(client net.Conn) net.Conn {
 	if !p.serve(client, false, func() (net.Conn, error) { return server, nil }) {
 		reset(server)
 	}
-	return bridge // the bridge must use this connection from now on
+	return bridge
 }

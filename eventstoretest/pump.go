@@ -48,7 +48,8 @@ func newPump(l *link, from, to *side, fromServer bool) *pump {
 // errNotForwarded means that forwarding has stopped, because a write failed or the connection was interrupted.
 var errNotForwarded = errors.New("not passed")
 
-// forwardingReader is the frame parser's input. Before each read from the connection, it forwards what it can.
+// forwardingReader wraps the connection from which the proxy parses frames. A read can block, so each Read first sends
+// the data that is ready in the proxy's buffer on to its recipient, the client or the server.
 type forwardingReader struct{ p *pump }
 
 func (k forwardingReader) Read(b []byte) (int, error) {
