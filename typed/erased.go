@@ -83,13 +83,15 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 
 	k, found := e.byPerson[person]
 	if !found {
-		// The value may be copied from this person's earlier events, whose key can be erased at any moment. Fetch that
-		// key before the check below and encrypt with it, so that a later erasure makes the copy unreadable too.
+		// A person's data is erased by deleting their key. If this value may be a copy of their earlier data, reuse
+		// their existing key, so that deleting it makes both the original and the copy unreadable.
 		if isCopy || trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
 			}
 		}
+		// Fail if data that the caller has read was erased since. Do this after fetching the key, or an erasure between
+		// the two steps would go unnoticed, and the erased data would be stored again under a new key.
 		if err := trace.Check(ctx, person, e.stored); err != nil {
 			return k, err
 		}

@@ -39,8 +39,8 @@ type reference struct {
 	hidden  bool
 }
 
-// elementIndex stands in for the field path of a value inside a map, slice, array or interface. No real field has this
-// path, so such a value never counts as encrypted.
+// elementIndex is a reflect index path that matches no field. The search recognizes encrypted fields by their paths. It
+// uses this one inside maps, slices, arrays and interfaces, where a "personal" tag does not cause encryption.
 var elementIndex = []int{-1}
 
 // in searches v for a personal field that would be stored unencrypted, and returns its name or "". The index argument
@@ -51,13 +51,14 @@ func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 	}
 
 	// A custom encoder may write fields that encoding/json omits, such as unexported ones, so search those too.
+	// This also applies to nested values, up to the next interface.
 	hidden = hidden || jsonshape.EncodesItself(v.Type())
 	switch v.Kind() {
 	case reflect.Pointer:
 		return s.in(v.Elem(), index, hidden)
 	case reflect.Interface:
-		// An interface may hold a live object, such as a logger that is in use. So leave its unexported fields alone,
-		// even if a custom encoder further out could write them.
+		// An interface may hold an object that other goroutines are changing, such as a logger. Reading its unexported
+		// fields could be a data race, so pass false to skip them.
 		return s.in(v.Elem(), elementIndex, false)
 	case reflect.Struct:
 		for i := 0; i < v.NumField() && name == ""; i++ {
@@ -92,8 +93,8 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	r := reference{t: v.Type(), hidden: hidden}
 	switch v.Kind() {
 	case reflect.Pointer:
-		// Two pointers can share a struct whose personal field is encrypted only when reached through this one. Do not
-		// mark the struct as visited, or the search would miss the plaintext copy behind the other pointer.
+		// An event can point to the same struct twice. Its personal fields are encrypted under an embedded pointer, but
+		// would be plaintext under a named field. So do not record the embedded pointer, or we would skip the other.
 		leadsTo := func(f personalField) bool {
 			return len(index) < len(f.index) && slices.Equal(f.index[:len(index)], index)
 		}

@@ -23,8 +23,8 @@ const personalTag = "personal"
 // personalField describes a struct field that is encrypted, and the field that identifies the person it belongs to.
 type personalField struct {
 	name, key, person string // the Go name, the JSON key, and the JSON key of the person's ID
-	// ownPerson is the JSON key of the person's ID in the struct that declares this field. It can differ from the key
-	// above if that struct is embedded in one that has an ID field with the same Go name.
+	// ownPerson serves to detect an ambiguous tag. Suppose an embedded struct uses personal:"ID", and both it and the
+	// outer struct have a field ID. Then ownPerson is the inner ID's JSON key, and person is the outer one's.
 	ownPerson       string
 	index           []int        // the path to the field, for reflect.Value.FieldByIndex
 	personIndex     []int        // the path to the field with the person's ID

@@ -38,7 +38,8 @@ func isZeroID(id reflect.Value, encoded json.RawMessage) bool {
 
 	person := personIn(encoded)
 	if id.IsZero() {
-		return person != "" && person != "0" // the number 0 can be a real ID, even wrapped in a struct
+		// A zero array or struct counts as an unset ID. The exception is one that encodes as 0, which can be a real ID.
+		return person != "" && person != "0"
 	}
 	return person == zeroUUID // a non-zero struct can still hold the zero UUID: uuid.NullUUID{Valid: true}
 }

@@ -58,8 +58,8 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	case marshalsBeforeV2(reflect.PointerTo(t)):
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 	default:
-		// The type encodes itself with MarshalJSONTo or AppendText, which releases up to commit c9b1ce90 ignored. Walk
-		// its content as they did, so that the type checksums stored with their snapshots still match.
+		// Saved state is loaded only while its Go type has the same checksum. Up to commit c9b1ce90, the checksum
+		// covered a type's content even if it had MarshalJSONTo or AppendText. Keep that, so old state still loads.
 		_ = s.addContent(t, path, addressable) // errors do not matter, because the method decides what is stored
 	}
 	return nil

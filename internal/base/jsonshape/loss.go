@@ -194,8 +194,9 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *Los
 	}
 
 	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
-		// A struct's own marshaling methods may normalize it: {digits: 100, exponent: -2} can come back as {1, 0}. They
-		// have changed one field here, so an unexported field that became zero does not mean that data was lost.
+		// A struct with its own marshaling methods may come back in an equivalent form: {digits: 100, exponent: -2} as
+		// {1, 0}. The exponent looks lost, but the new digits make up for it. So if any field was rewritten, accept
+		// that unexported fields became zero.
 		return nil
 	}
 	return hidden

@@ -97,18 +97,19 @@ var (
 	embedOption  = lazy.Regexp(`,embed\b`)
 )
 
-// isMovedByV2 reports whether this build may store a field elsewhere in the JSON than a Go 1.26 build would. Go 1.26
-// ignores a tag's embed option, and names such as "€".
+// isMovedByV2 reports whether JSON v2 is in use and may store a struct field under another key than v1 does.
 func isMovedByV2(f reflect.StructField) bool {
 	tag := f.Tag.Get("json")
+	// JSON v1 ignores the embed option, and key names with unusual characters, as in json:"€". v2 honors both.
 	isNew := embedOption().MatchString(tag) || !nameBeforeV2().MatchString(tag)
 	return isV2 && isNew
 }
 
-// tagVersion returns a marker for a struct's checksum if Go 1.26 and this build may store the field differently. Each
-// build would read the field as zero from the other's snapshots, so their checksums must not match.
+// tagVersion returns "v2" if JSON v2 is in use and may store a struct field under another key than v1 does.
 func tagVersion(f reflect.StructField) string {
 	if isMovedByV2(f) {
+		// Saved JSON is loaded only if its struct type still has the same checksum, and this text goes into that
+		// checksum. Without it, JSON saved by the other version would load, silently leaving this field zero.
 		return "v2"
 	}
 	return ""

@@ -40,7 +40,8 @@ func (g *Group) Call(f func()) {
 
 // CallFrom calls a function of the user. It uses Call if ctx comes from Context.
 func (g *Group) CallFrom(ctx context.Context, f func()) {
-	// Count only this group's goroutines, or Wait could return early. A callback of another client may pass us its ctx.
+	// Wait returns once the number of goroutines inside Call reaches the number that the group is running. A goroutine
+	// from outside the group must therefore bypass Call, or Wait could return while a member is still working.
 	if ctx.Value(workerKey{g}) == nil {
 		f()
 		return
@@ -48,7 +49,8 @@ func (g *Group) CallFrom(ctx context.Context, f func()) {
 	g.Call(f)
 }
 
-// workerKey is the context key that marks a goroutine as belonging to one particular Group.
+// workerKey is the context key that marks a goroutine as belonging to one particular Group. A key shared by all
+// groups would not do, because a callback of one client may pass its context to another client.
 type workerKey struct{ of *Group }
 
 // Context returns a context for the goroutines of the group. It has the values of ctx, but is not canceled with it.

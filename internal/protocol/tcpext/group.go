@@ -16,9 +16,9 @@ import (
 // The TCP protocol has no consumer groups on $all, the log of all events. To support them, our client adds protobuf
 // fields with these numbers.
 const (
-	fieldCommit = 3 + iota // with fieldPrepare, a log position: where a group starts, or of an event in any group
-	fieldPrepare
-	fieldFilter // which events a group receives; sent when it is created or updated
+	fieldCommit  = 3 + iota // the first of two numbers that make up a position in the log of all events
+	fieldPrepare            // the second of those numbers
+	fieldFilter             // which events a group receives; sent when it is created or updated
 )
 
 // fieldStartAndFilter is the number of the protobuf field in which a request carries the start position and filter of

@@ -14,7 +14,9 @@ import (
 const MaxToken = 16 << 10
 
 const (
-	tokenPassword          = "token" // with an empty login, marks a frame whose body starts with a token
+	// tokenPassword is a placeholder, sent as the password together with an empty user name. It tells the receiver that
+	// the real credential is a bearer token at the start of the message body.
+	tokenPassword          = "token"
 	tokenCredentialsPrefix = "\x00\x05" + tokenPassword
 )
 
