@@ -89,7 +89,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	case g.isLive(): // the group has caught up, so it has read every event
 		m.findOldest(ctx, known)
 	case hasKnown && g.LiveBuffer == 0 && g.Settings.LiveBuffer > 0:
-		// Nothing was appended since the server loaded the group, so the last event it knows of is the last it read.
+		// The server buffers newly appended events for the group, and that buffer is empty. So the last known event
+		// came from the group's own reading, and everything after it is unread.
 		unread := m.span(ctx, known, eventstore.End, backlog.DefaultLimit)
 		g.lag = lagRange{lower: g.inMemory() + unread.count, upper: g.inMemory() + unread.count, hasUpper: unread.complete}
 		m.findOldest(ctx, known)
@@ -97,7 +98,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 			g.OldestWaiting = unread.created(0)
 		}
 	case hasKnown && g.LiveBuffer > 0:
-		// The group knows of newly appended events that it may not have read, so only its checkpoint shows progress.
+		// The server tells a group about each append, even while the group is still reading older events. The last
+		// known event is then just the end of the stream, so measure progress from the checkpoint.
 		m.fromCheckpoint(ctx, known)
 	default: // it has not read its first page yet
 		m.fromCheckpoint(ctx, eventstore.End)
@@ -162,30 +164,33 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
 	if !hasOrigin && m.hasWrittenAt && m.writtenAt.IsZero() && m.Processed == 0 {
-		// A group that started at the end of the stream waits only for new events. The server's buffer still has them
-		// all if nothing was delivered and it never filled up.
+		// A group created at the end of the stream has no recorded starting point. But nothing was delivered yet, so
+		// the oldest event in the server's buffer is that point, unless the buffer has filled up.
 		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
 	}
 
 	finished, inOrder := m.maxFinished(), m.maxFinishedInOrder(s)
-	// One stuck message can hold the checkpoint back while many later ones finish. Here no message is stuck, so the
-	// tighter limit for in-order processing applies.
+	// The server saves a checkpoint after every N finished events, unless an older message is still unacknowledged.
+	// There is no such message here, so fewer than N events after the checkpoint can be finished.
 	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() {
 		finished = min(finished, inOrder)
 	}
-	m.lag.lower = s.count - finished
+	m.lag.lower = s.count - finished // can exceed the count, because requeued dead letters add to the backlog
 
-	// Events that a filter skips still advance the checkpoint, even past waiting events. So for a filtered group,
-	// counting from the checkpoint gives no upper bound on the lag.
+	// The count is an upper bound only if every event before the checkpoint has been processed. A filter breaks that
+	// rule: when it skips an event, the server can move the checkpoint there, past events that are still unprocessed.
 	m.lag.hasUpper = hasOrigin && s.complete && m.Filter == ""
-	// Events deleted from the stream were not counted, but the server may have loaded them and still deliver them.
+	// The server still delivers an event that it loaded into memory before the event was deleted. Deleted events are
+	// counted in s.hidden rather than s.count, so add as many of them as could be in memory.
 	m.lag.upper = s.count + min(s.hidden, m.inMemory())
 	switch {
 	case !m.lag.hasUpper:
 	case m.summary:
 		m.lag.hasUpper = s.hidden == 0 && !m.mayHaveReplayed(ctx)
 	case m.unfinished() > 0 && (m.Processed == 0 || m.mayHaveReplayed(ctx)):
-		m.lag.upper += m.unfinished() // these may be replays of events from before the checkpoint
+		// Dead-lettered messages can be requeued. They may be older than the checkpoint, where the count above began.
+		// Any unacknowledged message could be one of those, so add them all.
+		m.lag.upper += m.unfinished()
 	}
 
 	if s.complete {
@@ -199,16 +204,17 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 }
 
-// maxFinished returns how far the lag can be below the number of events after the checkpoint. Some of those events may
-// already be acknowledged or parked.
+// maxFinished estimates how many events after the group's checkpoint are already acknowledged or dead-lettered.
+// Counting all events after the checkpoint and subtracting this estimate gives a lower bound on the backlog.
 func (m *measurement) maxFinished() int64 {
-	// When events are pinned to a busy consumer, a 26.1 server queues them as retries without delivering them. They are
-	// not included in Processed, so do not subtract them.
+	// A pinned group assigns each event to one particular consumer. If that consumer is busy, server version 26.1 puts
+	// the event in the retry queue without counting a delivery. So subtract only the in-flight messages from the
+	// delivery count, and not the retry queue as well.
 	if m.isPinned() && m.Processed > 0 {
 		return m.Processed - int64(m.InFlight)
 	}
-	// The server forgets which events are finished when it loads a group, so only deliveries since then matter.
-	// Replayed messages that still wait add to the lag, so they are subtracted as well.
+	// When the server loads a group, it starts again from the checkpoint, and Processed counts the deliveries since
+	// then. Each delivery that is no longer pending may have finished one event.
 	return m.Processed - m.unfinished()
 }
 
@@ -225,10 +231,11 @@ func (m *measurement) maxFinishedInOrder(s span) int64 {
 		return s.count
 	}
 
-	// Had this many events been finished in a row, the server would have written a newer checkpoint.
+	// The server writes a new checkpoint as soon as MaxCheckpoint consecutive events after the old one are acknowledged
+	// or dead-lettered. So the result must be below that setting.
 	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
 	if m.hasWrittenAt && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
-		limit = min(limit, m.Settings.MinCheckpoint)
+		limit = min(limit, m.Settings.MinCheckpoint) // after the checkpoint interval, fewer events trigger a write
 	}
 	return int64(max(limit-1, 0))
 }
@@ -266,10 +273,12 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 		return
 	}
 
-	// The oldest waiting event is normally found by counting forward from the checkpoint. If the checkpoint is unknown
-	// or may have passed that event, count backward from the last event read instead.
-	order, _ := m.origin.Compare(end) // positive if an update reloaded the group during a checkpoint write
+	// Changing a group's settings restarts it from its stored checkpoint. If a newer checkpoint is being written just
+	// then, the group ends up behind that checkpoint, and order is positive.
+	order, _ := m.origin.Compare(end)
 	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
+		// The checkpoint is no guide here: it is unknown, or may lie past events that are still unprocessed. Assume
+		// instead that the N messages in memory are the last N that the group read, and take the first of those.
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
 	}

@@ -32,7 +32,7 @@ func (s span) created(i int64) time.Time {
 // span counts the events between two checkpoints. The second must be eventstore.End or lie just after an event.
 func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint, limit int64) span {
 	switch {
-	case from.IsEnd(): // stands for an unknown start, so the count is incomplete
+	case from.IsEnd(): // callers pass End when they do not know where to start, so nothing can be counted
 		return span{}
 	case m.Stream == eventstore.AllStreams: // counting $all means reading every event, so only it needs a limit
 		return m.spanOfAll(ctx, from, end, limit)
@@ -123,7 +123,7 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 	from := eventstore.End
 	last, _ := end.Position()
 	page, _ := c.ReadPage(ctx, m.Stream, eventstore.AtPosition(last), int(min(count, eventstore.MaxPageSize)), opts...)
-	for _, e := range page.Events { // one page of $all may hold fewer than n events for this group
+	for _, e := range page.Events {
 		if n > 0 && !isOfGroupOnAll(e.Original().Stream) {
 			from = eventstore.AtPosition(e.Position)
 			n--

@@ -195,9 +195,10 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 		return err
 	}
 
-	// Engine 1 also reports no position until it has loaded the projection, so check that the status is past that. A
-	// nonzero Epoch rules out engine 2, which always reports 0.
+	// The status is also "Faulted" if the projection's query does not compile, but Epoch is then -1 rather than 0.
 	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
+	// These statuses mean that the server has loaded the projection. Version 1 of its projection engine would report a
+	// position by now, so this must be version 2.
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
 		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, "+
 			"which keeps its state after a reset and after a delete; create it under a new name instead", ErrUnsupported))

@@ -72,7 +72,8 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return a.do(ctx, r.request)
 	}
 
-	// HTTP cannot carry metadata, and servers misread some names in a URL. The server's version decides what to do.
+	// The request uses a newer feature, or a name that is unsafe in a URL. Ask for the server's version, to decide
+	// whether to send the request over HTTP, send it over gRPC or reject it.
 	var info Info
 	if err := a.do(ctx, request{op: r.op, method: http.MethodGet, path: "/info", into: &info}); err != nil {
 		return err
@@ -89,7 +90,7 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return unsupported("engine 2", "26.1")
 	case isPlain(r.name) && !r.hasMetadata:
 		return a.do(ctx, r.request)
-	case info.IsAtLeast(22, 10, 0):
+	case info.IsAtLeast(22, 10, 0): // unlike HTTP, gRPC can carry metadata and keeps the name out of the URL
 		return a.callLeader(ctx, r, info)
 	}
 

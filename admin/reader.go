@@ -165,7 +165,7 @@ const lastEvent = -1
 func (r *reader) event(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
 	c, err := r.client()
 	if err != nil {
-		// Fall back to HTTP, where ErrNotFound can also mean that the server has turned off its API for streams.
+		// No client connection is available, so read the event through the server's HTTP API.
 		return r.admin.eventOverHTTP(ctx, stream, from)
 	}
 
@@ -187,6 +187,8 @@ func (r *reader) event(ctx context.Context, stream string, from int64) (*eventst
 // the first that remains.
 var errEventGone = errors.New("the event is hidden")
 
+// eventOverHTTP reads one event through the HTTP API. It returns ErrNotFound both for a missing stream and for a server
+// that has disabled reading streams over HTTP.
 func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
 	if !fitsInPath(stream) {
 		return nil, errNoPath

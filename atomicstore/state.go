@@ -30,8 +30,10 @@ type scopeState struct {
 
 // snapshotProgress holds what is needed to decide when a stream's next snapshot is due, and to compute it.
 type snapshotProgress struct {
-	atomic.Int64                            // the number of the last event that is in a snapshot, or -1
-	read         atomic.Pointer[scopeState] // the state before our own appends, to replay from; nil if none
+	atomic.Int64 // the number of the last event that is in a snapshot, or -1
+	// read is a state built only from events read from the server, or nil. The next snapshot is computed from it,
+	// because the cached state has local timestamps for the events that this process appended.
+	read atomic.Pointer[scopeState]
 }
 
 func newScopeState(m engine.Watermark, state any) *scopeState {
@@ -63,7 +65,9 @@ func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
 		older := *p
 		older.earlierStates = engine.EarlierStates[*scopeState]{}
-		p.earlierStates.Add(&older) // expires together with p, so it needs no expiry check of its own
+		// A cached state is dropped when personal data in it may have been erased. This copy needs no such check,
+		// because it is dropped together with the state that holds it.
+		p.earlierStates.Add(&older)
 		// The saved copy shares the state's memory. Mark it as shared, or a later slices.Insert by the application
 		// could silently shift the copy's elements.
 		p.ownsState = false
@@ -167,7 +171,8 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 
 		isBadStart := errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated)
 		if source >= fromRecreation || !isBadStart || errors.Is(err, eventstore.ErrHistoryChanged) {
-			// An old snapshot may hold personal data in plaintext. Remove it, now that we know we can do without it.
+			// Earlier releases wrote snapshots that may hold personal data in plaintext, so those are never used.
+			// Remove such a snapshot once the state has been computed without it, or the stream is permanently deleted.
 			isUnneeded := err == nil || errors.Is(err, eventstore.ErrStreamDeleted)
 			if found.isPersonal && isUnneeded {
 				s.removeSnapshots(ctx, scope)
@@ -229,8 +234,8 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	if err != nil {
 		return nil, err
 	}
-	// The stream has no events, perhaps because it was deleted. Only the backward read above reports a deletion, so we
-	// cannot go on if that read failed.
+	// A stream without events was either deleted, and may start over, or truncated, which is an error. Only the first
+	// of this function's two reads can tell which, so give up if that read failed.
 	if failed != nil && len(page.Events) == 0 {
 		return nil, failed
 	}
