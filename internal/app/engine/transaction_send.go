@@ -15,9 +15,10 @@ import (
 // check verifies that no stream has changed since the transaction read it. All reads came before any check, so success
 // proves that the transaction saw a consistent snapshot.
 func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
-	// isChecked means that the streams' versions are verified elsewhere. A stream then needs a read only after a
-	// reconnect, because the server may have been restored from a backup.
+	// There is no need to reread the streams if the caller has just read them, or if its append will verify their
+	// versions. The caller says so by setting isChecked.
 	errs := inParallel(tx.parts, func(p *part) bool {
+		// Always reread after a reconnect: a server restored from a backup may have other events at the same version.
 		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown means that the read failed
 	}, func(p *part) error { return p.streams.confirm(ctx, p.stream, p.base, isChecked, nil).err })
 
@@ -103,8 +104,8 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 			_ = tx.check(ctx, false) // marks the outdated streams; if it fails, later attempts find them
 		}
 	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):
-		// The storage may refuse only this kind of append, such as one that checks a stream without writing to it. If
-		// we built the append from stale data, a retry may produce one that the storage accepts.
+		// Some storages reject certain appends, such as those in which one stream gets no events. With fresh data the
+		// transaction might build an acceptable append, so report a conflict if its data was stale.
 		if outdated := tx.check(ctx, false); errors.Is(outdated, errOutdated) {
 			err = outdated
 		}
@@ -133,7 +134,9 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 		}
 
 		o := p.streams.find(ctx, p.stream, p.base.Last, p.events, cause)
-		if errors.Is(o.err, errOutdated) { // another event took our place, so even an append still in flight must fail
+		// Another writer has taken the event number that our append needs. Even if our request is still in flight, the
+		// server will reject it, so treat this as an ordinary conflict.
+		if errors.Is(o.err, errOutdated) {
 			tx.markChanged(p.stream, byAnother)
 		}
 		if o.err != nil {

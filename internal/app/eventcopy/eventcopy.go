@@ -74,5 +74,7 @@ func (c *Cloner) cloneBytes(b []byte) []byte {
 // because a reference to one frame pins the buffer of the whole burst.
 func Forget(record *messages.ResolvedEvent, d *eventstore.EventDecoder) {
 	*record = messages.ResolvedEvent{HasEvent: true, HasLink: true}
-	d.Lend(record) // the decoder still holds its previous event and link, so replace them with empty ones
+	// Lend decodes into structs that the decoder reuses, and these still point into the last frame. Overwrite them by
+	// decoding an empty record, so that the frame can be garbage collected.
+	d.Lend(record)
 }

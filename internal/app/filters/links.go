@@ -28,14 +28,14 @@ func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
 	}
 }
 
-// asksForLinks reports whether a filter explicitly asks for link events. It can do so by mentioning their event type,
-// "$>", or the given stream, which holds links.
+// asksForLinks reports whether a filter explicitly selects links, which are events that point to other events.
 func asksForLinks(f *eventstore.Filter, stream string) bool {
 	if f == nil || f.IsZero() {
 		return false
 	}
+	// A filter holds patterns for stream names or event types. Look for one that names the stream of the links.
 	m, _ := f.Message()
 	return slices.ContainsFunc(m.GetData(), func(text string) bool {
-		return strings.Contains(text, stream) || strings.Contains(text, "$>")
+		return strings.Contains(text, stream) || strings.Contains(text, "$>") // "$>" is the event type of every link
 	})
 }

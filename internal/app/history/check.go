@@ -74,8 +74,8 @@ func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint)
 	switch {
 	case isPosition && at.Exclusive():
 		at = eventstore.AtPosition(p)
-	// The server usually gives the start of the next page as (commit, 0). A backward read from there would skip the
-	// record that we want, so read from (commit, commit).
+	// We need the last record before this position, but a backward read skips that record if the Prepare field is 0.
+	// The server usually leaves it 0 in the position that ends a page, so fill it in.
 	case isPosition:
 		at = eventstore.AfterPosition(eventstore.Position{Commit: p.Commit, Prepare: p.Commit})
 	case isNumber && at.Exclusive():

@@ -32,14 +32,14 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	switch {
 	case !ordering.Before(confirmed, at):
 		return false, nil
-	// The checkpoint follows an event that lies beyond the end reported by the server, so that event does not exist.
+	// A checkpoint such as "after event 7" is valid only if that event exists, but the server's events end earlier.
 	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
 		return true, nil
 	case !s.isAll():
 		return false, nil
 	}
-	// The server has only told us its last event, and the log extends past that. Over gRPC, hidden internal records may
-	// follow too. So look up the real end before rejecting the checkpoint.
+	// A checkpoint in $all is an offset in the server's log. It can be past the last event and still be valid, such as
+	// the offset where the next event will go. So compare it with the real end of the log.
 	end, err := s.End(ctx, at)
 	return err == nil && ordering.Before(end, at), err
 }
@@ -71,7 +71,8 @@ func endOfLog(
 		return eventstore.AfterPosition(next), err
 	}
 
-	// A checkpoint that means "after the record at P" is invalid if the log ends at P, because no record is there yet.
+	// The backward read also succeeds from the very end of the log, where nothing is written yet. An exclusive
+	// checkpoint needs an existing record at its position, so make sure that it is not at the very end.
 	if unverified.Exclusive() {
 		// Read from an impossible position on purpose. Newer servers say in their error where the log ends.
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)

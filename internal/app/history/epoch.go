@@ -47,9 +47,9 @@ func MayStartOver(m *Fingerprint, next *eventstore.ResolvedEvent) bool {
 	switch {
 	case projection == 0 || m.IsZero():
 		return false
-	// We do not know which projection wrote the previous event, perhaps because an older release did not record it. So
-	// suspect a restart if the next event's projection has ever been reset.
-	case m.Projection == 0:
+	// Resetting a projection makes it write its old output again. Here we cannot tell whether a reset came before or
+	// after the previous event, so ask for a check if there has ever been one.
+	case m.Projection == 0: // the previous event's projection is unknown, as when an older release did not record it
 		return epoch != firstEpoch
 	default:
 		return projection != m.Projection || epoch != m.Epoch

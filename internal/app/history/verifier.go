@@ -16,8 +16,10 @@ type Verifier struct {
 	Stream
 	Point
 
-	connection int64       // identifies the connection on which the reader last subscribed
-	result     CheckResult // outcome of the last check that the server has not lost events already read
+	connection int64 // identifies the connection on which the reader last subscribed
+	// A server that is restored from a backup can lose events that the reader has already seen. result is the outcome
+	// of the latest check for such a loss.
+	result CheckResult
 }
 
 // Advance moves the point after an event that the reader has received.

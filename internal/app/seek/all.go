@@ -46,7 +46,8 @@ reading:
 			// This event's stream is long, so try a shortcut: binary-search it for its first event at or after t.
 			nextSkip = 2 * examined // try ever more rarely, so that useless attempts stay a small part of the work
 			if p, ok := f.oldestPosition(ctx, strings.Clone(event.Stream), event.Number, t); ok && p.Compare(e.Position) < 0 {
-				from = eventstore.AfterPosition(p) // the event that we want is older still, so it is not skipped
+				// We are scanning backward for an event older than t. Everything from p on is too new, so jump to p.
+				from = eventstore.AfterPosition(p)
 				continue reading
 			}
 		}
