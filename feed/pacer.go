@@ -14,8 +14,8 @@ type pacer struct {
 	rate float64 // documents per second; 0: no limit
 
 	mu sync.Mutex // guards the fields below
-	// Writes to the index that serves searches wait only for the first bucket, but take tokens from both. A rebuild of
-	// the index waits for the second bucket, so it gets only the rate that is left over.
+	// Two buckets give ordinary updates priority over a rebuild of the search index. The "live" bucket counts only
+	// ordinary updates, while the "all" bucket counts every write.
 	live, all tokenBucket
 }
 
@@ -39,7 +39,8 @@ func (p *pacer) wait(ctx context.Context, isLive *atomic.Bool, n int) (waited bo
 		if d == 0 {
 			break
 		}
-		// Sleep in short steps. A rebuilt index can go live at any moment, and may then use the whole rate.
+		// Writes to an index have low priority while it is being rebuilt. The rebuild may finish during this sleep,
+		// which would shorten the wait, so wake up often and check again.
 		if err := pause.For(ctx, min(d, 50*time.Millisecond)); err != nil {
 			return true, err
 		}
@@ -58,6 +59,8 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 		b.refilledAt = now
 	}
 
+	// A rebuild of the index waits on the bucket that every write drains, so it gets only what ordinary updates leave
+	// over. With a limit of 100 documents per second and 30 updates per second, it gets 70.
 	from := &p.all
 	if isLive {
 		from = &p.live

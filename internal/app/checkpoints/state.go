@@ -61,10 +61,12 @@ const (
 	tagSeparator = ", "
 
 	epochTag = "epoch %d"
-	// The words "do not clear" are meant for operators. Older versions of this library cannot parse this text, and
-	// print it in an error message that wrongly advises clearing the checkpoint.
-	layoutTag  = "partitions %d epochs %d-%d (in use: do not clear)"
-	roundTag   = "reset %d" // appended to the text above while a reset is unfinished
+	// layoutTag goes into the checkpoint of a listener with partitions. Old releases cannot parse it, and wrongly tell
+	// the operator to clear the checkpoint. Their error quotes this text, so the text carries its own warning.
+	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
+	// roundTag marks the checkpoint while a listener is being reset to start over. Stopping all its partitions for that
+	// can take several rounds, and the number counts them.
+	roundTag   = "reset %d"
 	partialTag = "partly unknown"
 )
 
@@ -185,11 +187,10 @@ func parseLayout(tag string) (in Layout, round int) {
 	return in, max(round, 0)
 }
 
-// cutSuffix splits a stored checkpoint into its three parts. For example, "after 5 held 17 with epoch 2" yields the
-// position "after 5" and the strings "17" and "epoch 2".
+// cutSuffix separates the position in a stored checkpoint from the extra information that Encode appends to it.
 func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, tag string) {
-	rest, tag, _ := strings.Cut(stored.String(), tagWord)
-	position, held, _ := strings.Cut(rest, heldWord)
+	rest, tag, _ := strings.Cut(stored.String(), tagWord) // tag describes how the listener is partitioned
+	position, held, _ := strings.Cut(rest, heldWord)      // held refers to events postponed after a handler failure
 	at = stored
 	// Parsing fails only for a negative position. Such a checkpoint has no suffix to remove, so the copy made above is
 	// already the right result.

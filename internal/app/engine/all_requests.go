@@ -11,8 +11,8 @@ import (
 // NewAllRequests returns Requests that never miss a request. If they need deleted events, the error is ErrTruncated.
 func NewAllRequests(key string, cacheBytes int) *Requests {
 	r := NewRequests(key, 0, cacheBytes)
-	// The index must cover every event from 0 on. An append succeeds only if the last indexed event is still the
-	// stream's last event, so no request ID can be missed.
+	// A deleted event may have carried the request ID that we are looking for. So treat a gap in the stream as an
+	// error, or a repeated request could pass for a new one.
 	r.allowsGaps = false
 	return r
 }
