@@ -52,6 +52,7 @@ func (p *Plan) copy(ctx context.Context) error {
 }
 
 // forward applies one change from the source to the target: it appends an event, or deletes the stream if e is nil.
+// It ignores a change that the target already has. After a gap in a stream's event numbers, it appends no more to it.
 func (p *Plan) forward(ctx context.Context, s *Stream, e *eventstore.Event) error {
 	switch {
 	case s.failed():

@@ -125,8 +125,8 @@ func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int6
 				err = p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, part))
 			}
 		} else {
-			// Send each event in its own append. A crash could leave a larger append half stored, and the server would
-			// then reject our attempt to send it again.
+			// Send each event in its own append. A cluster could store only part of a larger append. A server also
+			// rejects an append if an interrupted copy has already stored some of its events.
 			for i := 0; i < len(part) && err == nil && s.Err == nil; i++ {
 				err = t.pipe(ctx, p, &pipelinedAppend{s: s, stream: s.Name, number: first + int64(i), event: part[i]})
 			}
@@ -197,8 +197,8 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 		step.Done.Add(1)
 	}
 
-	// A failover can lose even a confirmed append, so keep it for resending. Do that only once per append, or repeated
-	// failures could make us resend the same events forever.
+	// On old servers, a failover can lose even a confirmed append, so keep it for resending. Do that only once per
+	// append, or repeated failures could make us resend the same events forever.
 	if a.isStored() && !a.repeated {
 		for t.confirmed.isFull() {
 			t.confirmed.pop()

@@ -16,7 +16,7 @@ type Stream struct {
 	From, To     State   // in the source and in the sink
 	First        int64   // the first event that can be read in the source, or From.Last+1
 	verifiedUpTo int64   // earlier rounds have verified the stream up to this event number
-	largest      [2]Size // the largest event sizes seen: [0] ranks by payload only, [1] by the whole event
+	largest      [2]Size // this round's largest event sizes: [0] ranks by payload only, [1] by the whole event
 	Err          error   // why the stream is not copied
 
 	Repeats    map[int64]*Repeat   // the event numbers that $all of the source has twice in this round
@@ -106,7 +106,7 @@ type Plan struct {
 	Others        Others              // the source's system streams
 	OthersKnown   bool                // Others is complete; an old export file may lack these streams
 	target        Others              // the sink's system streams
-	cannotReadLog bool                // access to the target's $all is denied, so we cannot see truncated events there
+	cannotReadLog bool                // the target denies access to $all, so we cannot find hidden placeholder events
 	unmatched     []string            // the exclusion patterns that no stream has matched yet
 	ChecksLinks   bool                // the source checks the ACL of an event that is read through a link
 	linked        []*Stream           // the streams that another stream links to

@@ -107,7 +107,7 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool)
 // overwrites such a stream's ACL when it creates the stream.
 const protectInterval = 250 * time.Millisecond
 
-// protecting runs f, and meanwhile keeps the user's ACLs in place on streams that the target server generates.
+// protecting runs f, and meanwhile keeps restoring the user's ACLs on streams that the target server generates.
 func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if err := t.protect(ctx); err != nil {
 		return err
@@ -155,7 +155,7 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 }
 
 // projectionTimeout limits the wait, at the end of a copy, for the target server to create its generated streams. It is
-// short because applications are paused until the copy ends, and some streams may never appear.
+// short because applications may be paused until the copy ends, and some streams may never appear.
 const projectionTimeout = 2 * time.Second
 
 func (t *ServerSink) pendingProtections() (list []*protection) {

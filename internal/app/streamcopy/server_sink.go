@@ -71,7 +71,7 @@ func (*ServerSink) BetweenRounds(context.Context, *Plan) error { return nil }
 // Store implements [Sink].
 func (t *ServerSink) Store(ctx context.Context, p *Plan, events func() error) error {
 	return t.protecting(ctx, func() error {
-		// The order of these writes across streams does not matter, so prepare the streams concurrently.
+		// Streams can get their metadata and placeholder events in any order, so prepare them concurrently.
 		err := each(ctx, p.Round, func(ctx context.Context, s *Stream) error { return p.handleWriteError(s, t.prepare(ctx, p, s)) })
 		if err != nil {
 			return err
