@@ -175,7 +175,7 @@ func checkJSONKeys(v any, fields []personalField, all map[string]json.RawMessage
 	if !mayLeak || names == nil {
 		return nil
 	}
-	// Encode the event again with its personal fields zeroed. If any other JSON value changes, it held personal data.
+	// Encode the event again with its personal fields zeroed. Any other JSON value that changes counts as a leak.
 	for _, f := range fields {
 		event = without(event, f.index)
 	}

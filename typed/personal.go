@@ -28,13 +28,13 @@ type personalField struct {
 	ownPerson       string
 	index           []int        // the path to the field, for reflect.Value.FieldByIndex
 	personIndex     []int        // the path to the field with the person's ID
-	hasOwnKey       bool         // false if JSON may inline the field into its parent, like an embedded struct
+	hasOwnKey       bool         // false if JSON may inline the field into its parent, or store it under another key
 	hasLoggedZeroID *atomic.Bool // set once an unset person ID has been logged for this field
 }
 
 // secret is the JSON object that replaces a personal value in a stored event.
 type secret struct {
-	Person string `json:"$person"` // whose key to use; stored here in case the event's ID field changes later
+	Person string `json:"$person"` // whose key to use; stored so that decryption works after the Go type changes
 	Sealed []byte `json:"$sealed"` // the key's ID, a nonce and the encrypted JSON value
 }
 

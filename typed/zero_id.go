@@ -11,7 +11,7 @@ import (
 var zeroUUID = uuid.Nil.String()
 
 // logZeroIDs logs an error if an event has personal data but the person's ID was left unset, such as a zero UUID.
-// Encryption keys are chosen by that ID, so all such events share one key.
+// Such an ID is not empty in JSON, so it gets an encryption key, which all such events share.
 func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage) {
 	event := indirect(reflect.ValueOf(v))
 	if !event.IsValid() {

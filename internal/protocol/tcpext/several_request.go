@@ -148,7 +148,7 @@ func (d valueDecoder) token() (json.Token, error) {
 	return t, err
 }
 
-// hasUnpairedSurrogate reports whether valid JSON has the escape of half a UTF-16 surrogate pair without the other half.
+// hasUnpairedSurrogate reports whether valid JSON escapes half a UTF-16 surrogate pair without the other half.
 func hasUnpairedSurrogate(text []byte) bool {
 	for i := 0; i < len(text); i++ {
 		if text[i] != '\\' {
