@@ -61,8 +61,8 @@ const (
 	tagSeparator = ", "
 
 	epochTag = "epoch %d"
-	// layoutTag goes into the checkpoint of a listener with partitions. Old releases cannot parse it, and wrongly tell
-	// the operator to clear the checkpoint. Their error quotes this text, so the text carries its own warning.
+	// layoutTag goes into the checkpoint of a listener with partitions. Releases that predate partitions cannot parse
+	// it, and wrongly advise clearing the checkpoint. Their error quotes this text, so it carries its own warning.
 	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
 	// roundTag marks the checkpoint while a listener is being reset to start over. Stopping all its partitions for that
 	// can take several rounds, and the number counts them.

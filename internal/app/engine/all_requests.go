@@ -37,7 +37,7 @@ func (r *Requests) IsCached(stream string) bool { return r.cache.Get(stream) != 
 // If it has read the stream and found the ID, it returns that request's events. Otherwise Turn.Repeated has the answer.
 func (r *Requests) Search(ctx context.Context, streams *Streams, stream, id string) (earlier *Earlier, err error) {
 	_, err = r.cache.Load(ctx, stream, func(known *index) (*index, error) {
-		// A cached index is normally safe to reuse. If it is outdated, the append fails its version check.
+		// A cached index is normally safe to reuse. An outdated one is refreshed later, or the append gets a conflict.
 		if known != nil && known.Last >= 0 && !known.wasInterrupted {
 			return known, nil
 		}
