@@ -11,7 +11,7 @@ import (
 )
 
 // viewOfStream is a reader, in this program or another, that computes a state from a stream's events. It needs the old
-// events until it has saved that state in a snapshot, so we check its snapshots before deleting any.
+// events until it has saved that state in a permanent snapshot, so we check its snapshots before deleting any.
 type viewOfStream interface {
 	// epochs yields the permanent snapshots that the view can use for a stream key, newest first.
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
@@ -56,8 +56,8 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 		return max(oldest, 0), err
 	}
 
-	// Delete the events that every view has saved in a snapshot, except for the last one. A view needs that event to
-	// verify that its snapshot still matches the stream.
+	// Delete the events that every view has saved in a permanent snapshot, except for the last one. A view needs that
+	// event to verify that its snapshot still matches the stream.
 	if err := v.stream.storage.TruncateBefore(ctx, v.stream.name(streamKey), oldest); err != nil {
 		return fail(err)
 	}

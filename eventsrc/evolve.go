@@ -9,7 +9,8 @@ import (
 )
 
 // noGeneration forces copy-on-write for a value that may be shared. A value is modified in place only if its generation
-// number equals its owner's. The owner's number is at least 1 by then, so 0 never matches.
+// number equals its owner's. An owner is copied before it receives events, which increments its number, so 0 never
+// matches.
 const noGeneration = 0
 
 // add applies an event to each value that it affects. The caller must first record the event with entry.include.
@@ -91,6 +92,7 @@ func (v *viewCore) share(en *entry) {
 
 	// An application that supplies a Clone function is allowed to modify values in place. Protect the caller's values
 	// by incrementing the generation, which triggers copy-on-write at the next event.
+	// Without Clone, we may keep appending to shared slices. Everyone else drops the spare capacity before appending.
 	if v.guard.Clones() {
 		en.generation++
 	}

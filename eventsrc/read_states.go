@@ -283,8 +283,8 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			return
 		}
 
-		// A nil ID means that the read skipped the last events as deleted. But an event that the server is still
-		// committing can look deleted too. Continuing from this state would lose that event, so start over.
+		// A nil ID means that the state is empty or skipped its last events as deleted. But an event that the server is
+		// still committing can look deleted too. Continuing from this state would lose that event, so start over.
 		if en.ID == uuid.Nil {
 			en = v.emptyEntry(stream)
 		}

@@ -98,7 +98,7 @@ func commit(_ string, r round) func(context.Context) {
 	if len(due) == 0 {
 		return nil
 	}
-	// The next write to this stream waits for the function that we return. Otherwise it would find the same snapshots
+	// Our next write to this stream waits for the function that we return. Otherwise it would find the same snapshots
 	// still due, and try to store them too.
 	return func(ctx context.Context) {
 		for _, v := range due {
@@ -126,7 +126,7 @@ type attempt struct {
 }
 
 // save runs the operations and appends their events, retrying after conflicts. If an operation's precondition does not
-// hold, save stores nothing and reports that in the result's reasons field, not as an error.
+// hold, save stores nothing and reports that in the returned attempt's reasons field, not as an error.
 func (s *streamCore) save(ctx context.Context, key string, operations []operation) (*attempt, error) {
 	a := &attempt{stream: s, key: key, operations: operations, result: Result{Sequence: -1}}
 	a.request = engine.Request[round]{Stream: s.name(key), Blind: true, Decide: a.decide}
@@ -184,8 +184,8 @@ func (a *attempt) check() (err error) {
 	return checkKey(a.key)
 }
 
-// onlyID checks that all operations of a Save use the same request ID, and returns that ID. Call it for each operation
-// in turn, passing in the previous result, or "" the first time.
+// onlyID checks that a Save has at most one request ID across its operations, and returns that ID. Call it for each
+// operation in turn, passing in the previous result, or "" the first time.
 func onlyID(id string, o operation) (string, error) {
 	what := "RequestID"
 	if o.isOnce {
@@ -253,6 +253,7 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 	}
 
 	// The Once option detects repeated calls by an ID in their events, so such a call must store at least one event.
+	// A call that only appends unconditionally is exempt, because it decides nothing.
 	hasOutcome := len(a.data) > 0 || len(a.reasons) > 0
 	if a.request.Once && !hasOutcome && slices.ContainsFunc(a.operations, operation.needsState) {
 		// The operations may have seen a stale cached state, and might produce events from a fresh one. An error would
@@ -275,7 +276,7 @@ func (a *attempt) finish() []eventstore.EventData {
 	return a.data
 }
 
-// add encodes events and adds them to the pending append.
+// add encodes events and adds them to the pending append. unchecked may be nil.
 func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, unchecked *erasure.Trace) error {
 	encoded, err := engine.Encode(ctx, &a.stream.engine, &a.request, a.stream.events, events, options)
 	if err == nil {
