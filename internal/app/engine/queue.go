@@ -30,6 +30,7 @@ type queue[S any] struct {
 	fresh   bool        // the previous round failed, so cached states must be refreshed
 	watch   *time.Timer // checks for slow callers; nil until a caller has had to wait
 	// straggler is a slow caller that missed its batch and is still computing its events. The next batch waits for it.
+	// It stays nil if the engine has a call timeout, because callers may then compute their events concurrently.
 	straggler *caller[S]
 }
 

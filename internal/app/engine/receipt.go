@@ -26,7 +26,7 @@ type receipt struct {
 }
 
 // errHasReceipt means that a request is a duplicate: an earlier call has already stored its result, called a receipt.
-// Users normally get that result instead of an error, so they see this message only if the receipt was since deleted.
+// Users normally get that result instead of an error, so they see this message only if the receipt cannot be found.
 var errHasReceipt = errors.New("the request's receipt was deleted")
 
 // receiptPart builds the extra write that records the transaction's result under its request ID.

@@ -15,8 +15,8 @@ import (
 // check verifies that no stream has changed since the transaction read it. All reads came before any check, so success
 // proves that the transaction saw a consistent snapshot.
 func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
-	// There is no need to reread the streams if the caller has just read them, or if its append will verify their
-	// versions. The caller says so by setting isChecked.
+	// There is no need to reread if the transaction has just read its only stream, or if its append will verify the
+	// streams' versions. The caller says so by setting isChecked.
 	errs := inParallel(tx.parts, func(p *part) bool {
 		// Always reread after a reconnect: a server restored from a backup may have other events at the same version.
 		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown means that the read failed

@@ -33,6 +33,7 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	case !ordering.Before(confirmed, at):
 		return false, nil
 	// A checkpoint such as "after event 7" is valid only if that event exists, but the server's events end earlier.
+	// Over gRPC that proves nothing for $all, because hidden records may follow the end that the server reports.
 	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
 		return true, nil
 	case !s.isAll():
