@@ -60,7 +60,7 @@ func unlessConflict(err error) error {
 // checkPermissions finds the streams that a user who is not an administrator cannot copy.
 func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
 	// Normally one denied write aborts the whole copy, so we test permissions up front. A copy into a database that is
-	// already in use just skips the denied stream and carries on, so it needs no test.
+	// already in use just reports the denied stream and carries on, so it needs no test.
 	if t.IsAdmin || p.InUse {
 		return nil
 	}

@@ -26,7 +26,8 @@ func (k *Key) compare(other *Key) int {
 
 // keySet is an immutable set of encryption keys. Nil is the empty set.
 //
-// It is a treap, so a set with one more key shares all but O(log n) nodes with the original.
+// It is a treap, so a set with one more key shares all but O(log n) nodes with the original. This matters
+// because the state after each event can have a set of its own.
 type keySet struct {
 	key         *Key
 	priority    uint64 // a hash of the key, so that equal sets have the same shape

@@ -153,7 +153,7 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 }
 
 // WasExact reports whether stored JSON is certain to decode to the value that it was encoded from, when that value is
-// no longer available to compare with. The caller must have verified with [Check] that JSON can store the type.
+// no longer available to compare with. JSON must be able to store the type, as [Check] defines it.
 func WasExact(t reflect.Type, data []byte) bool {
 	// encoding/json replaces invalid UTF-8 with U+FFFD, which it writes as an escape sequence before Go 1.27.
 	isReplaced := bytes.Contains(data, []byte(`\ufffd`)) || bytes.Contains(data, []byte("\ufffd"))

@@ -13,7 +13,7 @@ import (
 // CloseCursor cancels the gRPC call that serves the pages of one read. It has no reply.
 const CloseCursor messages.Command = 0xE2
 
-// A long read is fetched in pages, and our client adds these protobuf fields to each page request. No version of the
+// A long read is fetched in pages, and our client can add these protobuf fields to a page request. No version of the
 // TCP protocol uses their numbers.
 const (
 	fieldCursor     = 1001

@@ -7,6 +7,7 @@ import (
 )
 
 // examples is how many stream or group names a message lists before it is cut short with "and more".
+// A message lists every name if the user must act on each.
 const examples = 3
 
 // Notes collects messages for the user, each with the names of the streams or groups that it is about. It is safe for
