@@ -268,7 +268,7 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	if waiting == 0 {
 		return
 	}
-	if end.IsStart() { // the group has read no event since it was loaded
+	if end.IsStart() { // the group has read no event since it was loaded, so the backlog came from a replay
 		m.useReplayTime(ctx)
 		return
 	}

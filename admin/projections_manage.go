@@ -114,8 +114,8 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 		return a.doProjection(ctx, r)
 	}
 
-	// The caller wants to keep the current emit setting. A gRPC update turns it off even when told to leave it alone
-	// with no_emit_options, so read the current value and send it back.
+	// The caller wants to keep the current emit setting. Over HTTP, omitting it does that. A gRPC update turns it off
+	// even when told to leave it alone with no_emit_options, so read the current value and send it back.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
 			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+
@@ -196,6 +196,7 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 	}
 
 	// The status is also "Faulted" if the projection's query does not compile, but Epoch is then -1 rather than 0.
+	// Only version 1 of the projection engine reports a positive Epoch.
 	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
 	// These statuses mean that the server has loaded the projection. Version 1 of its projection engine would report a
 	// position by now, so this must be version 2.

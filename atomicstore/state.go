@@ -18,7 +18,7 @@ import (
 type scopeState struct {
 	engine.Entry
 	state     any
-	ownsState bool              // nothing else refers to the state's memory, so it needs no defensive copy
+	ownsState bool              // false if the state's memory may be shared, so it may need a defensive copy
 	isDeleted bool              // the stream was deleted, and has no new event yet
 	isPartial bool              // an event was skipped or could not be decoded
 	progress  *snapshotProgress // snapshot progress, shared with the states that derive from this state
@@ -31,8 +31,8 @@ type scopeState struct {
 // snapshotProgress holds what is needed to decide when a stream's next snapshot is due, and to compute it.
 type snapshotProgress struct {
 	atomic.Int64 // the number of the last event that is in a snapshot, or -1
-	// read is a state built only from events read from the server, or nil. The next snapshot is computed from it,
-	// because the cached state has local timestamps for the events that this process appended.
+	// read is a state built only from events read from the server. The next snapshot is computed from it, because the
+	// cached state has local timestamps for the events that this process appended. It is nil until the first append.
 	read atomic.Pointer[scopeState]
 }
 
@@ -68,8 +68,8 @@ func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 		// A cached state is dropped when personal data in it may have been erased. This copy needs no such check,
 		// because it is dropped together with the state that holds it.
 		p.earlierStates.Add(&older)
-		// The saved copy shares the state's memory. Mark it as shared, or a later slices.Insert by the application
-		// could silently shift the copy's elements.
+		// The saved copy shares the state's memory. Mark it as shared even if the application set no Clone function.
+		// Otherwise a later slices.Insert by the application could silently shift the copy's elements.
 		p.ownsState = false
 	}
 
@@ -155,8 +155,8 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 			return nil, err
 		}
 
-		// The application's Fold must not modify its argument. Once a runtime check has seen it do so, the cached state
-		// cannot be trusted, because other requests pass it to Fold too.
+		// Without a Clone function, the application's Fold must not modify its argument. Once a runtime check has seen
+		// it do so, the cached state cannot be trusted, because other requests pass it to Fold too.
 		isCorrupted := func() bool { return start == known && s.cache.Purity.IsBroken() }
 		if start == nil || start.Last > until || isCorrupted() {
 			continue
@@ -183,7 +183,7 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 }
 
 // advance brings a state forward by reading and applying newer events. If a read fails partway, it returns the state
-// reached so far along with the error.
+// reached so far along with the error. That state is nil if no event was applied or if decoding failed.
 func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, until int64) (*scopeState, error) {
 	p := from.copy()
 	registry, trace := engine.Traced(ctx, s.cfg.Events)
