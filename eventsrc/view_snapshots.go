@@ -244,8 +244,9 @@ const (
 	toReplaceEvents                // to recover a state whose events were deleted
 )
 
-// storedEntries yields the decoded snapshots that end at or before the given event number. Periodic snapshots come
-// first, from newest to oldest, and then those saved by View.Epoch.
+// storedEntries yields the decoded snapshots that suit the purpose and end at or before the given event number.
+// Exact periodic snapshots come first, and then those saved by View.Epoch. Each group goes from newest to oldest.
+// An unreadable snapshot yields an error, but does not end the iteration.
 func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
 	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
@@ -390,8 +391,8 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 
-	// Even events that set no value advance a state's event number and time, and application code can read both. A
-	// state without a value is missing from s.Values, so take the two from the snapshot itself.
+	// Even events that set no value advance a state's event number and time, and the EvolveState callback sees both.
+	// A state without a value is missing from s.Values, so take the two from the snapshot itself.
 	if v.cfg.Keys == nil { // the stream has a single state, not one per key
 		en.one.Sequence = s.Sequence
 		en.one.Time = s.Time

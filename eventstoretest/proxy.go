@@ -303,7 +303,7 @@ func (l *link) markInterrupted() bool {
 	return first
 }
 
-// sever resets both connections after a fault or an error, or when the proxy closes. The link may still be connecting.
+// sever resets both connections on Server.Cut, on an error, or when the proxy closes. The link may still be connecting.
 func (l *link) sever() {
 	isFirst := l.markInterrupted()
 	if isFirst {

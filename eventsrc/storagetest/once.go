@@ -47,7 +47,7 @@ func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.NoError(t, err)
 	require.Equal(t, eventsrc.Result{Sequence: 1103}, result)
 
-	// After events were deleted, a duplicate can no longer be recognized, so the write must fail.
+	// If the first write's events may have been deleted, a duplicate cannot be recognized, so the write must fail.
 	require.NoError(t, storage.TruncateBefore(t.Context(), stream, 2))
 	_, err = react(storage, "post/é")
 	require.ErrorIs(t, err, eventsrc.ErrTruncated)
