@@ -75,8 +75,13 @@ func (a *Admin) needsReplay(ctx context.Context, op, stream, name string, stopAt
 		return false, err
 	}
 	if oldest == nil {
-		_, err = a.find(ctx, stream, name) // a group that does not exist is still an error
-		return false, err
+		// Nothing is parked, but a group that does not exist is still an error. Ignore any other failure of this
+		// lookup, which needs the cluster's leader. A caller that can reach only a follower must still succeed.
+		_, err = a.find(ctx, stream, name)
+		if errors.Is(err, ErrNotFound) {
+			return false, err
+		}
+		return false, nil
 	}
 	return oldest.Number < stopAt, nil
 }

@@ -124,6 +124,32 @@ func TestReplayParkedUpToDoesNothingWithoutParkedMessages(t *testing.T) {
 	})
 }
 
+func TestReplayParkedUpToSucceedsIfNothingIsParkedAndTheGroupCannotBeLookedUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, server.Config{Dialect: server.Dialect261()}, true)
+		s.create("jobs", "g")
+
+		a := s.adminOf(s.target, eventstore.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			c, err := s.network.Dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return withoutGroups{c}, nil
+		})).WithClient(s.client)
+		require.NoError(t, a.ReplayParkedUpTo(t.Context(), "jobs", "g", 2))
+	})
+}
+
+// withoutGroups is a connection on which each request about a group fails.
+type withoutGroups struct{ net.Conn }
+
+func (c withoutGroups) Write(b []byte) (int, error) {
+	if strings.Contains(string(b), "/subscriptions/") {
+		return 0, net.ErrClosed
+	}
+	return c.Conn.Write(b)
+}
+
 // replayWatcher records whether a request to replay parked messages was written to a connection.
 type replayWatcher struct {
 	net.Conn
