@@ -14,8 +14,8 @@ type pacer struct {
 	rate float64 // documents per second; 0: no limit
 
 	mu sync.Mutex // guards the fields below
-	// Two buckets give ordinary updates priority over a rebuild of the search index. The "live" bucket counts only
-	// ordinary updates, while the "all" bucket counts every write.
+	// The first bucket is charged only for ordinary updates to the search index. The second is also charged for the
+	// writes that rebuild the index.
 	live, all tokenBucket
 }
 
@@ -39,8 +39,8 @@ func (p *pacer) wait(ctx context.Context, isLive *atomic.Bool, n int) (waited bo
 		if d == 0 {
 			break
 		}
-		// Writes to an index have low priority while it is being rebuilt. The rebuild may finish during this sleep,
-		// which would shorten the wait, so wake up often and check again.
+		// A rebuilt index gets a larger share of the rate limit once it goes live, which can happen at any moment. So
+		// sleep in short steps, and compute the wait again after each.
 		if err := pause.For(ctx, min(d, 50*time.Millisecond)); err != nil {
 			return true, err
 		}
@@ -59,19 +59,20 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 		b.refilledAt = now
 	}
 
-	// A rebuild of the index waits on the bucket that every write drains, so it gets only what ordinary updates leave
-	// over. With a limit of 100 documents per second and 30 updates per second, it gets 70.
+	// Ordinary updates wait on a token bucket of their own, so that a rebuild of the index cannot hold them up.
 	from := &p.all
 	if isLive {
 		from = &p.live
 	}
-	if missing := min(n, capacity) - from.tokens; missing > 1e-6 { // less is a rounding error
+	if missing := min(n, capacity) - from.tokens; missing > 1e-6 { // the threshold allows for rounding errors
 		return time.Duration(missing/p.rate*float64(time.Second)) + time.Microsecond
 	}
 
 	if isLive {
 		p.live.tokens -= n
 	}
+	// A rebuild of the index waits on this bucket. Charge every write to it, so that a rebuild gets only the spare
+	// capacity: with a limit of 100 documents per second and 30 updates per second, it gets 70.
 	p.all.tokens -= n
 	return 0
 }

@@ -20,7 +20,7 @@ const DefaultLimit = 20_000
 // their stream, and events can be large.
 const firstPageSize = 64
 
-// lastPageTimeout is how long a filtered read over gRPC may continue after the deadline of a scan.
+// lastPageTimeout is the grace period for a read that is still running when the time for counting events is up.
 const lastPageTimeout = time.Second
 
 // Query selects the events to count.
@@ -75,8 +75,7 @@ func Count(ctx context.Context, c *eventstore.Client, q Query) (Backlog, error) 
 	return b, err
 }
 
-// subtract counts the waiting events by subtracting the first one's number from the last one's. That is exact, because
-// a stream loses events only at its start, so its numbers have no gaps.
+// subtract counts a stream's unprocessed events by reading only the first and the last, and subtracting their numbers.
 func subtract(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) {
 	opts := append(slices.Clip(q.Options), eventstore.RawLinks())
 	for first, err := range c.ReadStream(ctx, q.Stream, q.From, append(opts, eventstore.Limit(1))...) {
@@ -92,6 +91,7 @@ func subtract(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, err
 			return Backlog{}, err
 		}
 		return Backlog{
+			// Event numbers have no gaps, because a stream loses events only at its start.
 			Events: max(last.Original().Number-first.Original().Number, 0) + 1,
 			Oldest: first.Original().Created,
 			First:  first.Checkpoint(),
@@ -122,7 +122,7 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 		var cancel context.CancelFunc
 		reading, cancel = context.WithTimeout(ctx, max(time.Until(q.Until), 0)+lastPageTimeout)
 		defer cancel()
-		size = 1 // a larger first page could time out, and we would not even learn the oldest match
+		size = 1 // start with one event, so that we learn the backlog's age even if a full page would time out
 	}
 
 	b := Backlog{Next: q.From}

@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// wantsCauses is true once the program has asked that a handler's context carry the event being handled. It is global,
+// wantsCauses turns on passing the current event to handlers through their context. It is a process-wide switch,
 // because the code that calls a handler cannot tell whether that handler needs the event.
 var wantsCauses atomic.Bool
 

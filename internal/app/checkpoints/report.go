@@ -43,7 +43,7 @@ func IsBookkeeping(e *eventstore.Event) bool {
 	return e.Type == HeldType || e.Type == RemovedType || isReport(e)
 }
 
-// isReport reports whether an event belongs or links to a stream in which a listener publishes its status.
+// isReport reports whether an event is one of the status reports that consumers publish, or refers to them.
 func isReport(e *eventstore.Event) bool {
 	stream := e.Stream
 	switch e.Type {

@@ -61,11 +61,11 @@ const (
 	tagSeparator = ", "
 
 	epochTag = "epoch %d"
-	// layoutTag goes into the checkpoint of a listener with partitions. Releases that predate partitions cannot parse
-	// it, and wrongly advise clearing the checkpoint. Their error quotes this text, so it carries its own warning.
+	// layoutTag ends with a warning for anyone who runs an older release of this library. Such a release cannot parse
+	// the tag, and prints it in an error that wrongly advises clearing the checkpoint.
 	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
-	// roundTag marks the checkpoint while a listener is being reset to start over. Stopping all its partitions for that
-	// can take several rounds, and the number counts them.
+	// roundTag marks the checkpoint of a partitioned consumer that is being reset. The number counts the attempts to
+	// stop all its partitions.
 	roundTag   = "reset %d"
 	partialTag = "partly unknown"
 )
@@ -157,8 +157,8 @@ func (in Layout) Admits(stored State) bool {
 	return in.First <= stored.Epoch && stored.Epoch <= in.Last
 }
 
-// The three parsers below ignore trailing text, and return zero for malformed input. Decode detects both cases, because
-// encoding the result does not reproduce the input.
+// The parsers below need not report malformed input or trailing text. Decode catches both, by encoding the parsed state
+// again and comparing the result with the input.
 
 func parseHeld(text string) HeldRef {
 	r := HeldRef{IsSet: true}
@@ -187,13 +187,13 @@ func parseLayout(tag string) (in Layout, round int) {
 	return in, max(round, 0)
 }
 
-// cutSuffix separates the position in a stored checkpoint from the extra information that Encode appends to it.
+// cutSuffix splits a stored checkpoint, such as "after 5 held 17 with epoch 2", into "after 5", "17" and "epoch 2".
 func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, tag string) {
-	rest, tag, _ := strings.Cut(stored.String(), tagWord) // tag describes how the listener is partitioned
-	position, held, _ := strings.Cut(rest, heldWord)      // held refers to events postponed after a handler failure
+	rest, tag, _ := strings.Cut(stored.String(), tagWord)
+	position, held, _ := strings.Cut(rest, heldWord)
 	at = stored
-	// Parsing fails only for a negative position. Such a checkpoint has no suffix to remove, so the copy made above is
-	// already the right result.
+	// Only a negative position fails to parse. withSuffix cannot add a suffix to such a position either, so it is
+	// correct to ignore the error and return the checkpoint unchanged.
 	_ = at.UnmarshalText([]byte(position))
 	return at, held, tag
 }

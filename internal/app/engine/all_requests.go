@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// This file supports Request.Once, which must recognize a repeated request however old the original is. For that, it
-// keeps an index of every request ID in the stream.
+// This file supports Request.Once, which detects a duplicate request even if the original is very old. It does so by
+// indexing every request ID in the stream.
 
 // NewAllRequests returns Requests that never miss a request. If they need deleted events, the error is ErrTruncated.
 func NewAllRequests(key string, cacheBytes int) *Requests {
@@ -37,13 +37,14 @@ func (r *Requests) IsCached(stream string) bool { return r.cache.Get(stream) != 
 // If it has read the stream and found the ID, it returns that request's events. Otherwise Turn.Repeated has the answer.
 func (r *Requests) Search(ctx context.Context, streams *Streams, stream, id string) (earlier *Earlier, err error) {
 	_, err = r.cache.Load(ctx, stream, func(known *index) (*index, error) {
-		// A cached index is normally safe to reuse. An outdated one is refreshed later, or the append gets a conflict.
+		// Reuse the cached request IDs, even though they may be stale. Either we refresh them before we append, or the
+		// server rejects our append because the stream has newer events.
 		if known != nil && known.Last >= 0 && !known.wasInterrupted {
 			return known, nil
 		}
 
-		// A stream that was empty is always read again. Another process may have stored the ID and then soft-deleted
-		// the stream, and a version check cannot tell that from an empty stream.
+		// Read the stream even if it was empty last time. Another process may since have stored the same request and
+		// soft-deleted the stream. Our append would not notice, because such a stream looks empty.
 		in, err := r.read(ctx, streams, stream, known, r.window)
 		if err != nil {
 			return nil, err

@@ -26,7 +26,7 @@ type Entry struct {
 
 // Include makes an event the last one of the entry.
 func (en *Entry) Include(e *eventstore.Event) {
-	const overhead = 100 // so that empty events count too
+	const overhead = 100 // bytes per event, so that even an empty event adds to the estimated size
 	en.Last = e.Number
 	en.ID = e.ID
 	en.bytes += len(e.Data) + len(e.Metadata) + overhead
@@ -55,7 +55,7 @@ type Cache[S State] struct {
 	used     list.List // holds *item[S], the most recently used first
 	bytes    int
 	weight   int
-	oversize *list.Element       // the one item that may exceed the limits; not in the totals above
+	oversize *list.Element       // keys that are being loaded; an entry is nil until a second caller wants that key
 	loading  map[string]*loading // the reads in progress, by key; a value is nil until someone waits
 }
 
@@ -67,13 +67,14 @@ type item[S State] struct {
 	timer *time.Timer // removes the item at the expiry of its state; may be nil
 }
 
-// loading lets callers wait for another goroutine's read of the same key.
+// loading represents a cache miss that one goroutine is filling while others wait for the result.
 type loading struct {
-	done       chan struct{} // closed by the reader after it has set hasExpired; nothing is sent
-	hasExpired bool          // the state that was read has already expired, so each waiter must read
+	done       chan struct{} // closed when the load has finished and hasExpired is set
+	hasExpired bool          // the result has already expired, so each waiting goroutine must load its own
 }
 
-// size records a state's memory use at its latest measurement, and the total size of its events at that time.
+// size is the latest measurement of a cached value's memory use, in bytes. The second field says when it was taken, as
+// the total bytes of events that had been applied to the value.
 type size struct{ measured, at int }
 
 // Get returns the state of a key, or nil.
@@ -99,7 +100,7 @@ func (c *Cache[S]) find(key string) *list.Element {
 	return element
 }
 
-// clearIfBroken empties the cache once the application is known to modify shared states, which may now be corrupt.
+// clearIfBroken discards all cached values, which may be corrupt, if the application was caught modifying one.
 func (c *Cache[S]) clearIfBroken() {
 	for c.Purity.IsBroken() && c.used.Len() > 0 {
 		c.remove(c.used.Back())
@@ -189,8 +190,8 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	}
 	if c.Purity.IsBroken() {
 		c.mu.Unlock()
-		// Caching is off, because the application was caught mutating a shared state. Report success anyway, or the
-		// caller would skip saving its snapshot.
+		// Caching has been turned off, but report success anyway. Callers take false to mean that another goroutine got
+		// there first, and would leave it to that goroutine to save a snapshot of the state.
 		return true
 	}
 
@@ -204,10 +205,9 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	} else if added := en.bytes - now.at; element == nil || added < 0 || added > min(now.at, now.measured/4) {
 		c.mu.Unlock()
 		bytes, isWhole := sizeOf(next)
-		// If part of the state could not be measured, estimate it from the events. Cap the estimate, because a long
-		// stream can have a small state.
+		// If part of the state could not be measured, use the byte size of its events as an estimate for that part.
 		if !isWhole {
-			bytes += min(en.bytes, c.MaxBytes/4)
+			bytes += min(en.bytes, c.MaxBytes/4) // capped, because a long stream can have a small state
 		}
 		now = size{bytes, en.bytes}
 		c.mu.Lock()
@@ -254,7 +254,8 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	return true
 }
 
-// noConnection is a connection number that never occurs. A state that has it is checked against the stream before use.
+// noConnection marks a cached value as stale. A value is trusted only on the database connection that it was read from,
+// and no connection ever has this number.
 const noConnection = -1
 
 // Invalidate makes callers read the stream before they use the state of a key, as after a reconnect. The state stays
@@ -276,7 +277,7 @@ func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 	}
 }
 
-// count sets an item's share of the cache's total bytes and weight.
+// count sets how much an item counts toward each of the cache's two limits, and updates the totals.
 func (c *Cache[S]) count(element *list.Element, bytes, weight int) {
 	it := element.Value.(*item[S])
 	c.bytes += bytes - it.bytes
