@@ -26,7 +26,7 @@ func CachedKeys(keys Keys, keep time.Duration) Keys {
 	return &cachedKeys{Keys: keys, keep: keep, known: make(map[personKeyID]cachedKey), origins: make(map[uint64]keyID)}
 }
 
-// keyID is the public prefix of a Key. It is different for each new key.
+// keyID is the non-secret prefix that identifies an encryption key. Each new key has a different one.
 type keyID = erasure.KeyID
 
 func (k *Key) id() keyID { return keyID(k[:keyIDSize]) }
@@ -41,8 +41,8 @@ type cachedKeys struct {
 	origins  map[uint64]keyID // maps the hash of a decrypted value to the key that decrypted it
 }
 
-// personKeyID identifies an entry of the cache. The ID alone is not enough, because a damaged event can name one person
-// and carry the key ID of another.
+// personKeyID identifies a cached encryption key. It includes the person, because a damaged event can name one person
+// but carry the key ID of another.
 type personKeyID struct {
 	person string
 	id     keyID
@@ -103,8 +103,8 @@ func hashOf(person string, value []byte) uint64 {
 	return maphash.Comparable(valueSeed, [2]uint64{maphash.String(valueSeed, person), maphash.Bytes(valueSeed, value)})
 }
 
-// recordValue remembers which key decrypted a piece of personal data. If that key is later deleted to erase the data, a
-// write that would store the same data under a new key can be rejected.
+// recordValue remembers which key decrypted a piece of personal data. This lets us stop an application from writing the
+// value back after that key was deleted to erase it.
 func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 	switch string(value) {
 	case `""`, "0", "false", "[]", "{}": // an empty value reveals nothing personal, so there is no need to track it
@@ -121,7 +121,7 @@ func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 	c.origins[hash] = id
 }
 
-// originOf returns the ID of the key that has decrypted an equal value for this person, if that key is still cached.
+// originOf returns the ID of the key that decrypted this value earlier for this person, if that key is still cached.
 func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool) {
 	hash := hashOf(person, value)
 	c.mu.Lock()
@@ -138,12 +138,12 @@ func (c *cachedKeys) Erase(ctx context.Context, person string) error {
 	return c.Keys.Erase(ctx, person)
 }
 
-// forget evicts a person's keys. It also expires every value that was computed with any key in this cache.
+// forget evicts a person's keys from the cache.
 func (c *cachedKeys) forget(person string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.erasures.Add(1)
+	c.erasures.Add(1) // expires all cached application state that was decrypted with any of our keys
 	for id := range c.known {
 		if id.person == person {
 			delete(c.known, id)

@@ -75,10 +75,11 @@ type contextValues struct {
 	err   error
 }
 
-// checkNoRequestKey rejects the metadata keys that hold request IDs, by which repeated requests are detected. A stray
-// ID under such a key could make a new request look like a duplicate, and its events would not be stored.
+// checkNoRequestKey rejects the metadata keys that are reserved for request IDs. A stray ID there could make a new
+// request look like a duplicate, and its events would not be stored.
 func checkNoRequestKey(key string) error {
-	if strings.EqualFold(key, "atomicStoreRequest") || strings.EqualFold(key, "eventsrcRequest") { // JSON ignores case
+	// Ignore case, as encoding/json does when it decodes these keys.
+	if strings.EqualFold(key, "atomicStoreRequest") || strings.EqualFold(key, "eventsrcRequest") {
 		return fmt.Errorf("%w: metadata key %q is reserved for request IDs: use another key, or the RequestID option",
 			eventstore.ErrArgument, key)
 	}

@@ -37,11 +37,13 @@ func (r *Registry[E]) tracked(ctx context.Context) context.Context {
 	return TrackKeys(ctx)
 }
 
-// erasedError wraps ErrErased so that a listener retries the event instead of counting it as failed.
+// erasedError reports that a handler tried to write personal data that was erased in the meantime. A listener then runs
+// the handler again without that data, instead of counting a failure.
 type erasedError struct{ cause error }
 
 func (e erasedError) Error() string { return e.cause.Error() }
 
+// Unwrap includes ErrStoreUnavailable, because listeners always retry after that error.
 func (e erasedError) Unwrap() []error { return []error{e.cause, listener.ErrStoreUnavailable} }
 
 // encryption supplies the encryption keys for one call of Encode. It looks up each person's key only once.
@@ -49,7 +51,7 @@ type encryption struct {
 	lookup
 	byPerson map[string]Key
 	stored   map[erasure.KeyID]bool // the keys that this call has already found in the key store
-	erased   error                  // set once erased data is detected; fails all later key lookups
+	erased   error                  // the first ErrErased of this call; later lookups return it too
 }
 
 func (e *encryption) key(person string, value []byte) (Key, error) {
@@ -71,8 +73,7 @@ func (e *encryption) key(person string, value []byte) (Key, error) {
 	return k, err
 }
 
-// choose returns the key with which to encrypt a person's value. It fails if the value may come from personal data that
-// was erased after the caller read it.
+// choose returns the key with which to encrypt a person's value, and creates one if necessary.
 func (e *encryption) choose(ctx context.Context, person string, value []byte) (k Key, err error) {
 	trace := erasure.From(ctx)
 	cached, _ := e.keys.(*cachedKeys)
@@ -83,27 +84,28 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 
 	k, found := e.byPerson[person]
 	if !found {
-		// A person's data is erased by deleting their key. If this value may be a copy of their earlier data, reuse
-		// their existing key, so that deleting it makes both the original and the copy unreadable.
+		// The value may be a copy of data that was decrypted earlier, so look for the key without creating one. A copy
+		// must share the original's key, so that deleting that key erases both.
 		if isCopy || trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
 			}
 		}
-		// Fail if data that the caller has read was erased since. Do this after fetching the key, or an erasure between
-		// the two steps would go unnoticed, and the erased data would be stored again under a new key.
+		// Check for deleted keys only after the lookup above. In the opposite order, a key could be deleted right after
+		// the check, and the data that it protected would be stored again under a new key.
 		if err := trace.Check(ctx, person, e.stored); err != nil {
 			return k, err
 		}
 	}
 
+	// The value was decrypted with a key that is now deleted, so storing it would undo the erasure.
 	if isCopy && (!found || k.id() != origin) {
 		cached.forget(person)
 		return k, &erasure.Error{Person: person}
 	}
 
 	if !found {
-		// Create the key last, so that a rejected value leaves no new key behind.
+		// Create the key only now, so that a write that fails with ErrErased above leaves no new key behind.
 		if k, err = e.create(ctx, person); err != nil {
 			return k, err
 		}

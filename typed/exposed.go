@@ -39,30 +39,29 @@ type reference struct {
 	hidden  bool
 }
 
-// elementIndex is a reflect index path that matches no field. The search recognizes encrypted fields by their paths. It
-// uses this one inside maps, slices, arrays and interfaces, where a "personal" tag does not cause encryption.
+// elementIndex is a dummy field path for values inside a map, slice, array or interface. A "personal" tag does not
+// cause encryption there, so this path matches no encrypted field.
 var elementIndex = []int{-1}
 
-// in searches v for a personal field that would be stored unencrypted, and returns its name or "". The index argument
-// is the path of struct fields from the event to v.
+// in returns the name of a personal field within v that would be stored unencrypted, or "" if there is none.
 func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 	if !v.IsValid() || !mayHaveTags(v.Type()) || s.visited(v, index, hidden) {
 		return ""
 	}
 
-	// A custom encoder may write fields that encoding/json omits, such as unexported ones, so search those too.
-	// This also applies to nested values, up to the next interface.
+	// A custom encoder may write fields that encoding/json omits, such as unexported ones. Setting hidden makes the
+	// search include such fields, here and in nested values.
 	hidden = hidden || jsonshape.EncodesItself(v.Type())
 	switch v.Kind() {
 	case reflect.Pointer:
 		return s.in(v.Elem(), index, hidden)
 	case reflect.Interface:
-		// An interface may hold an object that other goroutines are changing, such as a logger. Reading its unexported
-		// fields could be a data race, so pass false to skip them.
+		// Stop searching unexported fields here, because reading them could be a data race. An interface may hold an
+		// object that other goroutines are changing, such as a logger.
 		return s.in(v.Elem(), elementIndex, false)
 	case reflect.Struct:
 		for i := 0; i < v.NumField() && name == ""; i++ {
-			f, index := v.Type().Field(i), append(slices.Clip(index), i)
+			f, index := v.Type().Field(i), append(slices.Clip(index), i) // the path from the event to this field
 			_, tagged := f.Tag.Lookup(personalTag)
 			switch {
 			case !hidden && s.isJSON && f.Tag.Get("json") == "-":
@@ -93,8 +92,8 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	r := reference{t: v.Type(), hidden: hidden}
 	switch v.Kind() {
 	case reflect.Pointer:
-		// An event can point to the same struct twice. Its personal fields are encrypted under an embedded pointer, but
-		// would be plaintext under a named field. So do not record the embedded pointer, or we would skip the other.
+		// Do not mark a pointer as searched if it leads to encrypted fields. Another field may point to the same struct
+		// and write it as plaintext, and the search must still find that.
 		leadsTo := func(f personalField) bool {
 			return len(index) < len(f.index) && slices.Equal(f.index[:len(index)], index)
 		}
@@ -118,7 +117,7 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 
 var typesWithTags sync.Map // caches the result of mayHaveTags for each reflect.Type
 
-// mayHaveTags reports whether a value of type t can contain a field that is tagged "personal". Any interface can.
+// mayHaveTags reports whether a value of type t can contain a field that is tagged "personal".
 func mayHaveTags(t reflect.Type) bool {
 	if known, ok := typesWithTags.Load(t); ok {
 		return known.(bool)
@@ -146,7 +145,7 @@ func mayHaveTags(t reflect.Type) bool {
 		case reflect.Pointer, reflect.Slice, reflect.Array:
 			return visit(t.Elem())
 		default:
-			return t.Kind() == reflect.Interface
+			return t.Kind() == reflect.Interface // an interface can hold any struct
 		}
 	}
 
@@ -175,7 +174,8 @@ func checkJSONKeys(v any, fields []personalField, all map[string]json.RawMessage
 	if !mayLeak || names == nil {
 		return nil
 	}
-	// Encode the event again with its personal fields zeroed. Any other JSON value that changes counts as a leak.
+	// To find a leak, zero the personal fields and encode the event again. If the value under a non-personal JSON key
+	// changes, it depended on personal data.
 	for _, f := range fields {
 		event = without(event, f.index)
 	}

@@ -28,7 +28,7 @@ const keyStoreTimeout = 10 * time.Second
 var errNoKeys = errors.New("the event contains personal data, but the registry has no key store: " +
 	"use the registry that Registry.Personal returns")
 
-// lookup is a keyring that reads from a key store.
+// lookup implements the keyring interface by fetching encryption keys from the application's key store.
 type lookup struct {
 	ctx  context.Context //nolint:containedctx // lives for one call; nil if the caller gave none
 	keys Keys            // nil if the registry has no key store
@@ -65,7 +65,8 @@ func (l lookup) base() context.Context {
 	return l.ctx
 }
 
-// logger returns the client's logger if the keys are stored in streams, and otherwise the default logger.
+// logger returns the logger for problems with personal data. It borrows the logger of the key store's database client,
+// if there is one.
 func (l lookup) logger() *slog.Logger {
 	keys := l.keys
 	if cached, ok := keys.(*cachedKeys); ok {
@@ -91,7 +92,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		k, expiry, err = cached.findID(ctx, person, id)
 		found = expiry != nil
 	} else {
-		expiry = &erasure.Expiry{Until: time.Now()} // without a cache, state built with this key expires at once
+		// Callers may cache decrypted data only as long as its key is cached. With no key cache, it expires at once.
+		expiry = &erasure.Expiry{Until: time.Now()}
 		k, found, err = findStored(ctx, l.keys, person, id)
 	}
 	if err != nil {
@@ -101,7 +103,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		return k, false, nil
 	}
 
-	// If the context tracks keys, record this key, so that a later write can check that it has not been erased.
+	// Record the key in a context from TrackKeys. If the key is then deleted, a write with that context fails instead
+	// of storing the erased data again.
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
 		read := erasure.Key{
 			Person:   person,
@@ -116,7 +119,7 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	return k, true, nil
 }
 
-// decrypted tells the key cache, if there is one, which value a key has decrypted.
+// decrypted reports a decrypted value to the key cache, if any, so that it can recognize copies after an erasure.
 func (l lookup) decrypted(person string, id keyID, value []byte) {
 	if cached, ok := l.keys.(*cachedKeys); ok {
 		cached.recordValue(person, id, value)

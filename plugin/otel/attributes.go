@@ -12,7 +12,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// system is the database name in telemetry. The official clients used it before the product was renamed KurrentDB.
+// system identifies the database product in spans and metrics. It matches what the official clients reported before the
+// product was renamed KurrentDB.
 const system = "eventstoredb"
 
 var (
@@ -90,7 +91,7 @@ var errorTypes = []struct {
 	{eventstore.ErrNotLeader, "not_leader"},
 	{eventstore.ErrServerReadOnly, "server_read_only"},
 	{eventstore.ErrProtocol, "protocol"},
-	{eventstore.ErrDisconnected, "disconnected"}, // also an ErrConnectionLost
+	{eventstore.ErrDisconnected, "disconnected"}, // must come first, as it also matches ErrConnectionLost
 	{eventstore.ErrConnectionLost, "connection_lost"},
 	{eventstore.ErrRetriesExhausted, "retries_exhausted"},
 }
@@ -102,5 +103,6 @@ func errorType(err error) attribute.KeyValue {
 			return semconv.ErrorTypeKey.String(t.name)
 		}
 	}
-	return validAttribute(semconv.ErrorType(err)) // an error can name its type with a method ErrorType
+	// The name may come from the error's own ErrorType method, so it could be invalid UTF-8.
+	return validAttribute(semconv.ErrorType(err))
 }

@@ -107,7 +107,8 @@ func (r *JSONReader) ReadText() string {
 		return strings.ToUpper(r.literal[:1]) + r.literal[1:]
 	case r.Kind == ObjectEnd || r.Kind == ArrayEnd:
 		var out bytes.Buffer
-		_ = json.Indent(&out, value[1:], "", "  ") // fails if the value contains undefined; the result is then ""
+		// Our reader accepts JavaScript's "undefined", but json.Indent does not. A value that contains it yields "".
+		_ = json.Indent(&out, value[1:], "", "  ")
 		return out.String()
 	default:
 		return r.literal

@@ -29,7 +29,8 @@ func CompileRegexp(pattern string) (*Regexp, error) {
 		return nil, err
 	}
 
-	plain, err := regexp.Compile(forPlainText(tree).String()) // its size limit also protects the compilation below
+	// Call regexp.Compile first, because it rejects huge patterns. syntax.Compile below has no size limit.
+	plain, err := regexp.Compile(forPlainText(tree).String())
 	if err != nil {
 		return nil, fmt.Errorf("this number of repetitions or nested groups %w", ErrNoTranslation)
 	}

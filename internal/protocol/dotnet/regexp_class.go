@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
-// maxChar is the largest character of .NET, whose strings are in UTF-16.
+// maxChar is the highest character code in a pattern. We mimic .NET regular expressions, which match 16-bit units.
 const maxChar = 0xffff
 
 // charSet is an immutable set of characters, stored as pairs of the first and last character of each range. The ranges
@@ -138,7 +138,7 @@ var otherCases = sync.OnceValue(func() (pairs [][2]rune) {
 	return pairs
 })
 
-// chars returns the set of characters from first to last, with their other cases if the pattern ignores case.
+// chars returns the characters from first to last. If the pattern ignores case, a-c also includes A-C.
 func (p *regexpParser) chars(first, last rune) charSet { return p.folded(charSet{first, last}) }
 
 // folded returns s extended by the other cases of its characters, if the pattern currently ignores case.

@@ -39,11 +39,10 @@ type Event struct {
 	Retries           int32
 }
 
-// AppendTo appends the event as field 1, where both read replies and consumer group replies carry it. If textIDs is
-// true, UUIDs are written as text.
+// AppendTo appends the event to a protobuf reply. If textIDs is true, UUIDs are written as text.
 func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 	var event, link recordEncoder
-	size := 2 // an event without a position has an empty field instead
+	size := 2 // protobuf bytes for the empty field that means "no position"
 	if e.Commit >= 0 {
 		size = wire.SizeInt(e.Commit)
 	}
@@ -59,7 +58,7 @@ func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 		size += wire.SizeInt(int64(e.Retries))
 	}
 
-	b = wire.AppendHead(b, 1, size)
+	b = wire.AppendHead(b, 1, size) // the event is field 1 in replies to both readers and consumer groups
 	if e.HasEvent {
 		b = event.appendTo(b, 1, &e.Event, textIDs)
 	}
@@ -77,10 +76,11 @@ func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 	return b
 }
 
-// recordEncoder holds the values that are computed to measure a stored event, so that encoding it can reuse them.
+// recordEncoder encodes a stored event in two passes, because protobuf puts a message's size before its content. It
+// keeps the results of the sizing pass for the writing pass.
 type recordEncoder struct {
 	size    int
-	created [20]byte // the creation time as decimal text
+	created [20]byte // the event's timestamp in decimal digits, formatted once for both passes
 	digits  int      // how many bytes of created are used
 }
 

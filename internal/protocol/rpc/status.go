@@ -42,7 +42,8 @@ type Status struct {
 	Code     Code
 	Message  string
 	Trailers []string // alternating names and values; official clients tell errors apart by the trailer "exception"
-	Details  []*rpcpb.Status_Detail
+	// Details are sent in an HTTP header, so the caller must limit them to about 2.5 KiB.
+	Details []*rpcpb.Status_Detail
 }
 
 // NewStatus returns a status. In trailers, names and values alternate.
@@ -57,8 +58,8 @@ func (s *Status) Error() string { return fmt.Sprintf("gRPC status %d: %s", s.Cod
 // name. Clients drop a reply whose headers exceed 8 KiB in total.
 const maxHeaderValue = 1 << 10
 
-// maxDetailedMessage limits the bytes of the message that is repeated with the details of a status. It leaves about
-// as many bytes of the 8 KiB for the details, which the caller must limit.
+// maxDetailedMessage limits the bytes of error text that go into the Grpc-Status-Details-Bin header. Clients drop a
+// reply whose headers exceed 8 KiB in total.
 const maxDetailedMessage = 2560
 
 // Write adds the status to a header. Each name gets a prefix, which is http.TrailerPrefix after the first message.

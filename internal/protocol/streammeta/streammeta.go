@@ -76,7 +76,7 @@ func Read(r *dotnet.JSONReader) (m Rules, obeyed bool) {
 	return m, true
 }
 
-// readValue reads the value of the metadata key that r has just read, and reports whether the value is valid.
+// readValue parses the value of one metadata key, whose name is in r.Text. It reports whether the value is valid.
 func (m *Rules) readValue(r *dotnet.JSONReader) bool {
 	switch r.Text {
 	case "$maxCount":

@@ -15,8 +15,7 @@ type Chained struct {
 	Chain uint64 // identifies the chain on its connection; not 0
 }
 
-// chainKey is the prefix that marks an encoded append as part of an ordered series. It is the protobuf key of field
-// 100, whose 8-byte value identifies the series.
+// chainKey starts an encoded Chained append. It is the protobuf tag of field 100, which holds the 8-byte chain ID.
 var chainKey = []byte{0xa1, 0x06}
 
 // AppendTo implements messages.Request.

@@ -13,12 +13,12 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The TCP protocol has no consumer groups on $all, the log of all events. To support them, our client adds protobuf
-// fields with these numbers.
+// These protobuf field numbers let our client and its gRPC bridge describe a consumer group on $all, the log of all
+// events. The database's TCP protocol has no such groups.
 const (
-	fieldCommit  = 3 + iota // the first of two numbers that make up a position in the log of all events
-	fieldPrepare            // the second of those numbers
-	fieldFilter             // which events a group receives; sent when it is created or updated
+	fieldCommit  = 3 + iota // the field for Position.Commit
+	fieldPrepare            // the field for Position.Prepare
+	fieldFilter             // the field for the event filter, in a request to create or update a group
 )
 
 // fieldStartAndFilter is the number of the protobuf field in which a request carries the start position and filter of
@@ -30,7 +30,7 @@ const fieldStartAndFilter = 1000
 func AddStartAndFilter(m proto.Message, from Position, filter *pb.Filter) {
 	fields := AppendPosition(nil, from)
 	if filter != nil {
-		encoded, _ := proto.Marshal(filter) // fails only without a required field, and our filters have them all
+		encoded, _ := proto.Marshal(filter) // fails only if a required field is missing, and we set them all
 		fields = wire.AppendBytes(fields, fieldFilter, encoded)
 	}
 

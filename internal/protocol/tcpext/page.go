@@ -13,8 +13,8 @@ import (
 // CloseCursor cancels the gRPC call that serves the pages of one read. It has no reply.
 const CloseCursor messages.Command = 0xE2
 
-// A long read is fetched in pages, and our client can add these protobuf fields to a page request. No version of the
-// TCP protocol uses their numbers.
+// These protobuf fields extend the request for one page of a long read. Their numbers do not collide with any version
+// of the database's own messages.
 const (
 	fieldCursor     = 1001
 	fieldAhead      = 1002

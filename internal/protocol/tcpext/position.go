@@ -17,12 +17,12 @@ func (p Position) Before(q Position) bool {
 // bridge understands it.
 func (p Position) Marker() Position {
 	switch {
-	case p.Commit == p.Prepare: // advance Commit, because clients reject a position with Commit < Prepare
+	case p.Commit == p.Prepare: // advancing Prepare would put it past Commit, which clients reject
 		return Position{p.Commit + 1, p.Prepare}
-	case p.Prepare > 0 && p.Prepare < p.Commit: // the event was written earlier than its transaction's commit
+	case p.Prepare > 0 && p.Prepare < p.Commit: // in a transaction, the next event may have the same Commit
 		return Position{p.Commit, p.Prepare + 1}
 	}
-	return p // no event can have this position
+	return p // p is not the position of an event, so there is nothing to step over
 }
 
 // Marked is the inverse of Marker. It returns false if p does not have the form of a marker.

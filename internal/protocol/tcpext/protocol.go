@@ -6,7 +6,7 @@ import "github.com/goeventstore/eventstore/messages"
 // for the property that it depends on instead of the protocol's name. What also depends on the version of the node is
 // known only after connecting, see transport.Session.
 type Protocol struct {
-	// Operations.
+	// These fields say which features the protocol offers.
 
 	AppendStreams bool // atomic appends to several streams, if the node has them
 	Indexes       bool // reads of secondary indexes, if the node has them
@@ -18,7 +18,7 @@ type Protocol struct {
 	// UpdatesAnyStrategy means that a group can be updated with the strategy PinnedByCorrelation.
 	UpdatesAnyStrategy bool
 
-	// Requests.
+	// These fields describe the ordering and the size limits of requests.
 
 	// Ordered means that requests arrive in the order in which they were sent, and that none arrives after a lost one.
 	Ordered bool
@@ -29,7 +29,7 @@ type Protocol struct {
 	// LimitsAppends means that the node has its own limit for the size of an append, besides that of a frame.
 	LimitsAppends bool
 
-	// Reads.
+	// These fields describe how the protocol splits a read into pages.
 
 	// Cursors means that the pages of a long read share one call, see PageRequest. Only the last page of the call
 	// reports the last event number of the stream. A large or slow page ends early, and the node waits for a slow

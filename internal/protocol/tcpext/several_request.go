@@ -105,7 +105,8 @@ func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properti
 	d.UseNumber()
 	v, err := d.value(0)
 
-	// The server adds these keys itself. A copy of a stored event already has them, which is fine if the values match.
+	// The server adds the two keys below to the metadata itself. An event that was read and is appended again already
+	// has them, so accept them if the values match.
 	added := map[string]string{"$schema.name": schema.GetName(), "$schema.format": schema.GetFormat().String()}
 	for _, p := range v.GetObject().GetProperties() {
 		switch key := p.GetKey(); {
@@ -121,8 +122,8 @@ func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properti
 }
 
 const (
-	// maxDepth limits the nesting of JSON metadata. A server decodes at most 100 levels of protobuf messages, and each
-	// JSON object takes three levels.
+	// maxDepth keeps JSON metadata well below the server's limit of 100 nested protobuf messages. Each nested JSON
+	// object takes three of those.
 	maxDepth = 20
 	// largeNumber is the smallest magnitude that we reject in metadata. A server may store such a number with an
 	// exponent, and then readers cannot decode it as an integer.
@@ -148,7 +149,7 @@ func (d valueDecoder) token() (json.Token, error) {
 	return t, err
 }
 
-// hasUnpairedSurrogate reports whether valid JSON escapes half a UTF-16 surrogate pair without the other half.
+// hasUnpairedSurrogate reports whether text, which must be valid JSON, has half a UTF-16 pair, such as a lone \ud83d.
 func hasUnpairedSurrogate(text []byte) bool {
 	for i := 0; i < len(text); i++ {
 		if text[i] != '\\' {
@@ -158,7 +159,7 @@ func hasUnpairedSurrogate(text []byte) bool {
 		first := escapedRune(text[i:])
 		switch {
 		case !utf16.IsSurrogate(first):
-			i++ // the escaped character may be a backslash
+			i++ // skip the escaped character, or the second backslash of \\ would start a new escape
 		case utf16.DecodeRune(first, escapedRune(text[i+escapeLen:])) == unicode.ReplacementChar:
 			return true
 		default:

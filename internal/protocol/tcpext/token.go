@@ -7,15 +7,14 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A frame's password field holds at most 255 bytes, which is too little for a bearer token. So the frame's body carries
-// it: first the token's length, then the token, then the request.
+// A bearer token is sent in the body of a frame, because the frame's password field holds only 255 bytes.
 
 // MaxToken is how many bytes the token of a call may have. Servers allow 32 KiB for all headers.
 const MaxToken = 16 << 10
 
 const (
-	// tokenPassword is a placeholder, sent as the password together with an empty user name. It tells the receiver that
-	// the real credential is a bearer token at the start of the message body.
+	// tokenPassword is a dummy password that marks a frame as authenticated by a bearer token. It is sent with an empty
+	// user name, and the token itself goes in the frame's body.
 	tokenPassword          = "token"
 	tokenCredentialsPrefix = "\x00\x05" + tokenPassword
 )
@@ -36,6 +35,7 @@ func HasToken(f *messages.Frame) bool {
 
 // CutToken splits the body of a frame with a token into the token and the request. Both share memory with body.
 func CutToken(body []byte) (token, request []byte, err error) {
+	// The body holds the token's length in two bytes, then the token, then the request.
 	if len(body) < 2 || len(body) < 2+int(binary.LittleEndian.Uint16(body)) {
 		return nil, nil, errors.New("the frame ends inside the token")
 	}

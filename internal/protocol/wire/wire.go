@@ -170,7 +170,7 @@ func Tag(num protowire.Number, typ protowire.Type) byte { return byte(num)<<3 | 
 
 // AppendInt appends a varint field.
 func AppendInt(b []byte, num protowire.Number, v int64) []byte {
-	if uint64(v) < 0x80 { // one byte is enough, as for nearly all numbers
+	if uint64(v) < 0x80 { // fast path: nearly all values fit in one byte
 		return append(b, Tag(num, Varint), byte(v))
 	}
 	return protowire.AppendVarint(append(b, Tag(num, Varint)), uint64(v))
