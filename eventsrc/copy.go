@@ -63,8 +63,7 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 
 			if ctx.Err() != nil {
 				isReported := stream == "" || errors.Is(err, ctx.Err())
-				// Report the cancellation. Otherwise the sequence would look complete, even if its last item was an
-				// error about a single stream.
+				// Tell the caller that we stopped early, or it would assume that every stream has been attempted.
 				if !isReported {
 					yield("", pause.ContextError(ctx, nil))
 				}
@@ -90,9 +89,9 @@ func copyBetweenServers(ctx context.Context, to, from clientStorage, category st
 	}
 }
 
-// checkAndCopy copies a stream from the old storage to the new one, after checking that the events already there match.
-// That check is too slow for every append, but must run once before the old storage is retired.
+// checkAndCopy copies a stream to the new storage, but fails if the two storages disagree about an event.
 func (j joined) checkAndCopy(ctx context.Context, stream string) error {
+	// Comparing every event is too slow to do on each append, but must happen once before the old storage is retired.
 	var older eventstore.Page
 	hasEvents := false
 	for e, err := range engine.Events(ctx, j.to, stream, 0) {
@@ -135,8 +134,7 @@ func (s clientStorage) streamsAndMetadata(ctx context.Context, prefix string) it
 	return s.names(ctx, eventstore.StreamPrefix(prefix, metadata+prefix), metadata)
 }
 
-// names scans the server's log and yields, once each, the names of the streams whose events pass a filter. It removes
-// the prefix trim from each name.
+// names lists streams by scanning the server's log for events that pass the filter. It yields each name once.
 func (s clientStorage) names(ctx context.Context, filter eventstore.ReadOption, trim string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		found := make(map[string]bool)

@@ -30,8 +30,8 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 			return fmt.Errorf("copy the metadata to the new storage: %w", err)
 		}
 	case joined:
-		// The destination is itself being moved to a third storage. A copy never overwrites a setting, so the first
-		// copy to arrive wins. Finish that other move first, because its settings are newer than ours.
+		// The destination is in the middle of a migration of its own. Finish that one first, so that its newer settings
+		// take precedence over the ones copied here.
 		if err := to.copy(ctx, stream); err != nil {
 			return err
 		}
@@ -79,7 +79,8 @@ func (s clientStorage) addMetadata(ctx context.Context, stream string, old event
 			}
 		}
 
-		// Do not copy TruncateBefore. Deleting the old stream sets it, so copying it would delete the new stream too.
+		// Leave out TruncateBefore. That field is how the server marks a stream as soft-deleted, so copying it from a
+		// deleted stream would delete the new stream too.
 		m := own
 		m.ACL = cmp.Or(own.ACL, old.ACL)
 		m.CacheControl = cmp.Or(own.CacheControl, old.CacheControl)

@@ -10,10 +10,11 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// viewOfStream is a reader, in this program or another, that computes a state from a stream's events. It needs the old
-// events until it has saved that state in a permanent snapshot, so we check its snapshots before deleting any.
+// viewOfStream is a reader that computes a state from a stream, possibly in another program. Old events may be deleted
+// only when every such reader has a permanent snapshot that covers them.
 type viewOfStream interface {
-	// epochs yields the permanent snapshots that the view can use for a stream key, newest first.
+	// epochs yields the reader's usable epochs for one stream, newest first. An epoch is a snapshot that is kept
+	// permanently, so that the events before it can be deleted.
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
 }
 
@@ -56,16 +57,16 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 		return max(oldest, 0), err
 	}
 
-	// Delete the events that every view has saved in a permanent snapshot, except for the last one. A view needs that
-	// event to verify that its snapshot still matches the stream.
+	// Every view has a snapshot that reaches at least this event number, so delete the events before it. The event
+	// itself must stay, because a view uses it to verify that its snapshot matches the stream.
 	if err := v.stream.storage.TruncateBefore(ctx, v.stream.name(streamKey), oldest); err != nil {
 		return fail(err)
 	}
 	return oldest, nil
 }
 
-// oldestEpoch returns the event number up to which every view of the stream has saved its state with View.Epoch. It
-// returns -1 if some view has not saved a usable state.
+// oldestEpoch returns the event number up to which every reader of the stream has a usable permanent snapshot. It
+// returns -1 if some reader has none.
 func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	var views []viewOfStream
 	for _, view := range v.stream.allViews() {
@@ -86,7 +87,7 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	return oldest, nil
 }
 
-// lastEpoch returns the event number up to which a view has saved its state with View.Epoch, or -1 if it has not.
+// lastEpoch returns the event number at which a view took its latest usable permanent snapshot, or -1 if it has none.
 func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
 	for epoch, err := range view.epochs(ctx, key) {
 		if err != nil {
@@ -121,7 +122,8 @@ func (v *viewCore) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, e
 
 		for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 			if err == nil {
-				if _, err := v.restore(key, s); err != nil { // unusable, as after a change to the view
+				// Skip a snapshot that we cannot decode, for example because the state's Go type has changed.
+				if _, err := v.restore(key, s); err != nil {
 					continue
 				}
 			}
@@ -132,7 +134,7 @@ func (v *viewCore) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, e
 	}
 }
 
-// otherView is a view that was listed in OtherViews, such as a view in another program. Only its name is known.
+// otherView is a reader of the stream that we know only by name, for example because it runs in another program.
 type otherView struct {
 	snapshots      SnapshotStorage
 	category, name string

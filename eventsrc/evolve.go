@@ -8,12 +8,10 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// noGeneration forces copy-on-write for a value that may be shared. A value is modified in place only if its generation
-// number equals its owner's. An owner is copied before it receives events, which increments its number, so 0 never
-// matches.
-const noGeneration = 0
+// noGeneration marks a state as possibly shared, so that it is copied before the next event is applied to it.
+const noGeneration = 0 // real generations start at 1, because an entry is copied before it gets events
 
-// add applies an event to each value that it affects. The caller must first record the event with entry.include.
+// add applies an event to the entry's state. If the entry has one state per key, add updates those the event affects.
 func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 	if v.cfg.Keys == nil {
 		en.one = v.evolve(en, key, en.one, e)
@@ -21,7 +19,8 @@ func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 	}
 
 	keys := v.cfg.Keys(e)
-	// If an event affects several keys, their values may all keep a reference to the same map or slice of the event.
+	// One event can update several states, and each might keep the same slice from it. Remove the spare capacity, so
+	// that their appends cannot overwrite each other.
 	sharesMemory := len(keys) > 1 && v.guard != nil && engine.HasReferences(e.Value)
 	if sharesMemory {
 		e.Value = engine.Clipped(e.Value)
@@ -33,7 +32,7 @@ func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 		}
 		next := v.evolve(en, key, en.many.get(key), e)
 		if sharesMemory && v.guard.Clones() {
-			next.generation = noGeneration
+			next.generation = noGeneration // the states may share a map from the event, so clone before changing one
 		}
 		en.many.set(key, next)
 	}
@@ -45,25 +44,27 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 		return v.callEvolve(key, s, e)
 	}
 
-	// Copy-on-write: if the generation numbers differ, other code may hold this value too, so detach it first.
+	// The entry's generation goes up whenever its states are shared. A state with an older number may therefore be in
+	// use elsewhere, so work on a copy.
 	if s.generation != en.generation {
 		s.Value = v.guard.Own(s.Value)
 	}
-	s.generation = noGeneration // hide this bookkeeping, because EvolveState may compare states
+	// Clear this private field before the application sees the state, or equal states could compare as different.
+	s.generation = noGeneration
 
-	// IsNew requests a check that the application does not modify the old value. Checking only during writes would miss
-	// a faulty slices.Insert. A write starts with slices at full capacity, so Insert allocates and does no harm there.
+	// Have the guard check that the application's callback leaves the old state unchanged. That matters most while we
+	// are writing the event, or when a caller still holds the old state.
 	step := engine.Step{Stream: en.name, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: en.lastRead != nil || en.isShared}
 	v.guard.Apply(step, s.Value, func() any {
 		s = v.callEvolve(key, s, e)
 		return s.Value
 	})
 
-	// The new value may have kept a map or slice from the event. If we are writing that event, the memory is not ours
-	// alone. The same event object is reused for retries of the write, and for other states built from this stream.
+	// The new state may point into the event, as after order.Lines = e.Lines. If we are appending that event, retries
+	// and other views use the same object, so the state counts as shared.
 	sharesMemory := en.lastRead != nil && engine.HasReferences(e.Value)
 	if !sharesMemory {
-		s.generation = en.generation // equal numbers let the next event skip the copy-on-write
+		s.generation = en.generation // mark the state as unshared, so that the next event need not copy it
 	}
 	return s
 }
@@ -81,25 +82,23 @@ func (v *viewCore) callEvolve(key string, s State[any], e typed.Event[any]) Stat
 	return s
 }
 
-// maxCheckedStates limits how often History and Follow check that the application's Evolve function leaves its argument
-// unchanged. A check can take a hundred times as long as Evolve itself.
+// maxCheckedStates is how many of the states that a view yields, over its lifetime, are checked for being modified
+// later. The limit exists because a check can take a hundred times as long as applying an event.
 const maxCheckedStates = 1000
 
-// share records that the entry's values were handed to a caller, although more events will be applied to them.
+// share protects a state that is about to be handed to the application, so that later events do not change it.
 func (v *viewCore) share(en *entry) {
-	// If the application's Evolve callback modified its argument, the caller's values would change. Watch for that bug.
+	// Turn on the check for callbacks that modify a state in place. Checking only during writes would miss a misused
+	// slices.Insert, because a write starts from slices that have no spare capacity to overwrite.
 	en.isShared = v.yielded.Add(1) <= maxCheckedStates
 
-	// An application that supplies a Clone function is allowed to modify values in place. Protect the caller's values
-	// by incrementing the generation, which triggers copy-on-write at the next event.
-	// Without Clone, we may keep appending to shared slices. Everyone else drops the spare capacity before appending.
-	if v.guard.Clones() {
+	// An application that supplies a Clone function may modify states in place, so make the next event work on a copy.
+	if v.guard.Clones() { // without Clone, it may only append, which does not alter slices handed out earlier
 		en.generation++
 	}
 }
 
-// setGuard installs the protection against an Evolve that modifies shared values. The cache is told too, because it
-// must stop caching once such a modification is detected.
+// setGuard sets how the view protects shared states from application callbacks that might modify them.
 func (v *viewCore) setGuard(guard *engine.Guard) {
 	v.guard = guard
 	v.cache.Purity = guard.Purity()

@@ -23,7 +23,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// maxRequests is how many requests of one stream may be in progress.
+// maxRequests limits how many requests a client can have in progress on one gRPC stream.
 const maxRequests = 1000
 
 // Register adds the AtomicStore service, backed by store, to a gRPC server.
@@ -98,7 +98,7 @@ type conversation struct {
 	store      *atomicstore.Store[typed.Raw]
 	stream     grpc.BidiStreamingServer[atomicpb.AtomicStoreMessageProto, atomicpb.AtomicStoreMessageProto]
 	limit      int           // the maximum size of a message to the client, in bytes
-	halfClosed chan struct{} // closed by Requests when the client has closed its side of the stream
+	halfClosed chan struct{} // closed by the receive loop once the client has finished sending
 	requests   sync.WaitGroup
 	inProgress atomic.Int64
 
@@ -108,8 +108,7 @@ type conversation struct {
 	waiting map[string]chan *atomicpb.ValidationResponseProto // the validations that await a reply, by token
 }
 
-// start runs a request in a goroutine, and sends its result however the request ends, even by a panic. The function do
-// fills in the result.
+// start handles a request in a new goroutine. The client always gets a result, even if the handler panics.
 func (c *conversation) start(result *atomicpb.ResultProto, do func() error) {
 	if c.inProgress.Add(1) > maxRequests {
 		c.finish(result, fmt.Errorf("%d requests are in progress on this stream: wait for their results", maxRequests))
@@ -124,7 +123,7 @@ func (c *conversation) start(result *atomicpb.ResultProto, do func() error) {
 			}
 			c.finish(result, err)
 		}()
-		err = do()
+		err = do() // fills in result
 	})
 }
 
@@ -135,7 +134,9 @@ func (c *conversation) finish(result *atomicpb.ResultProto, err error) {
 
 	c.sending.Lock()
 	defer c.sending.Unlock()
-	c.inProgress.Add(-1) // before sending, because the client may send its next request as soon as it has the result
+	// Free this request's slot before replying. Otherwise a client that sends its next request right away could be
+	// refused for having too many in progress.
+	c.inProgress.Add(-1)
 	_ = c.stream.Send(m)
 }
 
@@ -153,7 +154,7 @@ func (c *conversation) answer(m *atomicpb.ValidationResponseProto) {
 	}
 }
 
-// rejection is the error of a validation that the client has rejected.
+// rejection is the error that results when the client, asked to validate an event, says no.
 type rejection struct{ reason string }
 
 func (r rejection) Error() string { return r.reason }
@@ -165,7 +166,8 @@ var (
 )
 
 func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto) error {
-	// Types that begin with $ include links, with which a client could see the events of other streams.
+	// Refuse the event types that the database reserves. One of them, "$>", works like a symlink, and would let a
+	// client see events from other streams.
 	if strings.HasPrefix(m.GetEventType(), "$") {
 		return fmt.Errorf("%w: event types that begin with \"$\" are reserved for the server, got %q", eventstore.ErrArgument, m.GetEventType())
 	}
@@ -203,7 +205,7 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 	return err
 }
 
-// ask sends the new event and the scope's earlier events to the client for validation, and waits for its decision.
+// ask has the client validate a new event against the events stored before it, and waits for the verdict.
 func (c *conversation) ask(
 	ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto,
 ) (*atomicpb.ValidationResponseProto, error) {

@@ -49,11 +49,11 @@ func (c *conversation) checkSize(m *atomicpb.AtomicStoreMessageProto) error {
 	return nil
 }
 
-// checkAccepted returns an error if the result would be too large for the client once the new event is stored. r must
-// contain the scope's earlier events.
+// checkAccepted returns an error if storing the new event would make our reply too large for the client.
 func (c *conversation) checkAccepted(m *atomicpb.StoreIfValidProto, r *atomicpb.ResultProto) error {
 	return c.checkSize(resultMessage(&atomicpb.ResultProto{
 		WasAccepted: proto.Bool(true), ProspectiveEvent: m.GetEvent(), Meta: r.GetMeta(), ScopeId: m.ScopeId, RequestId: m.RequestId,
+		// The reply lists the events stored earlier, which r must already hold, followed by the new one.
 		StoredEventList:  append(slices.Clip(r.GetStoredEventList()), m.GetEvent()),
 		StoredEventTypes: append(slices.Clip(r.GetStoredEventTypes()), m.GetEventType()),
 	}))
@@ -77,7 +77,7 @@ func (c *conversation) fit(r *atomicpb.ResultProto) *atomicpb.ResultProto {
 		r.Reason = &reason
 	}
 
-	// If it is still too large, the cause is the client's own data that the result echoes.
+	// The reply also repeats data that the client sent us. If the reply is still too large, cut that data too.
 	if c.checkSize(resultMessage(r)) != nil {
 		r.ProspectiveEvent, r.Meta = nil, nil
 		r.Reason, r.ScopeId, r.RequestId = shorten(r.Reason), shorten(r.ScopeId), shorten(r.RequestId)
