@@ -33,14 +33,14 @@ type ServerSink struct {
 
 	part       logRange  // the range of the log that was read last
 	appendSize int       // how many bytes an append may have
-	verifiedAt time.Time // when the last round was read back
+	verifiedAt time.Time // when the copied events were last read back from the target to verify them
 	sized      bool      // appendSize has been tested against the server's limit
 
 	IsAdmin            bool   // the user is an administrator
 	cannotReadDefaults bool   // the user may not read the default access lists
-	checkedRules       string // the default access lists of both sides at the last check
-	checkedLogins      bool   // the server has been tested for missing authentication
-	protected          string // a stream that not everybody may read
+	checkedRules       string // the default ACLs of source and target when we last compared them
+	checkedLogins      bool   // we have already tested whether the target lets anybody log in
+	protected          string // a stream with restricted read access, to name as an example in warnings
 	protections        map[string]*protection
 }
 
@@ -57,7 +57,7 @@ func (p *Plan) handleWriteError(s *Stream, err error) error {
 		return err
 	}
 
-	if p.InUse { // if applications already use the target, one failed stream does not stop the others
+	if p.InUse {
 		return nil
 	}
 	return ErrIncomplete
@@ -71,7 +71,7 @@ func (*ServerSink) BetweenRounds(context.Context, *Plan) error { return nil }
 // Store implements [Sink].
 func (t *ServerSink) Store(ctx context.Context, p *Plan, events func() error) error {
 	return t.protecting(ctx, func() error {
-		// Streams can get their metadata and placeholder events in any order, so prepare them concurrently.
+		// Only the copied events need to be written in order, so the streams can be set up concurrently.
 		err := each(ctx, p.Round, func(ctx context.Context, s *Stream) error { return p.handleWriteError(s, t.prepare(ctx, p, s)) })
 		if err != nil {
 			return err
@@ -86,10 +86,10 @@ func (t *ServerSink) Finish(ctx context.Context, p *Plan) error {
 	return t.awaitProtections(ctx, p, t.verifiedAt)
 }
 
-// fillersAtOnce limits how many placeholders for deleted events are built in memory at a time.
+// fillersAtOnce caps memory use when a stream is padded with dummy events to preserve its event numbers.
 const fillersAtOnce = 1000
 
-// FillerID returns the ID of a filler, by which a link to it is recognized too.
+// FillerID returns the ID of a dummy event that pads a stream. It is deterministic, so links to it can be recognized.
 func FillerID(stream string, number int64) uuid.UUID {
 	return uuid.NewSHA1(uuid.NameSpaceURL, []byte(scope.FillerType+"/"+strconv.FormatInt(number, 10)+"@"+stream))
 }
@@ -106,10 +106,10 @@ func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
 		return err
 	}
 
-	// Write dummy events in place of deleted ones, to preserve the numbering. The metadata hides them from readers.
+	// Pad the stream with dummy events, so that the real ones get the same numbers as in the source.
 	for next := s.To.Last + 1; next < s.First; next += fillersAtOnce {
 		fillers := make([]eventstore.EventData, min(s.First-next, fillersAtOnce))
-		for i := range fillers { // each run makes the same ids
+		for i := range fillers {
 			id := FillerID(s.Name, next+int64(i))
 			fillers[i] = eventstore.EventData{ID: id, Type: scope.FillerType}
 		}
@@ -134,7 +134,7 @@ func (t *ServerSink) WriteStream(
 	return t.appendAll(ctx, exact, name, max(first, to.Last+1), events)
 }
 
-// writeMetadata gives a stream in the sink the metadata that it needs. It retries after a concurrent change.
+// writeMetadata copies a stream's metadata, such as its ACL and retention limits, to the target.
 func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) error {
 	for to, attempts := s.To, 1; ; attempts++ {
 		metadata := p.MetadataFor(s, &to)
@@ -149,13 +149,13 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 		written, err := t.setMetadata(ctx, s.Name, to.Version, metadata)
 		s.prepared = written.Last
 		switch {
-		// Writing metadata undeletes a soft-deleted stream. The server then writes the metadata once more, changed to
-		// keep the old events hidden, so account for that extra write.
+		// Our write has revived a soft-deleted stream. The server follows that with a metadata write of its own, so
+		// update our record to match.
 		case err == nil && to.Soft:
 			to.Soft = false
 			to.Copied = true
 			to.Version = written.Last + 1
-			to.Metadata = streammeta.Restored(metadata, to.Last+1)
+			to.Metadata = streammeta.Restored(metadata, to.Last+1) // the server keeps the old events hidden
 			continue
 		case !engine.IsConflict(err) || attempts >= 10:
 			return err
@@ -167,20 +167,20 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 	}
 }
 
-// hasMetadata reports whether a stream already has the given metadata. Metadata that an earlier run wrote must match
-// byte for byte, unless the caller accepts any equivalent JSON.
+// hasMetadata reports whether a stream on the target already has the given metadata, so that no write is needed.
 func hasMetadata(to *State, metadata []byte, acceptEquivalent bool) bool {
+	// Metadata that we wrote ourselves should be an exact copy, so compare the bytes and not just the JSON values.
 	if !acceptEquivalent && (to.Copied || to.Version == eventstore.NoStream) && len(metadata) > 0 {
 		return bytes.Equal(metadata, to.Metadata)
 	}
 	return streammeta.Same(metadata, to.Metadata)
 }
 
-// setMetadata writes a stream's metadata, with an event ID by which later runs recognize it as copied.
 func (t *ServerSink) setMetadata(
 	ctx context.Context, name string, expected eventstore.ExpectedVersion, metadata []byte,
 ) (eventstore.WriteResult, error) {
 	e := eventstore.EventData{ID: uuid.New(), Type: streammeta.EventType, JSON: true, Data: metadata}
+	// Tag the event ID, so that we can later distinguish our own metadata writes from those of applications.
 	copy(e.ID[len(e.ID)-len(copiedIDSuffix):], copiedIDSuffix)
 	return t.AppendOne(ctx, streammeta.Prefix+name, expected, e)
 }

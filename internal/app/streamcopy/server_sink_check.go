@@ -16,8 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// wrongVersion is an expected version that no stream has, so a write with it stores nothing. We use it to probe for
-// size limits and permissions, which a server does not report but checks before the version.
+// wrongVersion is an expected version that no stream has. It lets us try out a write without storing anything.
 const wrongVersion = math.MaxInt32 - 1
 
 // Check finds what the server would reject later, and what it would expose.
@@ -46,6 +45,7 @@ func (t *ServerSink) Probe(ctx context.Context, stream string, of Size) error {
 		Data:     make([]byte, of.data),
 		Metadata: make([]byte, of.metadata),
 	}
+	// The server checks size and permissions before the version, so a version conflict means that both are fine.
 	_, err := t.AppendOne(ctx, stream, wrongVersion, e)
 	return unlessConflict(err)
 }
@@ -59,8 +59,8 @@ func unlessConflict(err error) error {
 
 // checkPermissions finds the streams that a user who is not an administrator cannot copy.
 func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
-	// Normally one denied write aborts the whole copy, so we test permissions up front. A copy into a database that is
-	// already in use just reports the denied stream and carries on, so it needs no test.
+	// This check exists so that a denied write does not abort the copy halfway. That cannot happen to an administrator,
+	// or with the InUse option, which skips streams that fail.
 	if t.IsAdmin || p.InUse {
 		return nil
 	}
@@ -102,10 +102,10 @@ func excludesSomebody(acl *access.List) bool {
 // sizeMetrics lists the two ways in which servers measure an event against their size limit: data alone, or everything.
 var sizeMetrics = [2]func(Size) int{func(s Size) int { return int(s.data) }, Size.total}
 
-// minAppendSize is the size in bytes at which the search for the server's append limit stops halving.
+// minAppendSize is a batch size, in bytes, small enough to use without testing whether the server accepts it.
 const minAppendSize = 2000
 
-// checkSizes lowers the batch size to what the server accepts, and fails the streams with an event that is too large.
+// checkSizes tests, before they are written, whether the events to copy fit within the target's size limit.
 func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 	lacking := slices.DeleteFunc(slices.Clone(p.Round), func(s *Stream) bool {
 		fillers, events := s.missing()
@@ -115,10 +115,11 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		return nil
 	}
 
-	// A probe that fails for another reason counts as fitting, and the write reports a problem that lasts. A large
-	// probe can time out on a slow network that carries the real appends, so its error must not stop the run.
+	// tooLarge sends a trial write of the given size. It ignores other errors, since a large trial can time out on a
+	// slow network where the real writes succeed.
 	tooLarge := func(s *Stream, of Size) bool { return errors.Is(t.Probe(ctx, s.Name, of), eventstore.ErrTooLarge) }
-	if !t.sized && t.Client.Transport().Protocol().LimitsAppends { // over TCP, only the size of a frame is limited
+	// If the server limits the size of a write, halve our batch size until it fits.
+	if !t.sized && t.Client.Transport().Protocol().LimitsAppends {
 		t.sized = true
 		// #nosec G115 -- at most maxAppendSize
 		for t.appendSize > minAppendSize && tooLarge(lacking[0], Size{data: int32(t.appendSize)}) {
@@ -131,7 +132,7 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		return nil
 	}
 
-	// Measure again, because the largest event may not be among the events to copy.
+	// The sizes recorded so far may include events that will not be copied. Measure again without those.
 	for _, s := range large {
 		s.largest = [2]Size{}
 	}
@@ -146,7 +147,8 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		slices.SortFunc(large, func(a, b *Stream) int { return cmp.Compare(measure(a.largest[i]), measure(b.largest[i])) })
 		fit := sort.Search(len(large), func(j int) bool { return tooLarge(large[j], large[j].largest[i]) })
 		for _, s := range large[fit:] {
-			if s.Err == nil && tooLarge(s, s.largest[i]) { // confirm it, as the server may measure differently
+			// The binary search assumed that the server measures size as we do. Test each stream before failing it.
+			if s.Err == nil && tooLarge(s, s.largest[i]) {
 				s.fail("%w: the target rejects one of its events, which has %d bytes; "+
 					"raise MaxAppendSize on the target, or write over TCP",
 					eventstore.ErrTooLarge, s.largest[i].bytes())

@@ -45,7 +45,7 @@ type writer struct {
 	size    int       // the total bytes of the buffered events
 }
 
-// writeAll writes the missing events and stream deletes to the target, and returns once they are all stored.
+// writeAll brings the target up to date by appending events and deleting streams. It waits for every write to finish.
 func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error) error {
 	t.chain = nil
 	t.confirmed = appendQueue{}
@@ -64,7 +64,7 @@ func (t *ServerSink) writeAll(ctx context.Context, p *Plan, events func() error)
 		return err
 	}
 
-	// Some streams may still need deleting. For example, an unordered copy postpones every delete until this point.
+	// Now that all events are written, carry out the stream deletions that are still pending.
 	return each(ctx, p.Round, func(ctx context.Context, s *Stream) error {
 		if s.failed() || !s.deletes {
 			return nil
@@ -107,7 +107,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	return each(ctx, streams, func(ctx context.Context, s *Stream) error {
 		events, first := s.waiting, s.Stored+1-int64(len(s.waiting))
 		s.waiting = nil
-		if t.keepsOrder { // in an ordered copy only one stream is buffered, so this is not concurrent
+		if t.keepsOrder { // this mode buffers one stream at a time, so pipeAll never runs concurrently
 			return t.pipeAll(ctx, p, s, first, events)
 		}
 		return p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, events))
@@ -117,7 +117,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 // Remove implements [Sink].
 func (t *ServerSink) Remove(ctx context.Context, p *Plan, s *Stream) error {
 	s.deletes = p.Unordered
-	if s.deletes { // an unordered copy deletes streams after it has written all events
+	if s.deletes { // order does not matter, so postpone the deletion until all events are written
 		return nil
 	}
 	if err := t.writeWaiting(ctx, p); err != nil {
@@ -149,8 +149,8 @@ func (t *ServerSink) append(ctx context.Context, name string, first int64, event
 		return err
 	}
 
-	// Another writer may have stored the first of these events already. The server accepts a duplicate append, but not
-	// one that is only partly a duplicate, so retry each half separately.
+	// Another writer may have stored part of this batch already. The server accepts a batch that is all duplicates, but
+	// not a mix of old and new events, so retry in halves.
 	half := len(events) / 2
 	if err := t.append(ctx, name, first, events[:half]); err != nil {
 		return err

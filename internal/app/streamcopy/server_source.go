@@ -17,7 +17,7 @@ type ServerSource struct {
 	// SawOfGroups, if not nil, receives the events of the streams that belong to groups while the source is scanned.
 	SawOfGroups func(*eventstore.ResolvedEvent) error
 
-	part logRange // the range of the log that the current round covers
+	part logRange // the section of the source server's event log that is being copied now
 }
 
 // FindChanges implements [Source].
@@ -57,7 +57,7 @@ func (f *ServerSource) FindChanges(ctx context.Context, p *Plan) (err error) {
 	return f.readAllBounds(ctx, p)
 }
 
-// add updates the state of a stream with its next event or metadata from the source's log.
+// add applies one record from the source server's log to what we know about the stream.
 func (s *Stream) add(p *Plan, r *eventstore.ResolvedEvent, isMetadata bool) {
 	e := r.Event
 	if !isMetadata && !IsTombstone(e) {

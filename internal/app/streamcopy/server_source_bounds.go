@@ -11,18 +11,18 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// A scan of the global log, $all, cannot tell which events of a stream are readable. The log includes truncated and
-// expired events, and leftovers of incomplete appends. On some servers it also lacks events written in transactions. So
-// after the scan, we read each changed stream directly.
+// The server's global log, $all, does not show exactly what a stream contains. For example, it still has events that
+// were truncated or have expired. So after scanning the log, we read each changed stream to learn where it really
+// starts and ends.
 
-// streamBounds is the result of reading a stream directly from the source, shortly after the log was scanned.
+// streamBounds records where a stream on the source server starts and ends, according to a read of that stream.
 type streamBounds struct {
-	known   bool  // the user may read the stream, and it is not hard-deleted
-	found   bool  // the stream is not soft-deleted
-	first   int64 // the first event that can be read, or one beyond the last
-	last    int64 // -1 if the server does not say it
+	known   bool  // we could read the stream; false if access was denied or it is permanently deleted
+	found   bool  // the server found the stream; false if it is soft-deleted or never existed
+	first   int64 // the number of the oldest event that still exists; past the end if there is none
+	last    int64 // the number of the newest event, or -1 if the server did not report it
 	lastID  uuid.UUID
-	changed bool  // the stream or its metadata was written to after the scan
+	changed bool  // somebody wrote to the stream or its metadata after we read the server's global log
 	next    int64 // the lowest event number written after the scan, or -1
 }
 
@@ -31,7 +31,7 @@ type streamBounds struct {
 type Repeat struct {
 	position eventstore.Position // the position of the last event with this number
 	id       uuid.UUID           // the ID of that last event
-	shown    uuid.UUID           // the ID of the event that reading the stream returns, or Nil if it is hidden
+	shown    uuid.UUID           // the ID that the stream itself has at this number; Nil if deleted or expired
 }
 
 func (s *Stream) addRepeat(r *eventstore.ResolvedEvent) {
@@ -44,7 +44,8 @@ func (s *Stream) addRepeat(r *eventstore.ResolvedEvent) {
 	}
 }
 
-// has reports whether an event from the log really belongs to the stream, and is not left over from a failed append.
+// has reports whether an event from the global log is part of the stream. If the cluster's leader fails during an
+// append, the log can keep events that never reached their stream.
 func (s *Stream) has(r *eventstore.ResolvedEvent) bool {
 	repeat := s.Repeats[r.Event.Number]
 	if repeat == nil {
@@ -79,7 +80,7 @@ func (f *ServerSource) readAllBounds(ctx context.Context, p *Plan) error {
 		return err
 	}
 
-	// Programs keep writing. Scan the rest of the log to find the streams that have changed since the first scan.
+	// Applications may have written to the source server while we were reading it. Find the streams that they changed.
 	later, err := f.nextRange(ctx, f.part)
 	if err != nil {
 		return err
@@ -114,9 +115,8 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 	var rejected *eventstore.ServerError
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
-	// We lack permission to read this stream directly, but have already seen its events and metadata in the global log.
-	// That is enough to work out which events to copy, as long as none of them can expire by age.
 	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0:
+		// We can do without this read: unless events expire by age, the global log has told us which ones to copy.
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		s.fail("%w", err)
 	case errors.As(err, &rejected):
@@ -128,7 +128,7 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 	return nil
 }
 
-// readEnds reads the last and the first event of a stream, and any event whose number appears twice in the log.
+// readEnds reads a stream's newest and oldest events, to find out where it starts and ends.
 func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds) error {
 	read := func(from eventstore.Checkpoint, opts ...eventstore.ReadOption) (eventstore.Page, error) {
 		return readWithTimeout(ctx, func(ctx context.Context) (eventstore.Page, error) {
@@ -140,7 +140,7 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds)
 
 	end, err := read(eventstore.End, eventstore.Backward())
 	a.last = end.Last
-	if err != nil || len(end.Events) == 0 { // if the last event is hidden, so are all earlier events
+	if err != nil || len(end.Events) == 0 { // events are removed oldest first, so if the newest is gone, all are
 		return err
 	}
 
@@ -162,6 +162,7 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds)
 		}
 	}
 
+	// After a failover, the global log can hold two events with the same number. Ask which one the stream has.
 	for number, repeat := range s.Repeats {
 		page, err := read(eventstore.At(number))
 		if err != nil {
@@ -174,21 +175,23 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds)
 	return nil
 }
 
-// correctLast corrects the last event that the log showed for a stream, using the result of reading the stream itself.
+// correctLast fixes our record of where a stream ends. That record came from the global log, which can contain events
+// from an interrupted append that never reached the stream.
 func (s *Stream) correctLast(a *streamBounds) {
 	from := &s.From
 	confirmsLast := a.last == from.Last && a.lastID != uuid.Nil
 	switch {
-	// A new event has reused a number that we saw in $all. So the old events from that number on never became part of
-	// the stream: they are left over from an incomplete append.
+	// The server has given a new event a number that we had already seen. So the append that first used this number
+	// never completed, and its events must not be copied.
 	case a.next >= 0 && a.next <= from.Last:
 		from.Last = a.next - 1
 		from.LastID = uuid.Nil
-	case !a.known: // in these three cases, the read tells nothing about the last event
-	case !a.found && (from.Soft || a.changed):
-	case a.last < 0 && a.found:
+	case !a.known: // the stream could not be read, so keep the last event number that we have
+	case !a.found && (from.Soft || a.changed): // a soft-deleted stream does not reveal where it ended
+	case a.last < 0 && a.found: // the server did not report the last event number
 	case a.last > from.Last && a.next != from.Last+1:
-		// See docs/maintainers/protocol.md, "Faults that lose events".
+		// The stream has an event that the global log left out, which is a known bug in some server versions. See
+		// docs/maintainers/protocol.md, "Faults that lose events".
 		s.fail("event %d is missing from the source's $all; if a rerun reports the same, upgrade the server", from.Last+1)
 	case a.last < from.Last || confirmsLast:
 		from.Last = a.last
@@ -208,20 +211,20 @@ func (s *Stream) determineFirst(a *streamBounds) {
 		s.First = byRules
 	case a.changed && from.Soft:
 		s.First = byRules
-	// The stream changed after we scanned the source's log, so its oldest events may have just been deleted. We copy
-	// the stream as it was during the scan, so those events must still be copied.
+	// The stream's oldest events may have been truncated since we scanned the global log. The log still has them, so
+	// copy the stream as it was at the time of the scan.
 	case a.changed && !expires:
 		s.First = min(s.First, byRules)
 	case a.changed || !a.known || from.Last < 0:
-	// The source shows events that its metadata should hide. For example, a server before 4.0 ignores numbers of more
-	// than 32 bits.
 	case s.First < from.FirstByRules():
+		// The source still serves events that the stream's retention settings should hide. Drop those settings, so
+		// that the target serves the same events.
 		from.Soft = false
-		from.Ignored = true
+		from.Ignored = true // for example, servers before version 4.0 ignore a limit that exceeds 32 bits
 		from.Metadata = withoutRetention(from.Metadata)
 	case from.Soft && a.found && RulesOf(from.Metadata).TruncateBefore == streammeta.Deleted32:
-		// Before 4.0 this number marks a soft delete, but this source treats it as an ordinary truncation point. Use
-		// the next number, which no server takes for a delete.
+		// Old servers mark a stream as deleted by truncating it at MaxInt32, but this stream is merely truncated there.
+		// Add one, so that the target cannot mistake it for a deleted stream.
 		from.Soft = false
 		from.Metadata = streammeta.WithTruncateBefore(from.Metadata, streammeta.Deleted32+1)
 	}

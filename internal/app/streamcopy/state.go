@@ -20,8 +20,8 @@ const (
 	ErasedKeyType = "personal-key-erased"
 	keyType       = "personal-key"
 
-	// copiedIDSuffix marks the event ID of each metadata event that this package writes. A later copy can then tell
-	// metadata that it may update from metadata that somebody else has set on the target.
+	// copiedIDSuffix ends the ID of every metadata event that we write. It lets us recognize our own writes later, so
+	// that we do not overwrite somebody else's.
 	copiedIDSuffix = "copied"
 )
 
@@ -30,9 +30,9 @@ type State struct {
 	Last      int64 // the number of the last event, -1 without events
 	LastID    uuid.UUID
 	RunStart  int64                      // all events from this number to Last are in the log
-	beforeRun int64                      // the last event in the log before RunStart, or -1
-	filler    int64                      // the number of the last placeholder event, or -1
-	erased    int64                      // the number of the last event that erases a key, or 0
+	beforeRun int64                      // the last event number before the latest gap in the numbering, or -1
+	filler    int64                      // the number of the last dummy event that replaces a deleted one, or -1
+	erased    int64                      // the number of the last event that erases an encryption key, or 0
 	IsKey     bool                       // the stream has a key of package typed
 	Metadata  []byte                     // as returned by Harmless
 	Ignored   bool                       // the server ignores the original of the metadata
@@ -110,8 +110,7 @@ func (s *State) FirstByRules() int64 {
 	return min(first, s.Last+1)
 }
 
-// first returns the number of the first event that is neither truncated, beyond the stream's maximum count, nor purged
-// from the log. That event may still have expired by age.
+// first returns the number of the oldest event that the stream still retains. It does not consider expiry by age.
 func (s *State) first() int64 {
 	first := s.FirstByRules()
 	if first > s.beforeRun {

@@ -12,7 +12,7 @@ var ErrErased = errors.New("the personal data were erased after they were read")
 // Error reports that new events were derived from data whose key has been erased. It matches ErrErased.
 type Error struct {
 	Person string
-	trace  *Trace // the outermost trace that recorded the erased key; may be nil
+	trace  *Trace // identifies the outermost operation that used the erased key, so it can be retried; may be nil
 }
 
 func (e *Error) Error() string {

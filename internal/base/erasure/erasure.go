@@ -26,7 +26,7 @@ type Expiry struct {
 	keys *keySet
 }
 
-// set returns the encryption keys that the value depends on. It accepts a nil receiver.
+// set is a nil-safe getter for the keys field.
 func (e *Expiry) set() *keySet {
 	if e == nil {
 		return nil
@@ -52,8 +52,8 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 		return other
 	case other.Until.IsZero():
 		return e
-	// An Expiry learns that an encryption key was erased by watching a counter in a key cache. These two watch
-	// different caches, but the combined Expiry can hold only one counter. It could miss an erasure, so expire it now.
+	// The two expiries being merged watch different counters of erased keys, and the result can watch only one. It
+	// could miss an erasure, so make it expire at once.
 	case e.Erasures != other.Erasures:
 		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
 	}
@@ -76,11 +76,12 @@ type Trace struct {
 	mu           sync.Mutex // guards the fields below
 	expiry       *Expiry
 	keys         map[KeyID]Find
-	isPartial    bool      // a cached value was used whose encryption keys cannot be looked up again from here
+	isPartial    bool      // the keys map is incomplete, because some data came from a cache, already decrypted
 	trustedUntil time.Time // until this time, Renew trusts the keys without reading them again
 }
 
-// fewKeys is how many encryption keys we can afford to reread each time we check that none has been erased.
+// fewKeys limits the cost of checking whether a value's encryption keys have been erased. With more keys than this, a
+// recent check may be reused instead of reading them all again.
 const fewKeys = 16
 
 type traceKey struct{}
@@ -97,7 +98,7 @@ func From(ctx context.Context) *Trace {
 	return t
 }
 
-// next returns the enclosing trace to which added keys are passed on, or nil if they stay in this trace.
+// next returns the trace of the enclosing operation, if it too should record the encryption keys that t records.
 func (t *Trace) next() *Trace {
 	if t.isAttempt {
 		return nil
@@ -155,7 +156,7 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 
 	start := time.Now()
 	keys, isPartial := t.take()
-	// If some data came from a cache already decrypted, we cannot reread its keys here, so assume the worst.
+	// We cannot check whether the encryption keys behind cached data still exist, so assume that one was erased.
 	if isPartial {
 		return false, nil
 	}

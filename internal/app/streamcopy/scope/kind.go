@@ -64,11 +64,11 @@ var table = []*Kind{
 	{Treatment: Rebuilt, patterns: []string{
 		"$stats-*", "$scavenges", "$scavenges-*", "$scavengePoints", "$epoch-information", "$event-types",
 		"$streams-created", "$mem-*", "$idx-*",
-		"$users", "$users-*", ProjectionPrefix + "$*", // the list of projections, and the system projections
+		// The last pattern matches the server's built-in projections and its list of all projections.
+		"$users", "$users-*", ProjectionPrefix + "$*",
 	}},
 	Settings, Policies, Users, Definitions,
 	{
-		// With no Treatment set, these streams are left behind.
 		Note: "these streams configure server features and are not copied; set up the features on the target",
 		patterns: []string{
 			"$connectors*", "$conn-*", "$auto-scavenge*", "$registry", "$registry-*", "$registry/*", "$UserIndex-*", "$all-indexes",
@@ -76,7 +76,7 @@ var table = []*Kind{
 		},
 	},
 	{
-		// Applications may use names with $ too, so copy every name that no server is known to use.
+		// Any other stream whose name starts with $ may belong to an application, so copy it.
 		Treatment: Copied,
 		Note:      "streams whose names start with $ are copied, because they are not known system streams",
 		patterns:  []string{"$*"},

@@ -6,8 +6,7 @@ import (
 	"sync"
 )
 
-// examples is how many stream or group names a message lists before it is cut short with "and more".
-// A message lists every name if the user must act on each.
+// examples is how many stream or group names a message gives as examples before it ends with "and more".
 const examples = 3
 
 // Notes collects messages for the user, each with the names of the streams or groups that it is about. It is safe for
@@ -27,7 +26,7 @@ type note struct {
 // Add adds a name to a note that gives examples. With an empty name, it adds only the text.
 func (n *Notes) Add(text, name string) { n.add(text, name, false) }
 
-// AddEach adds a name to a note that lists all of them.
+// AddEach adds a name to a note that lists all of them. Use it when the user must act on every name.
 func (n *Notes) AddEach(text, name string) { n.add(text, name, true) }
 
 func (n *Notes) add(text, name string, listsAll bool) {
