@@ -26,7 +26,7 @@ type Group struct {
 	LastProcessed int64 // event number of the last checkpoint, -1 before the first one
 	LastKnown     int64 // number of the last event of the stream, -1 before the first one; see Lag
 	ReadBuffer    int
-	LiveBuffer    int64
+	LiveBuffer    int64 // cached copies of recently appended events; not a measure of the backlog
 	RetryBuffer   int
 	InFlight      int // sent to consumers and not yet acknowledged
 	Connections   int
@@ -50,8 +50,8 @@ type Group struct {
 
 	lag     lagRange
 	parked  int64
-	counted bool // the parked messages could be counted
-	summary bool // the server sent only a list entry, which lacks buffer counts and consumers
+	counted bool // the number of dead-lettered messages is known
+	summary bool // the data came from listing the groups, where the server omits buffer counts and consumers
 }
 
 // Parked returns the number of parked messages, or false if they could not be counted. By default only administrators
@@ -132,7 +132,7 @@ type Consumer struct {
 	Name      string  `json:"connectionName"` // of its connection; empty if the server does not report it
 }
 
-// group is the server's JSON for a persistent subscription. Entries of a list omit some of the keys.
+// group is the server's JSON for a persistent subscription. When listing subscriptions, the server omits some keys.
 type group struct {
 	Stream        string     `json:"eventStreamId"`
 	Name          string     `json:"groupName"`
@@ -174,10 +174,11 @@ type settings struct {
 	Strategy        string `json:"namedConsumerStrategy"`
 }
 
-// eventNumber returns the given event number, or -1 if any of the JSON values is null, which means "no such event".
+// eventNumber converts an event number from the server's JSON, returning -1 for "no such event". Newer servers signal
+// that case with a null in the number's string form, which the caller passes in texts.
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
 	for _, text := range texts {
-		if string(text) == "null" && g.Stream != eventstore.AllStreams { // $all uses positions, not numbers
+		if string(text) == "null" && g.Stream != eventstore.AllStreams { // $all has no event numbers, so keep the 0
 			return -1
 		}
 	}
@@ -193,7 +194,6 @@ func positionIn(text string) eventstore.Position {
 	return p
 }
 
-// toGroup converts the JSON of a server to a Group.
 func (g *group) toGroup() Group {
 	c := &g.Config
 	return Group{

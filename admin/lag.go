@@ -34,17 +34,16 @@ func (g *Group) LagAtMost() (int64, bool) {
 	return max(g.lag.upper, g.Lag()), g.lag.hasUpper || g.isLive() && !g.summary
 }
 
-// lagRange holds the bounds on a group's lag that were found by reading streams.
+// lagRange holds the bounds on a consumer group's backlog, which we compute by counting events in its stream.
 type lagRange struct {
 	lower, upper int64
 	hasUpper     bool
 }
 
-// inMemory returns how many of the group's waiting messages the server has loaded into memory. LiveBuffer is left out,
-// because it only caches copies of recently appended events.
+// inMemory returns how many unprocessed messages the server has loaded into memory for this consumer group.
 func (g *Group) inMemory() int64 { return int64(g.ReadBuffer) + g.unfinished() }
 
-// unfinished returns how many messages were delivered or replayed, but are not yet acknowledged or parked.
+// unfinished returns how many messages are awaiting an acknowledgment or are queued for another delivery.
 func (g *Group) unfinished() int64 { return int64(g.RetryBuffer + g.InFlight) }
 
 // lastKnown returns the checkpoint after the last event that the group has seen, or false if it has seen none.
@@ -68,9 +67,9 @@ type measurement struct {
 
 	reader       *reader
 	where        eventstore.Filter     // the server-side filter of a group on $all
-	origin       eventstore.Checkpoint // the group's checkpoint, or its start if it has none; End if unknown
+	origin       eventstore.Checkpoint // where to start counting the backlog; eventstore.End if unknown
 	writtenAt    time.Time             // when the checkpoint was written; zero if there is none
-	hasWrittenAt bool                  // writtenAt is known, even if it is zero
+	hasWrittenAt bool                  // we know when the checkpoint was written, or that there is none
 }
 
 // measure fills in a group's lag, checkpoint, filter and the time of its oldest waiting event. If a read fails, the
@@ -89,8 +88,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	case g.isLive(): // the group has caught up, so it has read every event
 		m.findOldest(ctx, known)
 	case hasKnown && g.LiveBuffer == 0 && g.Settings.LiveBuffer > 0:
-		// The server buffers newly appended events for the group, and that buffer is empty. So the last known event
-		// came from the group's own reading, and everything after it is unread.
+		// The group is catching up, and no new appends are buffered for it. In this state, the server's "last known
+		// event" statistic shows how far the group has read, so count everything after it as unread.
 		unread := m.span(ctx, known, eventstore.End, backlog.DefaultLimit)
 		g.lag = lagRange{lower: g.inMemory() + unread.count, upper: g.inMemory() + unread.count, hasUpper: unread.complete}
 		m.findOldest(ctx, known)
@@ -98,10 +97,10 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 			g.OldestWaiting = unread.created(0)
 		}
 	case hasKnown && g.LiveBuffer > 0:
-		// The server tells a group about each append, even while the group is still reading older events. The last
-		// known event is then just the end of the stream, so measure progress from the checkpoint.
+		// Events were appended while the group was catching up. That moved the server's "last known event" statistic to
+		// the end of the stream, so measure progress from the checkpoint instead.
 		m.fromCheckpoint(ctx, known)
-	default: // it has not read its first page yet
+	default: // nothing shows the group's progress, for example before its first read of the stream
 		m.fromCheckpoint(ctx, eventstore.End)
 	}
 }
@@ -114,7 +113,7 @@ func (m *measurement) readSettings() (start eventstore.Checkpoint, countable boo
 	}
 
 	stored := m.reader.config(m.Group)
-	if stored == nil { // a group on $all may have a filter, and we cannot count its events without knowing it
+	if stored == nil { // without the settings, we cannot tell which events of the global log the group filters out
 		return eventstore.End, m.Stream != eventstore.AllStreams
 	}
 	if m.summary {
@@ -125,7 +124,7 @@ func (m *measurement) readSettings() (start eventstore.Checkpoint, countable boo
 	return m.Settings.ForCreate().From, true
 }
 
-// readCheckpoint finds the group's checkpoint, from which waiting events are counted.
+// readCheckpoint finds the consumer group's saved position in its stream. The backlog is counted from there.
 func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Checkpoint) {
 	checkpoint, reported := m.after(m.LastProcessed, m.LastProcessedPosition)
 	m.Checkpoint = checkpoint
@@ -134,7 +133,7 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 		return
 	}
 
-	// Read the checkpoint from the stream that stores it. A 4.1 server omits it from a freshly loaded group's status.
+	// Read the stored checkpoint, because server 4.1 does not report it for a group that has just started running.
 	e, err := m.reader.event(ctx, groupconfig.CheckpointStream(m.Stream, m.Name), lastEvent)
 	m.hasWrittenAt = err == nil || errors.Is(err, ErrNotFound)
 	if e != nil {
@@ -144,7 +143,7 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 	switch {
 	case reported:
 	case m.hasWrittenAt && e == nil:
-		m.origin = start
+		m.origin = start // there is no checkpoint yet, so count from the configured starting point
 	case e != nil && checkpoint.UnmarshalText([]byte("after "+strings.Trim(string(e.Data), "\"\\ \r\n"))) == nil:
 		m.Checkpoint = checkpoint
 		m.origin = checkpoint
@@ -155,41 +154,41 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 	}
 }
 
-// fromCheckpoint estimates the lag by counting the events between the group's checkpoint and end.
+// fromCheckpoint estimates the lag by counting events from the group's checkpoint up to the given end position.
 func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpoint) {
 	from, hasOrigin := m.origin, !m.origin.IsEnd()
 	if !hasOrigin {
-		// We do not know where the group started. Count only the new events that the server has buffered for it.
+		// The consumer group's starting point is unknown. Count only the recent appends that the server has buffered
+		// for the group, since those are known to come after its start.
 		from = m.newest(ctx, end, m.LiveBuffer)
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
 	if !hasOrigin && m.hasWrittenAt && m.writtenAt.IsZero() && m.Processed == 0 {
-		// A group created at the end of the stream has no recorded starting point. But nothing was delivered yet, so
-		// the oldest event in the server's buffer is that point, unless the buffer has filled up.
+		// This consumer group began at the end of the stream and has delivered nothing. The server buffers every later
+		// append for it, so unless that buffer is full, we have counted from the group's true start.
 		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
 	}
 
 	finished, inOrder := m.maxFinished(), m.maxFinishedInOrder(s)
-	// The server saves a checkpoint after every N finished events, unless an older message is still unacknowledged.
-	// There is no such message here, so fewer than N events after the checkpoint can be finished.
+	// No unacknowledged message is holding the checkpoint back, so the server keeps advancing it. That limits how many
+	// events after the checkpoint can have been processed already.
 	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() {
 		finished = min(finished, inOrder)
 	}
-	m.lag.lower = s.count - finished // can exceed the count, because requeued dead letters add to the backlog
+	m.lag.lower = s.count - finished // finished can be negative, as requeued dead letters add to the backlog
 
-	// The count is an upper bound only if every event before the checkpoint has been processed. A filter breaks that
-	// rule: when it skips an event, the server can move the checkpoint there, past events that are still unprocessed.
+	// With a filter, the server can move the checkpoint past unprocessed events. Counting from the checkpoint would
+	// miss those, so a filtered group gets no upper bound on its backlog.
 	m.lag.hasUpper = hasOrigin && s.complete && m.Filter == ""
-	// The server still delivers an event that it loaded into memory before the event was deleted. Deleted events are
-	// counted in s.hidden rather than s.count, so add as many of them as could be in memory.
+	// Deleted events are still delivered if the server had already loaded them, so allow for them in the upper bound.
 	m.lag.upper = s.count + min(s.hidden, m.inMemory())
 	switch {
 	case !m.lag.hasUpper:
 	case m.summary:
 		m.lag.hasUpper = s.hidden == 0 && !m.mayHaveReplayed(ctx)
 	case m.unfinished() > 0 && (m.Processed == 0 || m.mayHaveReplayed(ctx)):
-		// Dead-lettered messages can be requeued. They may be older than the checkpoint, where the count above began.
-		// Any unacknowledged message could be one of those, so add them all.
+		// Requeued dead letters can be older than the checkpoint, so counting from the checkpoint misses them. Raise
+		// the backlog's upper bound as if every unacknowledged message were such a dead letter.
 		m.lag.upper += m.unfinished()
 	}
 
@@ -204,38 +203,37 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 }
 
-// maxFinished estimates how many events after the group's checkpoint are already acknowledged or dead-lettered.
-// Counting all events after the checkpoint and subtracting this estimate gives a lower bound on the backlog.
+// maxFinished returns a high estimate of how many events after the checkpoint are acknowledged or dead-lettered.
 func (m *measurement) maxFinished() int64 {
-	// A pinned group assigns each event to one particular consumer. If that consumer is busy, server version 26.1 puts
-	// the event in the retry queue without counting a delivery. So subtract only the in-flight messages from the
-	// delivery count, and not the retry queue as well.
+	// With a pinned strategy, server 26.1 puts an event in the retry queue while its assigned consumer is busy. That
+	// event was never counted as a delivery, so unlike below, do not subtract the queue from the delivery count.
 	if m.isPinned() && m.Processed > 0 {
 		return m.Processed - int64(m.InFlight)
 	}
-	// When the server loads a group, it starts again from the checkpoint, and Processed counts the deliveries since
-	// then. Each delivery that is no longer pending may have finished one event.
+	// Processed counts the deliveries since the group last resumed from its checkpoint. Assume that all of them
+	// succeeded, except those still in flight or queued for a retry.
 	return m.Processed - m.unfinished()
 }
 
-// isPinned reports whether the group can deliver an event before an older one.
+// isPinned reports whether the group assigns each event to a fixed consumer. Such a group can deliver out of order,
+// because an event waits while its consumer is busy.
 func (m *measurement) isPinned() bool { return strings.HasPrefix(m.Settings.Strategy, "Pinned") }
 
-// checkpointDelay is the longest that a server takes to write a checkpoint that is due. Servers check once a second.
+// checkpointDelay is how long we allow a server to write a checkpoint that is due: its one-second timer plus a margin.
 const checkpointDelay = 2 * time.Second
 
-// maxFinishedInOrder returns the most events that can lie between the checkpoint and the first unacknowledged, unparked
-// event. The given span must begin at the checkpoint.
+// maxFinishedInOrder returns an upper bound on how many consecutive events right after the checkpoint have been
+// processed. The given span must begin at the checkpoint.
 func (m *measurement) maxFinishedInOrder(s span) int64 {
 	if m.Settings == (GroupSettings{}) {
 		return s.count
 	}
 
-	// The server writes a new checkpoint as soon as MaxCheckpoint consecutive events after the old one are acknowledged
-	// or dead-lettered. So the result must be below that setting.
+	// Had MaxCheckpoint consecutive events been processed, the server would already have written a newer checkpoint.
 	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
 	if m.hasWrittenAt && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
-		limit = min(limit, m.Settings.MinCheckpoint) // after the checkpoint interval, fewer events trigger a write
+		// Once the checkpoint interval has passed, MinCheckpoint events are enough for the server to write one.
+		limit = min(limit, m.Settings.MinCheckpoint)
 	}
 	return int64(max(limit-1, 0))
 }
@@ -247,13 +245,13 @@ func (m *measurement) mayHaveReplayed(ctx context.Context) bool {
 	return e != nil || isUnknown
 }
 
-// lastReplay returns the event that records the latest replay of parked messages. Each replay writes the metadata of
-// the dead-letter stream, so this is its last metadata event.
+// lastReplay returns the event that records when the group's dead letters were last requeued.
 func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error) {
+	// Requeuing updates the dead-letter stream's metadata, which is stored in a stream with the prefix $$.
 	return m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
 }
 
-// useReplayTime sets OldestWaiting to the time when the group's dead-lettered messages were last requeued.
+// useReplayTime dates a backlog that consists only of requeued dead letters. Their wait began when they were requeued.
 func (m *measurement) useReplayTime(ctx context.Context) {
 	replay, _ := m.lastReplay(ctx)
 	if replay != nil {
@@ -261,33 +259,33 @@ func (m *measurement) useReplayTime(ctx context.Context) {
 	}
 }
 
-// findOldest sets OldestWaiting to the estimated write time of the oldest message that the server has in memory. The
-// caller passes how far the group has read, so that the search can stop there.
+// findOldest sets OldestWaiting by estimating when the oldest unprocessed message in the server's memory was written.
+// The end parameter is the position up to which the group has read its stream.
 func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint) {
 	waiting := m.inMemory()
 	if waiting == 0 {
 		return
 	}
-	if end.IsStart() { // the group has read no event since it was loaded, so the backlog came from a replay
+	if end.IsStart() { // nothing was read from the stream, so the waiting messages must be requeued dead letters
 		m.useReplayTime(ctx)
 		return
 	}
 
-	// Changing a group's settings restarts it from its stored checkpoint. If a newer checkpoint is being written just
-	// then, the group ends up behind that checkpoint, and order is positive.
+	// Check whether the checkpoint is ahead of what the group has read. That happens if a settings change restarts the
+	// group while a checkpoint is still being written.
 	order, _ := m.origin.Compare(end)
 	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
-		// The checkpoint is no guide here: it is unknown, or may lie past events that are still unprocessed. Assume
-		// instead that the N messages in memory are the last N that the group read, and take the first of those.
+		// The checkpoint is unknown or may be past unprocessed events, so search backward for the oldest waiting
+		// message. Assume that the waiting messages are the ones that the group read last.
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
 	}
 
 	enough := waiting + min(m.Processed, int64(m.Settings.MaxCheckpoint))
-	limit := min(2*enough, backlog.DefaultLimit) // $all also has events that groups never receive
+	limit := min(2*enough, backlog.DefaultLimit) // doubled, as $all has bookkeeping events that are never delivered
 	s := m.span(ctx, m.origin, end, limit)
 	switch {
-	case s.complete && s.count+s.hidden == 0: // no events after the checkpoint, so the backlog came from a replay
+	case s.complete && s.count+s.hidden == 0: // nothing follows the checkpoint, so only requeued dead letters wait
 		m.useReplayTime(ctx)
 	case s.complete || s.count >= enough:
 		m.OldestWaiting = s.created(max(min(s.count-waiting, m.maxFinishedInOrder(s)), 0))
