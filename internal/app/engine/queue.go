@@ -18,7 +18,8 @@ const (
 	maxCallers    = 256
 	maxRoundBytes = 256 << 10
 	maxRoundTime  = 10 * time.Millisecond
-	// roundTimeout is the age at which a batch stops waiting for a slow caller's events, and is sent without them.
+	// roundTimeout is the deadline for a round, which is a batch of writes. If a caller is still computing its events
+	// by then, the other writes are sent without it.
 	roundTimeout = 100 * time.Millisecond
 )
 
@@ -27,64 +28,64 @@ type queue[S any] struct {
 	stream  string
 	round   *round[S]
 	waiting list.List   // holds *caller[S], in the order of service
-	fresh   bool        // the previous round failed, so cached states must be refreshed
-	watch   *time.Timer // checks for slow callers; nil until a caller has had to wait
+	fresh   bool        // the last batch of writes failed, so the next must not trust cached states
+	watch   *time.Timer // keeps a slow caller from blocking the queue; nil until a caller has had to wait
 	// straggler is a slow caller that missed its batch and is still computing its events. The next batch waits for it.
-	// It stays nil if the engine has a call timeout, because callers may then compute their events concurrently.
 	straggler *caller[S]
 }
 
-// round is a batch of callers that decide one after another, and whose events are stored by a single append.
+// round is a batch of writes to one stream. Its callers compute their events one after another, and then a single
+// append stores them all.
 type round[S any] struct {
 	progress[S]
 	stream   string
-	queue    *queue[S]  // nil once the queue has stopped waiting for this round
-	admits   uint64     // only callers with an arrival number up to this may join
-	deciding *caller[S] // the caller whose turn it is; nil once the round is being sent
+	queue    *queue[S]  // the stream's queue; nil once this batch no longer blocks the next one
+	admits   uint64     // the sequence number of the last caller that may join this batch
+	deciding *caller[S] // the caller that is now computing its events; nil once the append has started
 	members  []member[S]
 	present  int // how many members are still waiting for the result
 	events   []eventstore.EventData
 	bytes    int
-	// Each caller in a batch updates an in-memory state and passes it to the next caller. isSeen means that the state
-	// has been passed on, so it is no longer private to the first caller.
+	// isSeen means that a second caller has seen the first caller's changes to the in-memory state. They can then no
+	// longer be undone if the append fails.
 	isSeen bool
 	cancel context.CancelFunc // cancels the append if it runs in its own goroutine
 	end    *Watermark         // where the stream ends after this batch; nil unless the batch succeeded
 }
 
-// member is a caller whose events have been added to a batched append.
+// member is one of the writes in a batched append.
 type member[S any] struct {
 	*caller[S]
 	from, to int           // its events are round.events[from:to]
-	took     time.Duration // how long its decision took
+	took     time.Duration // how long the caller took to compute its events
 }
 
 // phase is how far one caller's write has progressed.
 type phase int
 
 const (
-	waiting  phase = iota // it is queued behind the stream's other callers
-	deciding              // it is computing its events; back to waiting if it holds up its batch for too long
-	decided               // its events are in a batch; back to waiting if they are not stored and can be retried
-	cleanup               // its events are stored, and it runs the cleanup function that Engine.Commit returned
-	done                  // it has its result or has given up, which can happen in any phase
+	waiting  phase = iota // the write is queued behind others for the same stream
+	deciding              // the caller is computing the events to write
+	decided               // the events are in a batch whose append has not finished yet
+	cleanup               // the events are stored, and the caller runs the function that Engine.Commit returned
+	done                  // the caller has its result, or has given up
 )
 
 // callerState is the part of a caller's state that Engine.mu guards.
 type callerState[S any] struct {
 	retryState
 	phase     phase
-	arrival   uint64
+	arrival   uint64        // this caller's sequence number
 	element   *list.Element // its entry in the queue, while it is waiting
-	round     *round[S]     // the batch that it has joined; not valid while it is waiting or done
-	hasEvents bool          // it has added events to that round
+	round     *round[S]     // the batch that this caller has joined; not valid while it is queued or finished
+	hasEvents bool          // this caller has added at least one event to its batch
 	conflict  *conflict     // set if its append was rejected and it must back off before it retries
-	// A batch may be sent without waiting for a slow caller. late then keeps that caller's events for its next try.
+	// If this caller was too slow to join a batch, its events are kept here for its next attempt.
 	late *late[S]
-	// A caller updates an in-memory state before its events are stored. wasUnseen means that the append then failed and
-	// no other caller has seen the update, so it is safe to undo.
+	// wasUnseen means that no other caller saw the in-memory changes from this caller's last, failed attempt. That
+	// makes them safe to undo.
 	wasUnseen bool
-	isUnused  bool          // no other caller refers to its embedded queue, so it can be recycled
+	isUnused  bool          // this caller may return to the sync.Pool, because no other caller points into it
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
 }
 
@@ -142,7 +143,7 @@ func (e *Engine[S]) putBack(c *caller[S]) {
 	e.startWatch(q)
 }
 
-// startRound begins a new batch of writes to the queue's stream, and gives the first caller its turn.
+// startRound begins a new batch of writes to a stream, and lets the first caller compute its events.
 func (e *Engine[S]) startRound(q *queue[S], r *round[S], first *caller[S]) {
 	q.round = r
 	r.stream = q.stream
@@ -160,7 +161,7 @@ func (r *round[S]) give(c *caller[S]) {
 	c.set(deciding)
 }
 
-// release detaches a round from its queue, so that the next waiting callers can be served.
+// release lets a stream's next batch of writes start, without waiting any longer for the batch r.
 func (e *Engine[S]) release(r *round[S]) {
 	if q := r.queue; q != nil {
 		r.queue = nil
@@ -168,7 +169,7 @@ func (e *Engine[S]) release(r *round[S]) {
 	}
 }
 
-// serve starts a round for the next waiting caller, or removes the queue if nobody is waiting.
+// serve starts the next batch of writes to a stream, or removes the queue if nobody is waiting.
 func (e *Engine[S]) serve(q *queue[S]) {
 	if q.straggler != nil {
 		q.round = nil
@@ -187,7 +188,7 @@ func (e *Engine[S]) serve(q *queue[S]) {
 	delete(e.queues, q.stream)
 }
 
-// resume unblocks a queue that was waiting for the slow caller c to finish its decision.
+// resume unblocks a queue if it was waiting for the slow caller c to finish computing its events.
 func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	if q != nil && q.straggler == c {
 		q.straggler = nil
@@ -197,7 +198,8 @@ func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	}
 }
 
-// await blocks until the caller may decide, and returns its turn. It returns nil once the caller's result is ready.
+// await blocks until the caller may compute the events to write, and returns what it needs for that. It returns nil if
+// the write has finished instead.
 func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -228,8 +230,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 
 	r := c.round
-	// If this caller was too slow for an earlier batch, it kept its events. They are valid only directly after that
-	// batch in the stream, so discard them if the batch failed or another caller is now ahead of this one.
+	// Events kept from an earlier attempt were computed to follow that attempt's batch. Discard them if that batch
+	// failed, or if another caller's events would now come in between.
 	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
 		c.late = nil
 	}
@@ -252,7 +254,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	return &c.turn, nil
 }
 
-// accept adds a caller's new events to their batch. It reports whether the caller must send the batch itself.
+// accept adds a caller's new events to the current batch. It returns true if no other caller shares the batch, in which
+// case this caller must send it.
 func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventData, outdated error) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -262,7 +265,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	if r.deciding == c && c.alone && !t.isFirst {
 		e.sendEarly(r)
 	}
-	// The batch went ahead without this caller. Keep its events, because its next attempt may be able to reuse them.
+	// The batch of writes was sent without this caller's events. Keep them, to avoid computing them again if possible.
 	if r.deciding != c {
 		c.uncounted++
 		if outdated == nil {
@@ -306,7 +309,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	return false
 }
 
-// next returns the waiting caller that may join a round next, or nil if the round should be sent as it is.
+// next returns the first waiting caller if it may join the batch r, and otherwise nil.
 func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	if r.queue == nil || r.queue.waiting.Len() == 0 || e.Alone || r.members[0].alone {
 		return nil
@@ -351,7 +354,7 @@ func (e *Engine[S]) proceed(r *round[S]) {
 	}()
 }
 
-// sendEarly sends a batch without waiting for the current caller's events. That caller goes back into the queue.
+// sendEarly sends a batch without the caller that was about to join it, and puts that caller back in the queue.
 func (e *Engine[S]) sendEarly(r *round[S]) {
 	e.putBack(r.deciding)
 	r.admits = 0
@@ -364,7 +367,7 @@ func (e *Engine[S]) startWatch(q *queue[S]) {
 	}
 }
 
-// watch runs on a timer, and keeps a slow decision from blocking the other callers of a stream.
+// watch runs on a timer. It keeps a caller that is slow to compute its events from blocking other writes to the stream.
 func (e *Engine[S]) watch(q *queue[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -380,7 +383,7 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	case len(r.members) > 0:
 		if time.Since(r.startedAt) >= roundTimeout {
 			r.deciding.alone = true
-			if e.CallTimeout == 0 {
+			if e.CallTimeout == 0 { // this setting promises that a stream's callers never compute events concurrently
 				q.straggler = r.deciding
 			}
 			e.sendEarly(r)
@@ -419,7 +422,9 @@ func (e *Engine[S]) complete(r *round[S], o outcome) {
 		default:
 			if isConflict {
 				r.recordConflict(i, o.err)
-			} else { // the error may be another caller's fault, such as an append that is too large
+			} else {
+				// One caller can make a whole batch fail, for example with too much data. So if the append was
+				// rejected or panicked, retry each write separately.
 				m.alone = m.alone || !eventstore.MaybeApplied(o.err) || errors.Is(o.err, errStopped)
 				m.uncounted++
 			}
@@ -440,7 +445,7 @@ func (e *Engine[S]) complete(r *round[S], o outcome) {
 	}
 }
 
-// leave removes a caller from its queue or round, so that the others can continue without it.
+// leave removes a caller from its queue or batch, so that the other writes to the stream can continue without it.
 func (e *Engine[S]) leave(c *caller[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
