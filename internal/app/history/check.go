@@ -65,7 +65,7 @@ func (s Stream) CheckPosition(ctx context.Context, from eventstore.Checkpoint) e
 // fingerprintBefore returns the fingerprint of the last record before a checkpoint, or zero if there is no such record.
 func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint) (Fingerprint, error) {
 	opts := s.options(eventstore.Backward(), eventstore.Limit(1))
-	if s.isAll() { // the record may be a link whose target the user may not read
+	if s.isAll() { // do not follow links, which can fail if the user has no access to the linked stream
 		opts = append(opts, eventstore.RawLinks())
 	}
 
@@ -74,8 +74,8 @@ func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint)
 	switch {
 	case isPosition && at.Exclusive():
 		at = eventstore.AtPosition(p)
-	// We need the last record before this position, but a backward read skips that record if the Prepare field is 0.
-	// The server usually leaves it 0 in the position that ends a page, so fill it in.
+	// A position from the server may have its Prepare offset unset. A backward read from there would miss the record
+	// that we want, so use the Commit offset for both.
 	case isPosition:
 		at = eventstore.AfterPosition(eventstore.Position{Commit: p.Commit, Prepare: p.Commit})
 	case isNumber && at.Exclusive():

@@ -32,10 +32,9 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	switch {
 	case !ordering.Before(confirmed, at):
 		return false, nil
-	// A checkpoint such as "after event 7" is valid only if that event exists, but the server's events end earlier.
-	// Over gRPC that proves nothing for $all, because hidden records may follow the end that the server reports.
+	// Over gRPC, the end that the server reports for $all can be too early, so leave that case to the check below.
 	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
-		return true, nil
+		return true, nil // for example, the checkpoint is "after event 7" but the last event is number 5
 	case !s.isAll():
 		return false, nil
 	}
@@ -45,15 +44,14 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	return err == nil && ordering.Before(end, at), err
 }
 
-// endOfLog returns the last valid checkpoint of $all, or End if the server does not report it. The checkpoint can be
-// after the last event that a read returns.
+// endOfLog returns the highest checkpoint that is valid in $all, the server's global log.
 func endOfLog(
 	ctx context.Context, c *eventstore.Client, unverified eventstore.Checkpoint, opts []eventstore.CallOption,
 ) (eventstore.Checkpoint, error) {
 	// A forward read from (-1, -1) returns the end of the log. ReadPage cannot send that request.
 	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
-		return eventstore.End, err
+		return eventstore.End, err // the server did not say where its log ends, so rule out no checkpoint
 	}
 	next := eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit}
 	if c.Transport().Protocol().RecordPositions {
@@ -66,14 +64,14 @@ func endOfLog(
 	if at.Commit <= next.Commit {
 		return eventstore.AfterPosition(next), nil
 	}
-	// Test the checkpoint with a backward read, which the server rejects if it starts beyond the log.
+	// Find out whether the checkpoint lies within the log. If not, the server rejects a backward read from there.
 	page, err = readOne(ctx, c, &messages.AllRead{Commit: at.Commit, Prepare: at.Commit, Count: 1, Backward: true}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
 		return eventstore.AfterPosition(next), err
 	}
 
-	// The backward read also succeeds from the very end of the log, where nothing is written yet. An exclusive
-	// checkpoint needs an existing record at its position, so make sure that it is not at the very end.
+	// A checkpoint that means "after the record at offset N" is valid only if that record exists. The read above does
+	// not prove that, because it also succeeds if the log ends exactly at N.
 	if unverified.Exclusive() {
 		// Read from an impossible position on purpose. Newer servers say in their error where the log ends.
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)

@@ -10,22 +10,21 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// When a server-side projection is reset or recreated, it truncates its output streams and writes them again with
-// higher event numbers. A reader must not take these for new events. It can tell because the last event that it saw is
-// gone, and the next one comes from a different run of the projection.
+// This file detects the reset of a projection, a server-side job that writes derived streams. After a reset, the job
+// writes its old output again under higher event numbers, and readers must not mistake that for new events.
 
 // ErrStartedOver comes with eventstore.ErrHistoryChanged if a projection writes its stream again.
 var ErrStartedOver = errors.New("a projection was reset and writes its stream again")
 
-// firstEpoch is the epoch of a projection that was never reset.
+// firstEpoch identifies a projection's first run. Each reset starts another run, with a new number called its epoch.
 const firstEpoch = -1
 
-// epochOf returns the ID and the epoch of the projection that wrote an event. The ID is 0 if no projection wrote it.
+// epochOf returns which projection wrote an event, and in which run. Each reset starts a new run, or epoch.
 func epochOf(e *eventstore.ResolvedEvent) (projection, epoch int) {
 	// A projection starts each event's metadata with `{"$v":"ID:EPOCH:`, where the epoch changes at every reset.
 	version, isStamped := bytes.CutPrefix(e.Original().Metadata, []byte(`{"$v":"`))
 	if !isStamped || e.All {
-		return 0, 0
+		return 0, 0 // not written by a projection, or read from the global log
 	}
 	return parseEpoch(version)
 }
@@ -47,9 +46,8 @@ func MayStartOver(m *Fingerprint, next *eventstore.ResolvedEvent) bool {
 	switch {
 	case projection == 0 || m.IsZero():
 		return false
-	// Resetting a projection makes it write its old output again. Here we cannot tell whether a reset came before or
-	// after the previous event, so ask for a check if there has ever been one.
-	case m.Projection == 0: // the previous event's projection is unknown, as when an older release did not record it
+	case m.Projection == 0: // we do not know who wrote the previous event; older releases did not save that
+		// If the projection was ever reset, that may have happened between the previous event and this one.
 		return epoch != firstEpoch
 	default:
 		return projection != m.Projection || epoch != m.Epoch
@@ -67,6 +65,7 @@ func (s Stream) CheckEpoch(ctx context.Context, m *Fingerprint, next *eventstore
 	if err != nil {
 		return err
 	}
+	// A reset deletes the old output of a projection. So if the last event that we saw is gone, assume a reset.
 	if result != Same {
 		return fmt.Errorf("%w: %w: %q starts over at event %d",
 			eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)

@@ -17,8 +17,8 @@ type Verifier struct {
 	Point
 
 	connection int64 // identifies the connection on which the reader last subscribed
-	// A server that is restored from a backup can lose events that the reader has already seen. result is the outcome
-	// of the latest check for such a loss.
+	// result says whether the server still had the reader's last event when we last checked. It may not, for example
+	// after a restore from backup.
 	result CheckResult
 }
 
@@ -76,8 +76,8 @@ func (t *Verifier) Identify(ctx context.Context) Point {
 	return t.Point
 }
 
-// fingerprintTimeout limits the request for the ID of the last event before a checkpoint. That ID only serves to detect
-// lost events later, so a reader can continue without it.
+// fingerprintTimeout limits the wait for a fingerprint, the event ID that later tells us whether the server lost data.
+// A reader can continue without one.
 const fingerprintTimeout = 5 * time.Second
 
 func (t *Verifier) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) {

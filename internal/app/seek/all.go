@@ -19,7 +19,7 @@ func (f Finder) searchAll(ctx context.Context, t time.Time) (*eventstore.Resolve
 	}
 
 	from := eventstore.End
-	examined, nextSkip := 0, longStream // scan this many events before first trying to skip ahead
+	examined, nextSkip := 0, longStream // nextSkip is how many events to scan before trying a binary search
 	if f.Resume != (eventstore.Position{}) {
 		from = eventstore.AfterPosition(f.Resume)
 	}
@@ -43,10 +43,10 @@ reading:
 				continue
 			}
 
-			// This event's stream is long, so try a shortcut: binary-search it for its first event at or after t.
-			nextSkip = 2 * examined // try ever more rarely, so that useless attempts stay a small part of the work
+			// Try a shortcut. Unlike the global log, a single stream can be binary-searched by time.
+			nextSkip = 2 * examined // back off, so that failed shortcuts cost little compared with the scan
 			if p, ok := f.oldestPosition(ctx, strings.Clone(event.Stream), event.Number, t); ok && p.Compare(e.Position) < 0 {
-				// We are scanning backward for an event older than t. Everything from p on is too new, so jump to p.
+				// The event at p is still too new, as are all later ones. Skip them and scan backward from p.
 				from = eventstore.AfterPosition(p)
 				continue reading
 			}
@@ -55,15 +55,15 @@ reading:
 	}
 }
 
-// oldestPosition returns the log position of the first event in a stream that was created at or after t. It searches
-// only the events numbered from 0 to last.
+// oldestPosition finds the oldest event whose timestamp is t or later, and returns its position in the global log. It
+// searches one stream, up to the given event number.
 func (f Finder) oldestPosition(ctx context.Context, stream string, last int64, t time.Time) (p eventstore.Position, ok bool) {
-	// An event written in a transaction has a position other than its commit's, and a read cannot start there.
+	// usable reports whether we can start a read of the global log at this event.
 	usable := func(e *eventstore.ResolvedEvent) bool {
-		// Only gRPC reports log positions when reading a single stream.
+		// Commit is 0 if the position is unknown, as over TCP. It differs from Prepare for events in a transaction.
 		return e != nil && e.Position.Commit > 0 && e.Position.Commit == e.Position.Prepare
 	}
-	// A read fails if the stream is deleted or access is denied. Ignore that: the caller just keeps scanning.
+	// This search is only an optimization, so ignore read errors such as a deleted stream or denied access.
 	if e, _ := f.First(ctx, stream, eventstore.At(last)); !usable(e) {
 		return p, false
 	}

@@ -99,7 +99,7 @@ func (c *Coordinator[K, J]) Fail(err error) {
 	c.stop()
 }
 
-// relay calls f. If f panics or calls runtime.Goexit, relay stops the coordinator, whose Run method then does the same.
+// relay calls f, and forwards any panic or runtime.Goexit to the goroutine that called Coordinator.Run.
 func (c *Coordinator[K, J]) relay(ctx context.Context, f func(context.Context)) {
 	var outcome panics.Relay
 	defer func() {

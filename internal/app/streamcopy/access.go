@@ -18,7 +18,7 @@ import (
 // ErrMoreReadable means that users could read something in the copy that they cannot read in the source.
 var ErrMoreReadable = errors.New("the copy would expose protected data")
 
-// readers returns the roles that have a right on a stream: from the stream's own ACL, or else from the server defaults.
+// readers returns the roles that hold the given permission on a stream. The stream's own ACL overrides the defaults.
 func readers(defaults *access.Settings, stream string, own *access.List, right access.Right) []string {
 	if own[right] != nil {
 		return own[right]
@@ -151,8 +151,8 @@ func (s Server) checksLinks(ctx context.Context) (bool, error) {
 	return !since20, err
 }
 
-// openedByLinks lists the ways in which users could bypass a stream's ACL in the copy, but not in the source. A link is
-// an event that points into another stream, and some servers follow it without checking that stream's ACL.
+// openedByLinks describes how copying to this server would expose protected events through links. A link points to an
+// event in another stream, and some servers follow it without checking that stream's ACL.
 func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	checks, err := t.checksLinks(ctx)
 	if checks || err != nil {
@@ -194,7 +194,7 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 	return reasons, nil
 }
 
-// openedByServer describes how the sink would bypass a stream's ACL: through links, or by not authenticating users.
+// openedByServer lists the ways in which the target server's setup would let unauthorized users read a stream.
 func (t *ServerSink) openedByServer(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	reasons, err = t.openedByLinks(ctx, p, protected)
 	if err != nil {

@@ -25,7 +25,7 @@ func (p *Plan) deletes(s *Stream) bool {
 	return from.Soft || from.Hard
 }
 
-// check fails a stream if the sink has events or metadata that conflict with the source.
+// check marks a stream as impossible to copy if its events or metadata on the target conflict with the source.
 func (p *Plan) check(s *Stream) {
 	from, to := &s.From, &s.To
 	s.truncation = p.truncation(s)
@@ -70,7 +70,7 @@ func (p *Plan) checkErasure(s *Stream) {
 		// Only the user can fix this, because a copy never changes its source.
 		s.fail("a key that was erased on the target is still readable in the source; erase it in the source too")
 	case p.Moved(s) && !to.Hard && to.first() < s.First:
-		// Only the user can fix this, because we never truncate a complete copy that applications may be using.
+		// Erasing the key means deleting events that applications may be using on the target. Leave that to the user.
 		s.fail("a key that was erased in the source is still readable on the target; erase it on the target too")
 	case !to.Hard && to.first() < min(s.First, to.Last+1):
 		p.Note(noteErased, s.Name)

@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// compare fails each stream of the round whose events in the sink are not a prefix of its events in the source.
+// compare checks that the events that the target already has in each stream are a prefix of the source's events.
 func (p *Plan) compare(ctx context.Context) error {
 	var lacks, skips bool // lacks: the sink is missing an event; skips: it also has a later event
 	if slices.ContainsFunc(p.Round, func(s *Stream) bool { return s.To.Last > s.verifiedUpTo }) {
@@ -43,8 +43,8 @@ func (p *Plan) compare(ctx context.Context) error {
 		}
 	}
 	for _, s := range p.Round {
-		// The ID of the source's last event may be known even though the event is gone, as in an export file. That ID
-		// is enough to recognize an earlier copy of the stream.
+		// Even if the source's last event has been deleted, we may still know its ID. That is enough to tell whether
+		// the stream on the target is a copy of this one.
 		if s.From.Last >= 0 && s.From.LastID != uuid.Nil {
 			s.compareLast(s.From.Last, s.From.LastID)
 		}
@@ -54,8 +54,8 @@ func (p *Plan) compare(ctx context.Context) error {
 	return p.checkOrder(ctx, skips, nil)
 }
 
-// compareLast checks that the target's last event came from the source. Given a source event with the same number, it
-// fails the stream unless the IDs match too.
+// compareLast checks that the stream on the target ends with an event that came from the source. It takes the number
+// and ID of a source event, and records a conflict if only the number matches.
 func (s *Stream) compareLast(number int64, id uuid.UUID) {
 	if number != s.To.Last || number == s.To.filler || s.To.LastID == uuid.Nil {
 		return
@@ -68,13 +68,13 @@ func (s *Stream) compareLast(number int64, id uuid.UUID) {
 
 // recordSinkEvent updates the state of a stream with an event that was read from the sink.
 func (p *Plan) recordSinkEvent(s *Stream, e *eventstore.Event, isMetadata bool) {
-	// A number appears twice if a cluster stored only a part of an append, and the append was then repeated.
+	// Skip duplicates. The log has an event twice if a cluster stored only part of an append and the client retried.
 	if !isMetadata && e.Number <= s.To.Last && !IsTombstone(e) {
 		return
 	}
 
 	if !isMetadata && s.compares(e.Number) {
-		// Applications may have deleted the oldest events of the copy, so compare from the first that is left.
+		// Start comparing at the target's oldest event, because applications there may have deleted earlier ones.
 		if p.InUse && s.To.Last < 0 {
 			s.start = e.Number
 		}

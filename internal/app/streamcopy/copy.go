@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// copy writes this round's missing events and deletes to the sink, and then reads them back to verify them.
+// copy brings the target up to date with the changes found in the source, and reads the result back to verify it.
 func (p *Plan) copy(ctx context.Context) error {
 	if p.stopped() {
 		return ErrIncomplete
@@ -51,15 +51,15 @@ func (p *Plan) copy(ctx context.Context) error {
 	return nil
 }
 
-// forward applies one change from the source to the target: it appends an event, or deletes the stream if e is nil.
-// It ignores a change that the target already has. After a gap in a stream's event numbers, it appends no more to it.
+// forward appends a source event to the target, unless the target already has it. A nil event deletes the stream.
 func (p *Plan) forward(ctx context.Context, s *Stream, e *eventstore.Event) error {
 	switch {
 	case s.failed():
 	case e == nil && s.deletes:
 		s.deletes = false
 		return p.To.Remove(ctx, p, s)
-	case e != nil && s.compares(e.Number) && e.Number == s.Stored+1: // never skip an event number
+	// Events must keep their numbers on the target, so write an event only if it is the next in its stream.
+	case e != nil && s.compares(e.Number) && e.Number == s.Stored+1:
 		s.Stored = e.Number
 		s.want += p.Hash(e)
 		p.hashOrder(&p.inSource, s, e.Number)
@@ -68,7 +68,8 @@ func (p *Plan) forward(ctx context.Context, s *Stream, e *eventstore.Event) erro
 	return nil
 }
 
-// fillersToWrite returns how many of the missing placeholder events get written: all to a server, and none to a file.
+// fillersToWrite returns how many dummy events to write in place of deleted ones. A server needs them to keep the
+// original event numbers, but an export file does not.
 func (p *Plan) fillersToWrite(fillers int64) int64 {
 	if p.toServer == nil {
 		return 0

@@ -2,7 +2,7 @@ package streamcopy
 
 import "strconv"
 
-// These messages tell the user about caveats of a successful copy. Package scope has the messages about system streams.
+// These messages tell the user about caveats of a successful copy.
 const (
 	noteEmitted = "these streams were written by a projection and are copied; exclude them if the projection will run on the target"
 	noteLinks   = "some links point into projection streams, whose event numbers can differ on the target"

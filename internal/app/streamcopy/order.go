@@ -9,15 +9,16 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// The target's events must be a prefix of the source's, in the same order across all streams. To check that cheaply, we
-// compare a hash of each side's order, both before and after writing.
+// This file checks that a copy preserves the global order of events, across all streams. Metadata changes are not
+// compared, because only the latest one is copied.
 
 // ErrOrder means that the sink has events in a different order than the source.
 var ErrOrder = errors.New("the order of $all differs")
 
 const noteOrder = "the target has some events in a different order than the source"
 
-// sequences holds a hash of the order of events for the source and for the sink, since the last comparison.
+// sequences is a cheap way to tell whether the source and the target have their events in the same order. Each field is
+// a running hash over one side's events since the last check.
 type sequences struct{ inSource, inSink uint64 }
 
 // hashOrder adds an event's stream and number to a running hash that depends on the order of the events.
@@ -49,19 +50,18 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 	return ErrIncomplete
 }
 
-// checkOrder verifies that the events last read from the target are in the same order as in the source.
+// checkOrder verifies that the target has its events in the same order as the source.
 func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
-	// Rereading both sides is slow. Do it only if the hashes of their order differ, or if the caller suspects a fault.
+	// The full check rereads both databases. Skip it unless the quick check by hash failed or the caller has doubts.
 	suspect = suspect || p.inSource != p.inSink
 	p.sequences = sequences{}
 	if !suspect || !p.checksOrder() {
 		return nil
 	}
 
-	// counts picks the events whose order we compare. It leaves out those that can no longer be read in the source.
+	// Compare only events that can still be read in the source.
 	counts := func(s *Stream, number int64) bool {
-		// After copying, we check only the events that we have just added. In that case, the had slice gives the number
-		// at which each stream ended before the copy.
+		// If the caller passed each stream's last event number from before the copy, skip the events up to there.
 		return s != nil && s.Err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
 	t := p.toServer
@@ -81,8 +81,7 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 	defer stop()
 
 	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
-		// A nil event stands for a delete. A stream can be deleted or have its metadata changed many times, but we
-		// copy only the last change. So the two logs can be expected to agree only on ordinary events.
+		// Skip deletes, which arrive as nil. We copy only a stream's last delete, so the two sides need not match.
 		if e == nil || !counts(s, e.Number) {
 			return nil
 		}

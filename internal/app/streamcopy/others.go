@@ -38,16 +38,17 @@ const (
 	projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 )
 
-// These streams hold the definitions of system projections. The linking projections write links to events.
+// Each name below is a stream in which the server stores the definition of one built-in projection.
 var (
+	// These projections index events: they fill streams of their own with pointers to events in other streams.
 	linkingProjections = []string{
 		ByCategory, ByEventType, scope.ProjectionPrefix + "$by_correlation_id", scope.ProjectionPrefix + "$streams",
 	}
 	systemProjections = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
 )
 
-// assumeEnabled records all system projections as running, unless the server stores their definitions. The embedded
-// server stores no definitions, and starts all of its projections together.
+// assumeEnabled marks all built-in projections as running if the server does not say which ones are. The embedded
+// server never says, and it starts them all together.
 func (o Others) assumeEnabled() {
 	if o[ByCategory].Data != "" {
 		return
@@ -80,7 +81,7 @@ func (o Others) add(e *eventstore.Event) {
 	case kind.Treatment != scope.LeftBehind:
 		return
 	case kind == scope.Definitions && e.Type != "$ProjectionUpdated":
-		return // the user is told about the projection, not about each of its streams
+		return // we report each projection only once, so skip everything except its definition
 	case e.Number == 0 && (name == scope.UserPrefix+"admin" || name == scope.UserPrefix+"ops"):
 		return // every server creates these two users
 	}
@@ -96,7 +97,7 @@ type projection struct {
 }
 
 func (o Others) projection(stream string) (p projection) {
-	_ = json.Unmarshal([]byte(o[stream].Data), &p) // a server without projections has no definitions
+	_ = json.Unmarshal([]byte(o[stream].Data), &p) // if the server has no such projection, p stays zero
 	return p
 }
 
@@ -129,7 +130,7 @@ func (p *Plan) noteLeftBehind() {
 	}
 }
 
-// has reports whether o contains the given system stream with the same content, which must not be empty.
+// has reports whether o holds an identical, non-empty copy of the given system stream.
 func (o Others) has(other Other) bool {
 	own, found := o[other.Stream]
 	return found && own.Data+own.Metadata != "" &&
