@@ -28,7 +28,7 @@ type measurement struct {
 	later   []reflect.Value  // values that are nested too deeply for recursion, to be visited later
 }
 
-// add adds the memory that a value points to.
+// add increases the total by the size of everything that v points to.
 func (m *measurement) add(v reflect.Value, depth int) {
 	depth++
 	if depth > 100 {
@@ -83,8 +83,8 @@ func (m *measurement) addWhole(v reflect.Value, depth int) {
 func (m *measurement) addBoxed(v reflect.Value, depth int) {
 	switch {
 	case !v.IsValid():
-	// A value without pointers has a fixed size, so count it directly. The default case would mark the total as
-	// incomplete if the value contained a mutex, because it does not look inside structs that have one.
+	// A value without pointers has a known size, even if it contains a mutex. Count it here, because the default case
+	// reports any struct with a mutex as impossible to measure.
 	case shapeOf(v.Type()).isFlat:
 		m.bytes += int(v.Type().Size())
 	default:
@@ -94,7 +94,8 @@ func (m *measurement) addBoxed(v reflect.Value, depth int) {
 
 // isNew reports whether the memory behind a reference still has to be counted, and marks it as seen.
 func (m *measurement) isNew(v reflect.Value) bool {
-	// Skip the map while the total is small. A cycle soon pushes the total past this threshold.
+	// Tracking visited addresses costs an allocation, so do not start until the total is large. A pointer cycle still
+	// ends, because going around it soon pushes the total past this threshold.
 	if m.bytes < 4096 {
 		return true
 	}
@@ -109,8 +110,8 @@ func (m *measurement) isNew(v reflect.Value) bool {
 
 // shape holds the facts about a type that are needed to traverse its values.
 type shape struct {
-	isFlat  bool  // its values point to nothing
-	fields  []int // the indexes of the struct fields to traverse; none if the struct has a lock
+	isFlat  bool  // the type contains no pointers that need to be followed
+	fields  []int // indexes of the struct fields to visit; none if other goroutines may change them under a lock
 	hasLock bool  // the struct has a field of a type from package sync, or a pointer to such a type
 }
 
@@ -121,7 +122,8 @@ func shapeOf(t reflect.Type) *shape {
 		return known.(*shape)
 	}
 
-	// Do not follow the pointers in these types. The whole program shares their targets, and some change while in use.
+	// Treat these types as if they had no pointers. The memory that they point to is shared with the rest of the
+	// program, and may change while we read it.
 	isShared := t == reflect.TypeFor[time.Time]() || t == reflect.TypeFor[protoimpl.MessageState]() || t.PkgPath() == "sync/atomic"
 	s := &shape{isFlat: t.Kind() <= reflect.Complex128 || isShared}
 	switch {

@@ -12,11 +12,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/panics"
 )
 
-// check verifies that no stream has changed since the transaction read it. All reads came before any check, so success
-// proves that the transaction saw a consistent snapshot.
+// check verifies that the transaction saw a consistent snapshot, by confirming that none of its streams has changed
+// since it was read.
 func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
-	// There is no need to reread if the transaction has just read its only stream, or if its append will verify the
-	// streams' versions. The caller says so by setting isChecked.
+	// Read each stream again, unless the caller has another way to verify its version.
 	errs := inParallel(tx.parts, func(p *part) bool {
 		// Always reread after a reconnect: a server restored from a backup may have other events at the same version.
 		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown means that the read failed
@@ -38,13 +37,15 @@ func (p *part) hasReconnected() bool { return p.base.Connection != p.streams.Con
 // isUnchecked reports whether this stream's state came from the cache, and we do not know yet whether it is stale.
 func (p *part) isUnchecked() bool { return !*p.wasRead && p.changed == unchanged }
 
-// conflictsBeforeCheck is the number of conflicts at which a transaction checks all its streams for newer events.
+// conflictsBeforeCheck is how many conflicts it takes for a transaction to check all its streams for newer events.
 const conflictsBeforeCheck = 3
 
-// store sends the append, and updates the states in memory.
+// store writes the transaction's events to all its streams atomically, and then updates the cached states.
 func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 	all := tx.parts
-	if tx.id != "" { // the receipt goes first, because some storages report only the first conflict
+	// Also write a record of the request ID, which conflicts if this request is a duplicate. Put it first, because some
+	// storages report only the first conflict, and we must not miss this one.
+	if tx.id != "" {
 		all = append([]*part{tx.receiptPart()}, all...)
 	}
 
@@ -68,8 +69,8 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 
 		end := Watermark{int64(results[i].Last), p.events[n-1].ID, p.base.Connection}
 		stored = append(stored, Stored{p.stream, end.Last})
-		// If the stream was soft-deleted, the server continues its old event numbering. The state that we computed then
-		// has the wrong numbers, so do not cache it.
+		// A soft-deleted stream continues its old numbering, so our events may get different numbers than we assumed.
+		// In that case the state that we computed is wrong, so do not cache it.
 		if end.Last != p.base.Last+int64(n) {
 			continue
 		}
@@ -98,14 +99,14 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	case IsConflict(err):
 		tx.markConflicts(err)
 		tx.conflicts++
-		// Some storages report only one stream per conflict. Finding the stale streams one at a time could use up all
-		// our attempts, so check them all at once.
+		// Several of our cached states may be stale, but some storages report only one stream per conflict. Finding
+		// them one retry at a time could exhaust the retry limit, so check all streams now.
 		if tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
-			_ = tx.check(ctx, false) // marks the outdated streams; if it fails, later attempts find them
+			_ = tx.check(ctx, false) // called only to mark stale streams; a later attempt finds any that it misses
 		}
 	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):
-		// Some storages reject certain appends, such as those in which one stream gets no events. With fresh data the
-		// transaction might build an acceptable append, so report a conflict if its data was stale.
+		// Some storages cannot do a transaction that, for example, reads a stream without writing to it. Which streams
+		// we write to depends on what we read, so if that was stale, retry instead of failing.
 		if outdated := tx.check(ctx, false); errors.Is(outdated, errOutdated) {
 			err = outdated
 		}
@@ -115,9 +116,10 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	return results, err
 }
 
-// markConflicts marks the streams that a conflict error names as outdated. If it names none of ours, all are marked.
+// markConflicts records which streams caused a conflict, so that the next attempt reads them again.
 func (tx *Transaction) markConflicts(err error) {
 	eachConflict(err, func(stream string) { tx.markChanged(stream, byAnother) })
+	// If the error names none of our streams, assume that they have all changed.
 	if !slices.ContainsFunc(tx.parts, func(p *part) bool { return p.changed != unchanged }) {
 		for _, p := range tx.parts {
 			tx.markChanged(p.stream, byAnother)
@@ -147,10 +149,10 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 	return results, nil
 }
 
-// maxParallelReads is how many streams a transaction checks at the same time.
+// maxParallelReads is how many streams a transaction reads concurrently when it checks them for changes.
 const maxParallelReads = 128
 
-// inParallel calls read concurrently for each part that needs it. It returns the errors at the indexes of their parts.
+// inParallel reads the selected streams of a transaction concurrently. The error at index i belongs to parts[i].
 func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) []error {
 	if !slices.ContainsFunc(parts, needs) {
 		return nil

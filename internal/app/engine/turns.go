@@ -12,16 +12,17 @@ import (
 // cannot deadlock.
 type turns []heldTurn
 
-// heldTurn is a transaction's lock on one stream. This process's other callers for the stream wait until it is
-// released.
+// heldTurn is a transaction's lock on one stream. It blocks other writers to that stream, but only in this process.
 type heldTurn struct {
-	stream  string
-	calling *atomic.Int64 // when the running application callback started, in Unix nanoseconds, or 0
-	isLost  func() bool   // reports whether the queue has moved on, because Engine.CallTimeout ran out
+	stream string
+	// calling lets waiting writers see for how long application code has been running under this lock. It holds the
+	// start time in Unix nanoseconds, or 0 if none is running.
+	calling *atomic.Int64
+	isLost  func() bool // reports whether the lock was revoked because application code exceeded Engine.CallTimeout
 	end     func()
 }
 
-// takeTurn locks a stream by waiting in its queue like any other caller, and then keeping the turn.
+// takeTurn locks a stream. It joins the stream's queue of writers, and once at the front, stays there until released.
 func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, error) {
 	c := &caller[S]{Request: Request[S]{Stream: stream}, ctx: ctx}
 	c.alone = true
@@ -40,7 +41,7 @@ func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, erro
 	return heldTurn{stream, &c.calling, isLost, func() { e.leave(c) }}, nil //nolint:contextcheck // the queue goes on without this caller
 }
 
-// take makes sure that the streams of all parts are locked.
+// take locks the given streams of a transaction, unless they are all locked already.
 func (t *turns) take(ctx context.Context, parts []*part) error {
 	isMissing := func(p *part) bool {
 		i, found := slices.BinarySearchFunc(*t, p.stream, func(h heldTurn, stream string) int {
@@ -65,8 +66,8 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 	return nil
 }
 
-// setCalling records whether application code is running. If that code runs for longer than Engine.CallTimeout, waiting
-// callers may go ahead despite the locks.
+// setCalling starts or stops the clock that limits how long application code may run while a transaction holds its
+// stream locks. After Engine.CallTimeout, other writers stop waiting for those locks.
 func (t *turns) setCalling(isCalling bool) {
 	var since int64
 	if isCalling && len(*t) > 0 {

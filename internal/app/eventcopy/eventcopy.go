@@ -6,7 +6,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// These constants limit the size of the blocks from which a Cloner takes its copies.
+// A Cloner allocates memory for many copies at once. These constants limit the size of each allocation.
 const (
 	sharedEvents = 30 // events per block, which makes a block about 4 KiB
 	sharedBytes  = 64 << 10
@@ -17,7 +17,7 @@ const (
 // A Cloner is not safe for concurrent use, but any goroutine may read the copies.
 type Cloner struct {
 	events []eventstore.Event // the unused rest of the current block of events
-	bytes  []byte             // the unused rest of the current block for data and metadata
+	bytes  []byte             // preallocated space for the data and metadata of the next copies
 }
 
 // Clone replaces the event and the link of e by copies. waiting is how many further events have arrived.
@@ -30,7 +30,7 @@ func (c *Cloner) Clone(e *eventstore.ResolvedEvent, waiting int) {
 		}
 	}
 
-	// Allocate for the waiting events too, assuming that they are about as large as e.
+	// Allocate room for the events that are queued behind e too, assuming that they are about the same size.
 	if len(c.events) < records {
 		c.events = make([]eventstore.Event, records*min(1+waiting, sharedEvents/records))
 	}
@@ -62,7 +62,7 @@ func (c *Cloner) cloneBytes(b []byte) []byte {
 	case b == nil:
 		return nil
 	case len(b) == 0:
-		return []byte{} // refers neither to b nor to shared memory
+		return []byte{} // an empty subslice could keep a large buffer from being garbage collected
 	}
 	n := copy(c.bytes, b)
 	clone := c.bytes[:n:n]
@@ -74,7 +74,7 @@ func (c *Cloner) cloneBytes(b []byte) []byte {
 // because a reference to one frame pins the buffer of the whole burst.
 func Forget(record *messages.ResolvedEvent, d *eventstore.EventDecoder) {
 	*record = messages.ResolvedEvent{HasEvent: true, HasLink: true}
-	// Lend decodes into structs that the decoder reuses, and these still point into the last frame. Overwrite them by
-	// decoding an empty record, so that the frame can be garbage collected.
+	// The decoder still points into the network buffer of the last event that it decoded. Make it decode an empty
+	// record, so that the buffer can be garbage collected.
 	d.Lend(record)
 }

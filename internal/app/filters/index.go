@@ -79,7 +79,7 @@ func (x Index) InLog(
 // Superset returns an ordinary filter that selects at least the events of the index.
 func (x Index) Superset() eventstore.Filter {
 	if category := index.Category(x.Name); category != "" && !index.IsName(category) {
-		// The prefix has no dash, because the index also covers the stream whose whole name is the category.
+		// The index for "order" covers streams such as "order-42", but also "order" itself, so leave out the dash.
 		return eventstore.StreamPrefix(category)
 	}
 	if eventType := index.EventType(x.Name); eventType != "" {

@@ -104,8 +104,8 @@ func (f *Filter) String() string {
 		subject = "type"
 	}
 	if f.Regexp != "" {
-		// Our client expands classes such as [:alpha:] when it copies a subscription group to another server. Expand
-		// them here too, so that the original filter and its copy print the same.
+		// Copying a filter to another server expands regexp classes such as [:alpha:]. Expand them here too, so that a
+		// faithful copy does not appear to differ from its original.
 		return fmt.Sprintf("%s pattern %q", subject, dotnet.ExpandPOSIXClasses(f.Regexp))
 	}
 	return fmt.Sprintf("%s prefix %q", subject, strings.Join(f.Prefixes, ","))
@@ -129,7 +129,7 @@ type entry struct {
 	} `json:"log"`
 }
 
-// group converts the stored JSON to a Group. If the start or the filter is not understood, it sets Group.Err.
+// group converts the stored JSON to a Group. It reports an invalid start position or filter in Group.Err.
 func (e *entry) group() Group {
 	g := Group{Settings: e.Settings}
 	if g.Strategy == "" {
@@ -221,7 +221,7 @@ func Find(ctx context.Context, c *eventstore.Client, stream, name string, opts .
 	return nil, nil
 }
 
-// read returns the groups in the latest event of a configuration stream, or nil if the stream has no events.
+// read returns the current settings of the consumer groups in a configuration stream, or nil if the stream is empty.
 func read(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.CallOption) ([]Group, error) {
 	e, err := LastEvent(ctx, c, stream, opts...)
 	if e == nil {

@@ -23,8 +23,9 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 		start++
 	}
 
-	n := func(n int) *int32 { return proto.Int32(int32(n)) } // #nosec G115 -- the caller's settings must fit in 32 bits
-	m := &pb.CreatePersistentSubscription{                   // an update has the same fields
+	n := func(n int) *int32 { return proto.Int32(int32(n)) } // #nosec G115 -- callers must keep settings within int32
+	// The requests to create and to update a subscription have the same fields, so this type serves for both.
+	m := &pb.CreatePersistentSubscription{
 		SubscriptionGroupName:      &s.Name,
 		EventStreamId:              &s.Stream,
 		ResolveLinkTos:             &s.ResolveLinks,
@@ -68,7 +69,8 @@ func Send(ctx context.Context, c *eventstore.Client, r messages.Request, conflic
 		return err
 	}
 
-	var reply pb.CreatePersistentSubscriptionCompleted // the three replies have the same fields and numbers
+	// The replies to create, update and delete requests have the same wire format, so this type decodes all three.
+	var reply pb.CreatePersistentSubscriptionCompleted
 	if err := received.Unmarshal(&reply); err != nil {
 		return fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
 	}

@@ -17,11 +17,11 @@ type Bound struct {
 	Options []eventstore.ReadOption // such as a login, but no filter
 
 	pages int                   // how often IsReached has been called
-	end   eventstore.Checkpoint // where to stop: after the log's last event; zero until it has been looked up
+	end   eventstore.Checkpoint // the end of the log, at which the loop stops; zero until we have looked it up
 }
 
-// quietPages is how many pages we read before spending a request on finding the end of the log. A short read of an idle
-// log avoids that request, because it finishes after one page of events and one empty page.
+// quietPages is how many pages we read before asking the server where the log ends. A loop that is nearly caught up on
+// an idle log never needs to ask: it finishes after one page of events and one empty page.
 const quietPages = 2
 
 // IsReached reports whether the loop has read every event that was stored before it started. Call it before each page,
