@@ -54,7 +54,8 @@ func newStream(storage Storage, category string, events *typed.Registry[any], op
 		Commit:      commit,
 		Requests:    engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
 		AllRequests: engine.NewAllRequests(requestKey, engine.DefaultCacheBytes),
-		CallTimeout: time.Second, // otherwise an Update nested in another Update would wait forever
+		// Updates of one stream take turns, so one nested in another would deadlock without this timeout.
+		CallTimeout: time.Second,
 	}
 	return s
 }

@@ -50,7 +50,8 @@ func ParseToken(text string) (Token, error) {
 
 	sequence, err := strconv.ParseInt(number, 10, 64)
 	var stream string
-	if err == nil && dot > 0 && !strings.ContainsAny(s, "\", \t") { // these characters suggest a list of tokens
+	// An HTTP header can list several ETags, as in "a.1", "b.2". Reject such a list by leaving the stream name empty.
+	if err == nil && dot > 0 && !strings.ContainsAny(s, "\", \t") {
 		stream, err = url.PathUnescape(s[:dot])
 	}
 	if err != nil || stream == "" || sequence < -1 {

@@ -17,7 +17,7 @@ func (v *viewCore) Read(tx *Tx, key string) (State[any], error) {
 
 func (v *viewCore) Emit(tx *Tx, key string, events ...any) {
 	a, _ := v.join(tx, key)
-	if a == nil || len(events) == 0 {
+	if a == nil || len(events) == 0 { // join returns nil if the transaction has failed
 		return
 	}
 
@@ -26,8 +26,7 @@ func (v *viewCore) Emit(tx *Tx, key string, events ...any) {
 	}
 }
 
-// join adds an aggregate's stream to a transaction, and returns the stream's pending append and the aggregate's state.
-// The pending append is nil if the transaction has hit an error.
+// join adds an aggregate to a transaction. It returns a buffer for the aggregate's new events, and its current state.
 func (v *viewCore) join(tx *Tx, key string) (*attempt, State[any]) {
 	if tx.run == nil {
 		panic("eventsrc: Tx used after the function passed to Transact returned")

@@ -42,8 +42,8 @@ func (v *viewCore) update(
 	switch {
 	case err != nil:
 		u.after = State[any]{Sequence: -1}
-	// This call repeats one that has already stored its events. The Once option detects repeats of any age, and this
-	// view would have to replay the stream to rebuild so old a result. Return a recent state instead.
+	// An earlier call has already stored these events, possibly long ago. Rebuilding that call's result would mean
+	// replaying the stream, so return a recent state instead.
 	case a.earlier != nil && a.request.Once && v.tail == 0:
 		u.after, err = v.Get(ctx, key, AtLeast(a.earlier.Last))
 		if err != nil {
@@ -59,7 +59,7 @@ func (v *viewCore) update(
 		used := a.views[v.indexIn(a)]
 		now := used.now
 		if len(a.data) > 0 {
-			// If the events got higher numbers than expected, apply them again, because Evolve may use the numbers.
+			// The state may depend on the events' sequence numbers, so recompute it if the server chose higher ones.
 			if events := engine.Renumbered(a.events, a.result.Sequence); events != nil {
 				now = (&viewUse{v, used.key, used.stored, used.stored}).with(events, a.expiry).now
 			}
@@ -70,12 +70,12 @@ func (v *viewCore) update(
 	return u, err
 }
 
-// repeated rebuilds the result of a request that was already stored: the state as of that request's last event.
+// repeated answers a duplicate request. It returns the state as it was right after the original request's last event.
 func (v *viewCore) repeated(ctx context.Context, key string, sequence int64) (State[any], error) {
 	stream := v.streamKey(key)
 	en := v.cache.Get(stream)
 	var err error
-	if en == nil || en.Last < sequence { // fill the cache first, so that later repeats can start from it
+	if en == nil || en.Last < sequence { // fill the cache first, to speed up further duplicate requests
 		_, err = v.latest(ctx, stream)
 	}
 
@@ -96,8 +96,7 @@ func (v *viewCore) Decide(key string, decide func(State[any]) ([]any, error)) op
 	return v.decide(key, decide, new(State[any]))
 }
 
-// decide returns an operation that asks an application function for events. It writes the state that the function saw
-// to *before.
+// decide returns a write operation that shows the current state to a callback, and appends the events that it returns.
 func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), before *State[any]) operation {
 	return operation{makesEvents: true, decide: func(ctx context.Context, a *attempt) (events []any, err error) {
 		now, err := v.use(ctx, a, key)
@@ -105,7 +104,7 @@ func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), be
 			return nil, err
 		}
 
-		*before = now
+		*before = now // tell our caller which state the decision was based on
 		now.Value = v.guard.ForDecision(now.Value)
 		var reason error
 		a.turn.Call(func() { events, reason = decide(now) })
@@ -116,7 +115,7 @@ func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), be
 	}}
 }
 
-// viewUse tracks one view's state of a stream while a batch of new events is being prepared.
+// viewUse holds the state computed from a stream's events, both with and without the events about to be appended.
 type viewUse struct {
 	view        *viewCore
 	key         string
@@ -128,12 +127,11 @@ func (v *viewCore) indexIn(a *attempt) int {
 	return slices.IndexFunc(a.views, func(u *viewUse) bool { return u.view == v })
 }
 
-// maxUnread limits how long a cached state relies on estimated timestamps. An append does not return the stored
-// timestamps, so we use the local clock. After this many appended events, we read them back to get the real times.
+// maxUnread is how many events we append to a stream before we read them back. An append does not return their
+// timestamps, so until that read the cached state has only estimates from the local clock.
 const maxUnread = engine.PageSize - 1
 
-// use returns the state of a key for a call that is deciding what to append. The state includes the pending events so
-// far.
+// use returns the state on which a write bases its decision. That includes events already queued for the same append.
 func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any], err error) {
 	if v.stream != a.stream {
 		return s, fmt.Errorf("%w: view %q was created from another Stream value: use the one that you passed to NewView",
@@ -167,10 +165,11 @@ func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any
 	return v.state(now, key), nil
 }
 
-// knownEntry returns the state of the call's stream if it is available without a read, and otherwise nil.
+// knownEntry returns the state of the stream being written, or nil if finding it out would take a read.
 func (v *viewCore) knownEntry(a *attempt) *entry {
 	en := v.cache.Get(a.key)
-	isNewStream := a.request.Once && a.turn.Last() == -1 // the search for the request ID found the stream empty
+	// With the Once option, we have already read the stream to look for a duplicate request, so we know if it is empty.
+	isNewStream := a.request.Once && a.turn.Last() == -1
 	if en != nil || !isNewStream {
 		return en
 	}
@@ -199,7 +198,7 @@ func (u *viewUse) with(events []typed.Event[any], expiry *erasure.Expiry) *viewU
 	return &viewUse{u.view, u.key, u.stored, next}
 }
 
-// changesInPlace reports whether Evolve is known to modify its argument. Callers must not share a state then.
+// changesInPlace reports whether an application callback was caught mutating its input, making states unsafe to share.
 func (u *viewUse) changesInPlace() bool { return u.view.changesInPlace() }
 
 // commit caches the new state after its events were stored. It reports whether a snapshot should be saved now.
@@ -214,8 +213,8 @@ func (u *viewUse) saveSnapshot(ctx context.Context) {
 	defer cancel()
 	defer u.view.outage.recordTimeout(ctx, limited)
 
-	// An append does not return the events' timestamps, so the cached state has only estimates from the local clock. Go
-	// through refresh, which reads the real ones from the storage before it saves the snapshot.
+	// A snapshot needs the events' stored timestamps, which an append does not return. So call the refresh method,
+	// which reads the events back and then saves the snapshot.
 	if _, err := u.view.refresh(limited, u.key, u.now); err != nil {
 		u.view.warn(ctx, "store", u.key, err)
 	}

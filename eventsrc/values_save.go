@@ -11,11 +11,10 @@ import (
 // valuesCore is the non-generic implementation of Values.
 type valuesCore struct{ view *viewCore }
 
-// newValues turns a view into a key-value store. Each event must contain the whole value, because the view is changed
-// to read only the last event.
+// newValues turns a view into a key-value store.
 func newValues(of anyView) anyValues {
 	view := of.(*viewCore)
-	view.tail = 1
+	view.tail = 1 // each event must hold the whole value, so reading the last one is enough
 	view.setGuard(nil)
 	return valuesCore{view}
 }
@@ -42,7 +41,8 @@ func (s valuesCore) Save(
 		}
 	}, opts)
 
-	// For a repeated request, work out the original change from the states before and after its event.
+	// An earlier call with the same request ID has already made the change. Compare the states before and after that
+	// change, to tell the caller whether it was an insert, an update or a delete.
 	if err == nil && u.earlier != nil {
 		u.before, err = s.view.At(ctx, key, u.earlier.First-1)
 		switch {
@@ -50,10 +50,9 @@ func (s valuesCore) Save(
 			err = engine.NoResult(s.view.stream.name(key), err)
 		case !u.after.Exists():
 			kind = Deleted
-		// The key had earlier events and was not marked as deleted, so this was an update. Testing whether the old
-		// value exists would not work, because its event may have been truncated away.
+		// The key had been written before and was not deleted, so this was an update.
 		case u.before.Status != StatusDeleted && u.earlier.First > 0:
-			kind = Updated
+			kind = Updated // even if we cannot see the old value, because its event was truncated away
 		default:
 			kind = Inserted
 		}

@@ -24,20 +24,20 @@ type viewCore struct {
 	cfg       ViewConfig[any, any]
 	valueType reflect.Type
 	decode    func(data []byte, pointer any) error
-	guard     *engine.Guard // keeps Evolve from modifying shared values; nil if values cannot share memory
+	guard     *engine.Guard // protects cached values against mutation by application callbacks; may be nil
 	cache     engine.Cache[*entry]
 	tail      int64 // how many of the last events determine the value; 0 means all
 	outage    outage
-	yielded   atomic.Int64 // counts the states that History and Follow have yielded
+	yielded   atomic.Int64 // counts states yielded to callers; only the first ones get a costly mutation check
 
-	// version is stored with permanent snapshots. It is ViewConfig.Version plus a checksum of the value's fields.
+	// version identifies the format of saved values. It is ViewConfig.Version plus a checksum of their type definition.
 	version string
-	// oldVersion is the version string that earlier releases of this library stored with periodic snapshots.
+	// oldVersion is the label that earlier releases of this library put on snapshots. It lets us keep using those.
 	oldVersion string
-	// snapshotVersion is stored with each periodic snapshot, to detect that the view or its event types have changed.
+	// snapshotVersion labels automatic snapshots, so that we notice when a change to the application outdates them.
 	snapshotVersion string
-	// formerVersion keeps snapshots from older releases of this library readable. A version string includes a hash of
-	// Go type names. Those releases computed a different hash on Go 1.27, which renamed json.RawMessage.
+	// formerVersion is the version string as earlier releases of this library computed it on Go 1.27. We accept it too,
+	// so that their snapshots stay readable.
 	formerVersion string
 	isPersonal    bool // the view stores snapshots, and its events may contain personal data
 }
@@ -98,8 +98,8 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 
 		v.version = fmt.Sprintf("%d.%s", cfg.Version, shape)
 		v.formerVersion = fmt.Sprintf("%d.%s", cfg.Version, formerShape)
-		// During an upgrade, an old program may skip new event types and store incomplete snapshots. Include the type
-		// names in the version, so that the new program can tell.
+		// During a rolling upgrade, old instances may ignore new event types and save snapshots that lack those events.
+		// Hash the type names into the version, so that new instances do not trust such snapshots.
 		types := append(stream.events.Names(), typePath)
 		v.oldVersion = fmt.Sprintf("%s.%08x", v.version, crc32.ChecksumIEEE([]byte(strings.Join(types, "\n"))))
 		v.snapshotVersion = v.oldVersion + "." + stream.events.Checksum()
@@ -147,21 +147,20 @@ func (v *viewCore) latest(ctx context.Context, key string) (*entry, error) {
 	return v.cache.Load(ctx, key, func(known *entry) (*entry, error) { return v.refresh(ctx, key, known) })
 }
 
-// refresh brings a cached entry up to date, caches the result, and stores a snapshot if one is due. known is nil if
-// nothing is cached.
+// refresh brings a stream's cached state up to date, and stores a snapshot if one is due.
 func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entry, error) {
 	next, err := (*entry)(nil), engine.ErrOtherEvents
-	if known != nil && !v.changesInPlace() {
+	if known != nil && !v.changesInPlace() { // we have a cached state, and it is safe to build on
 		next, err = v.advance(ctx, key, known, v.spanUntil(engine.End))
 	}
-	if v.changesInPlace() { // check again, because applying the events may have just revealed it
+	if v.changesInPlace() { // a callback was caught mutating a state, perhaps just now, so distrust the cache
 		known, err = nil, engine.ErrOtherEvents
 	}
 
 	if errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated) {
 		if known != nil {
-			// The cache update below works like a compare-and-swap. The failed read has changed the cached entry, so
-			// fetch it again.
+			// On finding events missing, the read above replaced the cached entry with a copy marked as stale. Fetch
+			// that copy, to use as the expected value in the compare-and-swap below.
 			known = v.cache.Get(key)
 		}
 		next, err = v.load(ctx, key, v.spanUntil(engine.End))
@@ -180,7 +179,7 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 	} else if !v.cache.Replace(key, known, next) {
 		return next, nil
 	}
-	return v.saveSnapshot(ctx, key, next), nil
+	return v.saveSnapshot(ctx, key, next), nil // a snapshot needs the stored timestamps, which we have just read
 }
 
 // load computes an entry without the cache: from a snapshot and the events after it, or else from all events.
@@ -220,8 +219,7 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 
 var errNoSnapshot = errors.New("the view has no snapshot that replaces them")
 
-// loadStored computes an entry from a snapshot and the events after it. If it finds no usable snapshot, the error
-// matches errNoSnapshot.
+// loadStored computes a stream's state from a saved snapshot and the events after it.
 func (v *viewCore) loadStored(ctx context.Context, key string, s span, why purpose) (*entry, error) {
 	none := errNoSnapshot
 	for en, err := range v.storedEntries(ctx, key, s.Until, why) {
@@ -238,7 +236,7 @@ func (v *viewCore) loadStored(ctx context.Context, key string, s span, why purpo
 			return next, err
 		}
 	}
-	return nil, none
+	return nil, none // no snapshot was usable; this error matches errNoSnapshot
 }
 
 // warn logs a snapshot failure that is not returned to the caller.

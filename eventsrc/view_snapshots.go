@@ -21,7 +21,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
-// snapshotAge measures the events that were applied since the last snapshot, to decide when the next is due.
+// snapshotAge tracks the count, size and age of the events since the last snapshot, to decide when the next is due.
 type snapshotAge struct {
 	events, bytes int
 	first         time.Time // when the oldest of these events was stored
@@ -59,15 +59,14 @@ func (v *viewCore) isSnapshotDue(en *entry) bool {
 	return c.SnapshotAfter > 0 && time.Since(age.first) >= c.SnapshotAfter
 }
 
-// saveSnapshot stores a snapshot of a cached entry if one is due, and returns the entry to use from now on. Events that
-// this process appended must be read back first, because until then they have only local timestamps.
+// saveSnapshot stores a snapshot of a cached entry if one is due, and returns the entry to use from now on.
 func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *entry {
 	if !v.isSnapshotDue(en) || v.outage.isActive() {
 		return en
 	}
 
 	saved := en.copy()
-	saved.age = snapshotAge{} // reset even if storing fails, so that not every later call tries again
+	saved.age = snapshotAge{} // restart the count now, so that a failed write is not retried on every call
 	// If several goroutines get here, only the one that updates the cache stores the snapshot.
 	if !v.cache.Replace(key, en, saved) {
 		return en
@@ -91,19 +90,18 @@ func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep
 	switch {
 	case kind == kindSnapshot:
 		if keep > 1 && v.removeLegacy(ctx, key, false) != nil {
-			// Snapshots from older releases may hold personal data, and removeLegacy has failed to delete them. It
-			// checks only the newest snapshot, so it would miss them after this write. Have the storage keep only ours.
+			// We failed to delete old snapshots that may hold personal data. Have the storage drop them with this
+			// write, because later cleanups inspect only the newest snapshot.
 			keep = 1
 		}
 		s.Version = v.snapshotVersion
-	case v.isPersonal:
+	case v.isPersonal: // the events may hold personal data, but this permanent snapshot does not
 		s.Version += notPersonal
 	}
 	return v.writeSnapshot(ctx, v.names(kind, key)[0], s, keep)
 }
 
-// notPersonal is a suffix for the version of a permanent snapshot. It says that the snapshot contains no personal data,
-// although the stream's events may.
+// notPersonal is appended to a snapshot's version string to certify that the snapshot holds no personal data.
 const notPersonal = ".clear"
 
 // outage is a circuit breaker for the snapshot storage. For some seconds after a timeout, the view skips all optional
@@ -114,13 +112,14 @@ const outageTime = 10 * time.Second
 
 func (o *outage) isActive() bool { return time.Now().UnixNano() < o.until.Load() }
 
-// recordTimeout suspends the optional use of snapshots for a while if a request to their storage has timed out.
+// recordTimeout trips the circuit breaker if a request to the snapshot storage has timed out.
 func (o *outage) recordTimeout(ctx, limited context.Context) {
 	if limited.Err() != nil && ctx.Err() == nil { // the request ran out of time, but its caller is still waiting
 		o.until.Store(time.Now().Add(outageTime).UnixNano())
 	}
 }
 
+// errSnapshotTimeout blames the snapshot storage, so do not add it to the error of a slow read of events.
 var errSnapshotTimeout = errors.New("the snapshot storage did not respond within SnapshotTimeout")
 
 // readSnapshots yields the snapshots stored under a name. If SnapshotTimeout expires, the error says so.
@@ -139,8 +138,7 @@ func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, k
 	return withTimeoutCause(ctx, v.cfg.Snapshots.Store(ctx, name, s, keep))
 }
 
-// withTimeoutCause makes an error say that the snapshot storage has timed out, if that is why ctx was canceled. Use it
-// only for errors from that storage, or it would get the blame for a slow read of events.
+// withTimeoutCause marks an error from the snapshot storage as a timeout, if that is why ctx was canceled.
 func withTimeoutCause(ctx context.Context, err error) error {
 	switch {
 	case err == nil || !errors.Is(context.Cause(ctx), errSnapshotTimeout) || errors.Is(err, errSnapshotTimeout):
@@ -166,7 +164,7 @@ func (v *viewCore) snapshotOf(key string, en *entry) (Snapshot, error) {
 	add := func(key string, state State[any]) {
 		value := SnapshotValue{Sequence: state.Sequence, Time: state.Time, Deleted: state.Status == StatusDeleted}
 		if state.Status == StatusValue {
-			pointer := box.Variable(v.valueType, state.Value).Addr() // so that JSON also finds pointer methods
+			pointer := box.Variable(v.valueType, state.Value).Addr() // MarshalJSON may have a pointer receiver
 			data, err := json.Marshal(pointer.Interface())
 			if err != nil {
 				failed = fmt.Errorf("encode the value: %w", err)
@@ -212,11 +210,10 @@ func (v *viewCore) checkRestored(key string, en *entry, s Snapshot) error {
 	return nil
 }
 
-// There are two kinds of snapshots: ordinary ones, and permanent ones called epochs. They are stored under different
-// names, so that new snapshots do not push out an epoch.
+// A storage keeps only the newest few snapshots under each name, so permanent snapshots need a name of their own.
 const (
-	kindSnapshot = "snapshot"
-	kindEpoch    = "epoch"
+	kindSnapshot = "snapshot" // saved automatically, to speed up loading
+	kindEpoch    = "epoch"    // saved on request and kept permanently, to stand in for deleted events
 )
 
 // snapshotNames returns the names under which a view's snapshots of one kind may be stored. New snapshots are written
@@ -244,9 +241,7 @@ const (
 	toReplaceEvents                // to recover a state whose events were deleted
 )
 
-// storedEntries yields the decoded snapshots that suit the purpose and end at or before the given event number.
-// Exact periodic snapshots come first, and then those saved by View.Epoch. Each group goes from newest to oldest.
-// An unreadable snapshot yields an error, but does not end the iteration.
+// storedEntries yields the states in a stream's usable snapshots, best first, up to the given event number.
 func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
 	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
@@ -261,18 +256,18 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 		var unverified []Snapshot
 		// hasChanged is set once we see a snapshot that was built with different definitions of the event types.
 		hasChanged := false
-		for s, err := range v.snapshotsOfKind(ctx, limit, kindSnapshot, key) {
+		for s, err := range v.snapshotsOfKind(ctx, limit, kindSnapshot, key) { // newest first
 			isOld := s.Version == v.oldVersion && !v.isPersonal
 			isOther := s.Version != v.snapshotVersion && strings.HasPrefix(s.Version, v.oldVersion+".")
 			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
 			isUnverified := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
-			// Older releases of this library did not record which event structs a snapshot was built from. Assume that
-			// they were the current ones, unless a newer snapshot shows that the structs have changed.
+			// Snapshots from older releases of this library do not record how the event structs were defined. Trust
+			// such a snapshot unless a newer one was built with definitions that differ from today's.
 			isTrustedOld := isOld && !hasChanged
 
 			switch {
-			case err != nil:
+			case err != nil: // report an unreadable snapshot, but go on to the next
 				if !yield(nil, err) {
 					return
 				}
@@ -289,7 +284,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 		if why == toSaveTime || !v.yieldEpochs(ctx, key, until, why, yield) {
 			return
 		}
-		// As a last resort, offer the snapshots that may differ from what a replay would produce.
+		// As a last resort, yield snapshots written by other versions of the code, whose values may be inexact.
 		for _, s := range unverified {
 			if !yield(v.restore(key, s)) {
 				return
@@ -298,11 +293,10 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 	}
 }
 
-// yieldEpochs yields the snapshots that View.Epoch has saved at or before the given event number. It reports whether
-// the iteration should continue.
+// yieldEpochs yields the states in permanent snapshots, which an application saves so that it can delete old events.
 func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry, error) bool) bool {
 	for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
-		// Earlier releases could store personal data in these snapshots. Assume they did, unless marked otherwise.
+		// Earlier releases let personal data into permanent snapshots, so suspect any whose version lacks this suffix.
 		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal)
 		isForbidden := isPersonal && why != toReplaceEvents
 		isSkipped := s.Sequence > until || isForbidden
@@ -315,7 +309,7 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 			en, err = v.restore(key, s)
 		}
 		if err == nil && isPersonal {
-			// Any non-nil Expiry marks a state as containing personal data, which keeps it out of new snapshots.
+			// This state may hold personal data, so keep it out of new snapshots. Any non-nil Expiry has that effect.
 			en.Expiry = new(erasure.Expiry)
 		}
 		if !yield(en, err) {
@@ -325,7 +319,8 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 	return true
 }
 
-// wasExact reports whether a snapshot from an earlier release is certain to have lost nothing in its JSON encoding.
+// wasExact reports whether a snapshot is sure to decode to the values that were saved. Earlier releases of this library
+// did not verify that when they wrote one.
 func (v *viewCore) wasExact(s Snapshot) bool {
 	for key, saved := range s.Values {
 		if strings.ContainsRune(key, utf8.RuneError) || !jsonshape.WasExact(v.valueType, saved.Value) {
@@ -335,14 +330,14 @@ func (v *viewCore) wasExact(s Snapshot) bool {
 	return true
 }
 
-// snapshotsOfKind yields the view's snapshots of one kind, including any that earlier releases stored under an old
-// name. A nonzero limit is the timeout for each wait for the storage.
+// snapshotsOfKind yields the view's snapshots of one kind, including those that earlier releases named differently.
 func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		for i, name := range v.names(kind, key) {
 			for s, err := range v.readWithTimeout(ctx, limit, name) {
 				isOwn := s.Event != uuid.Nil
-				if err == nil && isOwn && i > 0 { // a legacy name, which other views may have used too
+				// Only the first storage name is unique to this view. Under the others, check whose snapshot it is.
+				if err == nil && isOwn && i > 0 {
 					isOwn, err = v.stream.hasEventOf(ctx, key, s)
 				}
 				isWanted := isOwn || err != nil
@@ -380,8 +375,7 @@ func (v *viewCore) readWithTimeout(ctx context.Context, limit time.Duration, nam
 	}
 }
 
-// restore decodes a snapshot into an entry. A permanent snapshot may come from another version of the view, and is then
-// converted.
+// restore decodes a snapshot into the state that it holds.
 func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 	en := v.emptyEntry(key)
 	en.Last = s.Sequence
@@ -391,8 +385,8 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 
-	// Even events that set no value advance a state's event number and time, and the EvolveState callback sees both.
-	// A state without a value is missing from s.Values, so take the two from the snapshot itself.
+	// A state that has no value yet is missing from s.Values. Restore its event number and time anyway, because the
+	// application's callback can read them.
 	if v.cfg.Keys == nil { // the stream has a single state, not one per key
 		en.one.Sequence = s.Sequence
 		en.one.Time = s.Time
@@ -416,7 +410,7 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 	return en, nil
 }
 
-// decodeValue decodes a value from a snapshot. A value from another version of the view goes through ConvertEpoch.
+// decodeValue decodes a value from a snapshot.
 func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any, err error) {
 	if strings.HasPrefix(version+".", v.version+".") || strings.HasPrefix(version+".", v.formerVersion+".") {
 		pointer := reflect.New(v.valueType)
@@ -424,6 +418,7 @@ func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any,
 		return pointer.Elem().Interface(), err
 	}
 
+	// The value was saved in another format, so have the application convert it.
 	number, _, _ := strings.Cut(version, ".")
 	old, err := strconv.Atoi(number)
 	if err != nil {
@@ -435,6 +430,5 @@ func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any,
 	return v.cfg.ConvertEpoch(old, data)
 }
 
-// errEpochVersion means that a permanent snapshot is unusable because the view has changed since it was stored. This
-// matters only if the events that it includes were deleted.
+// errEpochVersion means that an epoch, a snapshot that stands in for deleted events, has an outdated format.
 var errEpochVersion = errors.New("the epoch was stored before the view was changed")

@@ -37,16 +37,15 @@ func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	var followed []Token
 	for _, t := range result.Tokens {
-		// Ask whether the model follows this stream; with -1, the call does not wait. Do not pass the token's event
-		// number: if the model ignores just that event's type, we would get ErrNotFollowed and skip the whole stream.
-		err := model.WaitFor(ctx, t.Stream, -1)
+		// Ask whether the read model receives this stream's events at all. With -1, the call does not wait.
+		err := model.WaitFor(ctx, t.Stream, -1) // t.Sequence would also fail if just that event's type is ignored
 		if !errors.Is(err, listener.ErrNotFollowed) {
 			followed = append(followed, t)
 		}
 	}
 
 	if len(followed) == 0 {
-		// The model follows none of the streams. Wait for them anyway, so that the caller gets ErrNotFollowed.
+		// The caller chose a read model that receives none of these streams. Let WaitFor report that as an error.
 		followed = result.Tokens
 	}
 	return WaitFor(ctx, model, followed...)

@@ -39,7 +39,7 @@ func encode(e eventstore.EventData, created time.Time) []byte {
 	return record
 }
 
-// decode returns the event of a record. It does not share memory with the record.
+// decode parses a stored record into an event, which shares no memory with the record.
 func decode(stream string, number int64, record []byte) (*eventstore.Event, error) {
 	if len(record) < recordStart || record[0] != recordVersion {
 		return nil, fmt.Errorf("decode event %d of %q: the record was written by a later release or is corrupt", number, stream)

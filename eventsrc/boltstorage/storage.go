@@ -48,7 +48,7 @@ type Storage struct {
 	beginSlot chan struct{}
 
 	mu      sync.Mutex
-	changed map[string]chan struct{} // wakes a stream's followers: an append closes and removes the channel
+	changed map[string]chan struct{} // closed and removed on append, to wake the stream's subscribers
 }
 
 var (
@@ -108,7 +108,7 @@ func (s *Storage) Append(
 		}
 
 		written = dbstorage.Written(first, events)
-		if len(events) == 0 { // put would create a bucket, which Streams would list
+		if len(events) == 0 { // create no bucket, or the empty stream would appear in listings
 			return nil
 		}
 		return put(streams, stream, events)
@@ -156,7 +156,7 @@ func put(streams *bbolt.Bucket, stream string, events []eventstore.EventData) er
 	if err != nil {
 		return err
 	}
-	b.FillPercent = 0.9 // the keys only grow, so pages need no free space
+	b.FillPercent = 0.9 // keys are added in ascending order, so pages need no room for inserts
 
 	first, now := nextNumber(b), time.Now()
 	for i, e := range events {
@@ -252,7 +252,7 @@ func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Se
 
 			timer := time.NewTimer(pollInterval)
 			select {
-			case <-ctx.Done(): // ReadPage returns the error
+			case <-ctx.Done(): // the next iteration's ReadPage call returns the context's error
 			case <-changed:
 			case <-timer.C:
 			}
@@ -373,7 +373,7 @@ func (s *Storage) begin(ctx context.Context) (*bbolt.Tx, error) {
 		tx  *bbolt.Tx
 		err error
 	}
-	started := make(chan result) // unbuffered, so that exactly one side owns the transaction
+	started := make(chan result) // unbuffered, or a transaction sent after we give up would stay open forever
 	go func() {
 		defer func() { <-s.beginSlot }()
 		tx, err := s.db.Begin(true)
