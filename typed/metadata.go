@@ -69,7 +69,7 @@ func idsOfCause(cause eventstore.ResolvedEvent) (id, correlation string) {
 	id = e.ID.String()
 
 	_, err := Metadata(cause, KeyCorrelation, &correlation)
-	if err != nil || correlation == "" { // an error means that the event's writer does not follow this convention
+	if err != nil || correlation == "" { // an error means that the event's metadata has no usable correlation ID
 		return id, id
 	}
 	return id, correlation

@@ -22,13 +22,14 @@ const personalTag = "personal"
 
 // personalField describes a struct field that is encrypted, and the field that identifies the person it belongs to.
 type personalField struct {
-	name, key, person string // the Go name, the JSON key, and the JSON key of the person's ID
-	// ownPerson serves to detect an ambiguous tag. Suppose an embedded struct uses personal:"ID", and both it and the
-	// outer struct have a field ID. Then ownPerson is the inner ID's JSON key, and person is the outer one's.
+	name, key string // the encrypted field's name in Go and in JSON
+	person    string // the JSON key of the field with the person's ID
+	// ownPerson is the JSON key of the ID field in the struct that declares the tag. If that struct is embedded, the
+	// outer struct may have an ID field of the same name, and encoding fails if the two IDs differ.
 	ownPerson       string
 	index           []int        // the path to the field, for reflect.Value.FieldByIndex
 	personIndex     []int        // the path to the field with the person's ID
-	hasOwnKey       bool         // false if JSON may inline the field into its parent, or store it under another key
+	hasOwnKey       bool         // true if the field is sure to appear in the JSON under its own name
 	hasLoggedZeroID *atomic.Bool // set once an unset person ID has been logged for this field
 }
 
@@ -41,12 +42,13 @@ type secret struct {
 // sealedMarker occurs in the JSON of every event that has encrypted values.
 var sealedMarker = []byte(`"$sealed"`)
 
-// escapedMarker spells "$sealed" with an escape. It decodes to the same string, but is not taken for encrypted data.
+// escapedMarker replaces "$sealed" in application data that only looks encrypted, so that readers do not try to decrypt
+// it. It is the same string once the JSON is decoded.
 var escapedMarker = []byte(`"\u0024sealed"`)
 
 // secretIn parses a JSON value as an encrypted value, and reports whether it has exactly that form.
 func secretIn(value json.RawMessage) (s secret, ok bool) {
-	const least = keyIDSize + 12 + 16 // the nonce and the tag of GCM
+	const least = keyIDSize + 12 + 16 // key ID, 12-byte GCM nonce and 16-byte GCM tag
 	var keys map[string]json.RawMessage
 	ok = bytes.Contains(value, sealedMarker) && json.Unmarshal(value, &keys) == nil && len(keys) == 2 &&
 		json.Unmarshal(keys["$person"], &s.Person) == nil && json.Unmarshal(keys["$sealed"], &s.Sealed) == nil
@@ -119,7 +121,7 @@ func isStruct(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct
 }
 
-// elementOf returns the type of the values in pointers, slices, arrays and maps.
+// elementOf strips all pointers, slices, arrays and maps from a type. For example, both []*T and T yield T.
 func elementOf(t reflect.Type) reflect.Type {
 	for seen := make(map[reflect.Type]bool); !seen[t]; t = t.Elem() { // a map type can have itself as its element
 		seen[t] = true

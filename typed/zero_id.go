@@ -10,8 +10,8 @@ import (
 
 var zeroUUID = uuid.Nil.String()
 
-// logZeroIDs logs an error if an event has personal data but the person's ID was left unset, such as a zero UUID.
-// Such an ID is not empty in JSON, so it gets an encryption key, which all such events share.
+// logZeroIDs logs an error if an event has personal data but the person's ID was left unset, such as a zero UUID. The
+// data is then encrypted with the zero ID's key, so erasing the real person leaves it readable.
 func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage) {
 	event := indirect(reflect.ValueOf(v))
 	if !event.IsValid() {
@@ -21,7 +21,7 @@ func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage)
 	for _, f := range t.personal {
 		id := fieldOf(event, f.personIndex)
 		isAffected := isZeroID(id, all[f.person]) && hasData(fieldOf(event, f.index))
-		// Log once per field, but accept the event: an application may store guests this way on purpose.
+		// Only log, once per field: an application may use the zero ID on purpose, such as for anonymous users.
 		if isAffected && !f.hasLoggedZeroID.Swap(true) {
 			keys.logger().Error("an event has personal data, but the ID of the person is zero",
 				slog.String("type", t.name), slog.String("field", f.name),
@@ -30,15 +30,15 @@ func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage)
 	}
 }
 
-// isZeroID reports whether a person's ID is an unset UUID or a similar array or struct.
+// isZeroID reports whether a person's ID is an array or struct, such as a UUID, that was left unset.
 func isZeroID(id reflect.Value, encoded json.RawMessage) bool {
 	if id.Kind() != reflect.Array && id.Kind() != reflect.Struct {
-		return false // a non-empty string was set on purpose, and the number 0 can be a real ID
+		return false // 0 can be a real numeric ID, and an empty string was already rejected
 	}
 
 	person := personIn(encoded)
 	if id.IsZero() {
-		// A zero array or struct counts as an unset ID. The exception is one that encodes as 0, which can be a real ID.
+		// A wrapper around a number may marshal itself as 0, which can be a real ID.
 		return person != "" && person != "0"
 	}
 	return person == zeroUUID // a non-zero struct can still hold the zero UUID: uuid.NullUUID{Valid: true}

@@ -46,11 +46,11 @@ func Check(events Events, name string) error {
 		list("+", d.added))
 }
 
-// difference is the result of comparing the lines for the current event types with the lines in the file.
+// difference lists how the event types in the code differ from the schema file that the user has committed.
 type difference struct {
 	lost   []line // in the file and not marked "dropped", but missing from the current types
-	added  []line // in the current types, but missing from the file or marked "dropped" there
-	reused []line // the added lines that have the same path as a dropped line
+	added  []line // entries that the code needs, but that the schema file lacks or marks "dropped"
+	reused []line // added entries that reuse the name of an event or field that is marked "dropped"
 
 	isDropped map[string]bool // the paths that the file marks "dropped"
 }
@@ -100,7 +100,7 @@ Restore the tag, or write "dropped" before its line in the file`
 	adviceForMerges = `If a merge has left a line both with and without "dropped", keep only the dropped one`
 )
 
-// hasLostName reports whether the file has an event name that the registry lacks.
+// hasLostName reports whether the committed schema file lists an event type that the code no longer registers.
 func (d difference) hasLostName(events Events) bool {
 	isRegistered := make(map[string]bool, len(events)) // keyed by quoted event name, as the file spells it
 	for name := range events {

@@ -22,17 +22,18 @@ const (
 	maxFileSize   = 64 << 20
 )
 
-// file is a parsed file of event formats. It keeps enough detail to be written back byte for byte.
+// file is a parsed schema file, which lists the JSON fields of each event type. It keeps enough detail to be written
+// back byte for byte.
 type file struct {
 	start   string // the byte-order mark, if it has one
 	rows    []row
 	lineEnd string // the line ending to use for new rows
 }
 
-// row is one line of text in a file. For a comment or a blank line, the embedded line is zero.
+// row is one line of text in the schema file.
 type row struct {
-	text string // includes the line ending
-	line
+	text                 string // includes the line ending
+	line                        // the parsed entry; zero if the text is blank or a comment
 	isDropped, isComment bool
 }
 
@@ -116,14 +117,15 @@ func parseRow(text string) (row, error) {
 	return row{text: text, line: l, isDropped: parts[1] != ""}, nil
 }
 
-// with returns the file's text after inserting the given entries in sort order. They must already be sorted.
+// with returns the text of the file plus the added lines, each at its sorted position. The argument must be sorted.
 func (f file) with(added []line) string {
 	var out, comment strings.Builder
 	out.WriteString(f.start)
 
 	for _, r := range f.rows {
 		if r.isComment {
-			comment.WriteString(r.text) // hold it back, so that no insertion separates it from the line below
+			// Delay writing a # comment, so that no new line lands between it and the entry that it describes.
+			comment.WriteString(r.text)
 			continue
 		}
 		for r.path != "" && len(added) > 0 && added[0].String() < r.String() {

@@ -22,8 +22,8 @@ func word(s string) string {
 	return quote(s)
 }
 
-// quote returns s as a Go string literal. It does not escape a character merely because the Unicode tables of this
-// version of Go lack it.
+// quote returns s as a Go string literal. Unlike strconv.Quote, it leaves unassigned Unicode characters unescaped, so
+// that the output stays the same when a later Go version knows them.
 func quote(s string) string {
 	var quoted strings.Builder
 	for s != "" {
@@ -41,22 +41,22 @@ func quote(s string) string {
 	return `"` + quoted.String() + `"`
 }
 
-// lowerCase converts a JSON key to lower case. It keeps any letter that decoding distinguishes from its lower case,
-// such as İ.
+// lowerCase normalizes a JSON key, because encoding/json matches keys regardless of case.
 func lowerCase(key string) string {
 	return strings.Map(func(r rune) rune {
 		lower := unicode.ToLower(r)
 		if strings.EqualFold(string(lower), string(r)) {
 			return lower
 		}
-		return r
+		return r // encoding/json does not match this letter with its lower case, as with İ and i
 	}, key)
 }
 
-// qualifier matches the package of a type argument, and the number that the compiler gives to a type inside a function.
+// qualifier matches the unstable parts of a generic type's name: "shop." and "·1" in Box[shop.Item·1]. The compiler
+// adds such a number to a type that is declared inside a function.
 var qualifier = lazy.Regexp(`[^][*, ]*\.|·\d+`)
 
-// bareName returns a name that stays the same when a type or one of its arguments moves to another package.
+// bareName returns a type's name without any package names, so that moving code does not change the schema.
 func bareName(t reflect.Type) string {
 	_, name := jsonshape.DeclaredAs(t)
 	return qualifier().ReplaceAllString(name, "")
