@@ -25,9 +25,8 @@ type receipt struct {
 	Created []string `json:"created,omitempty"` // the streams' categories, if all streams were new
 }
 
-// errHasReceipt means that a request is a duplicate: an earlier call has already stored its result, called a receipt.
-// Users normally get that result instead of an error, so they see this message only if the receipt cannot be found.
-var errHasReceipt = errors.New("the request's receipt was deleted")
+// errHasReceipt signals that an earlier call with the same request ID has already stored its result.
+var errHasReceipt = errors.New("the request's receipt was deleted") // shown only if that result cannot be found
 
 // receiptPart builds the extra write that records the transaction's result under its request ID.
 func (tx *Transaction) receiptPart() *part {
@@ -40,12 +39,12 @@ func (tx *Transaction) receiptPart() *part {
 		}
 	}
 
-	// Store the result in a stream named after the request ID, where a retry can always find it. Tagging the events
-	// with the ID would not be enough, because a retry reruns application code that may not read the same streams.
+	// Store the result in its own stream, named after the request ID, so that a retry can always find it. The
+	// transaction's other streams would not do, because a retry may use different ones.
 	return &part{
 		stream:  receiptPrefix + tx.id,
 		streams: NewStreams(tx.storage),
-		base:    &Watermark{Last: -1}, // expect a new stream, so that a duplicate conflicts without an extra read
+		base:    &Watermark{Last: -1}, // require a new stream, so that the append fails if this request ID was used
 		events:  []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
 	}
 }
@@ -65,7 +64,7 @@ func (tx *Transaction) newCategories() (categories []string) {
 	return slices.Compact(categories)
 }
 
-// createsLike reports whether this attempt could be a repeat of an earlier transaction that only created streams.
+// createsLike reports whether tx looks like a retry of the transaction that r records, in which all streams were new.
 func (tx *Transaction) createsLike(r *receipt) bool {
 	// A retry may generate different stream names, such as "order-43" for "order-42", so compare only the prefixes.
 	categories := tx.newCategories()
@@ -73,16 +72,17 @@ func (tx *Transaction) createsLike(r *receipt) bool {
 		return categories != nil && slices.Equal(categories, r.Created)
 	}
 
-	// A retry should use the same kinds of streams as the first call, such as orders and invoices. But this attempt
-	// wrote nothing and may have returned halfway, so one kind in common is enough to count it as a retry.
+	// The application's function added no events, so it may have returned early, before it used all its streams. One
+	// matching prefix is therefore enough.
 	return slices.ContainsFunc(categories, func(c string) bool { return slices.Contains(r.Created, c) })
 }
 
-// earlier returns what an earlier call with the same request ID has stored, or nil.
+// earlier looks up the result that a previous call stored under the same request ID, and returns nil if there is none.
+// Call it after the transaction has run, because a duplicate call may commit in the meantime.
 func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	stream := receiptPrefix + tx.id
-	// A duplicate call may commit while our transaction runs, so look for its result only after our last attempt. A
-	// call stores its events and its result atomically, so if we saw the events, this read finds the result.
+	// A call stores its events and its result atomically. So if our transaction has read the events of a duplicate
+	// call, this read is sure to find that call's result.
 	page, err := tx.storage.ReadPage(ctx, stream, 0, 1)
 	if err != nil || len(page.Events) == 0 {
 		return nil, err
