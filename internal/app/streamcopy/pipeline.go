@@ -13,13 +13,13 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A copy must keep the order of events across streams, but waiting for each reply would be slow. So it pipelines its
-// appends on one connection. If the process or the connection dies, only the last appends are missing.
+// Events must reach the target in their original order, but waiting for the reply to each append would be slow. So this
+// file pipelines appends: it sends them on one connection without waiting.
 
 const (
-	// pipelineAppends and pipelineBytes limit what is in flight. A server must store it within its timeout of 2 s.
+	// These limit the appends in flight, so that the server can store them all before its 2 s write timeout expires.
 	pipelineAppends, pipelineBytes = 1024, 2 << 20
-	// minBatchEvents is the number of events at which one large append becomes faster than pipelining them singly.
+	// minBatchEvents is how many events it takes for one large append to be faster than many small pipelined ones.
 	minBatchEvents = 256
 	// minWritesToProbe is how many writes make it worthwhile to test whether the server supports pipelining.
 	minWritesToProbe = 32
@@ -30,10 +30,11 @@ const noteNoPipeline = "the target can reorder pipelined appends, " +
 	"write over gRPC, connect as an admin to server 20.6 or later, or use --unordered"
 
 // pipeline tracks the appends that are sent without waiting for earlier replies.
+// If the process or the connection dies, the target lacks only the most recent appends, so it has no gaps.
 type pipeline struct {
 	probed, keepsOrder bool // whether the server was tested, and whether it keeps pipelined appends in order
 
-	chain     *transport.Chain // sends appends in order; nil before the first append of a round
+	chain     *transport.Chain // sends appends in order on one connection; nil until we start writing
 	inFlight  appendQueue
 	confirmed appendQueue      // recent successes, kept for resending because a failover can lose them
 	latest    *pipelinedAppend // the confirmed append with the highest position
@@ -72,7 +73,7 @@ type pipelinedAppend struct {
 	event    eventstore.EventData
 	link     *transport.Link // the pending request; nil if the append has not been sent
 	position int64           // where the server stored it in the log; not positive if unknown
-	repeated bool            // it was confirmed before, and is being resent after a failure
+	repeated bool            // this is a resend of a confirmed write, which a failover may have lost
 }
 
 func (a *pipelinedAppend) isDelete() bool  { return a.stream != a.s.Name }
@@ -113,20 +114,20 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	return err
 }
 
-// pipeAll writes consecutive events of one stream, behind all appends in flight. first is the first event's number.
+// pipeAll queues consecutive events of one stream behind all earlier writes, numbering them from first.
 func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int64, events []eventstore.EventData) (err error) {
-	// An older cluster can store half of a large append if its leader fails, so ask whether batches are safe here.
+	// Put many events in one append only if that is atomic. An older cluster may store just half if its leader fails.
 	whole := len(events) >= minBatchEvents && t.Client.Transport().Batches()
 	for len(events) > 0 && err == nil && s.Err == nil {
 		part := batch(events, t.appendSize)
 		if whole && len(part) >= minBatchEvents {
-			err = t.drain(ctx, p) // nothing else may be in flight during a batch
+			err = t.drain(ctx, p) // finish earlier writes first, so that this batch cannot overtake them
 			if err == nil && s.Err == nil {
 				err = p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, part))
 			}
 		} else {
-			// Send each event in its own append. A cluster could store only part of a larger append. A server also
-			// rejects an append if an interrupted copy has already stored some of its events.
+			// Send one event per append, so that an append can never be partly stored. That matters when we resume,
+			// because the server rejects an append if it already has only some of the events.
 			for i := 0; i < len(part) && err == nil && s.Err == nil; i++ {
 				err = t.pipe(ctx, p, &pipelinedAppend{s: s, stream: s.Name, number: first + int64(i), event: part[i]})
 			}
@@ -152,7 +153,8 @@ func (t *ServerSink) pipe(ctx context.Context, p *Plan, a *pipelinedAppend) erro
 func (t *ServerSink) send(a *pipelinedAppend) {
 	e := &a.event
 	a.link = nil
-	// An event that the server may reject as invalid or too large stays unsent here, and is later written alone.
+	// Do not pipeline an event that looks invalid or too large. The caller falls back to a synchronous write, which can
+	// report why the server rejects it.
 	if t.chain == nil || e.ID == uuid.Nil || e.Type == "" || appendBytes(e) > t.appendSize {
 		return
 	}
@@ -207,7 +209,7 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 	}
 
 	switch {
-	case a.position <= 0: // unknown, so we cannot tell whether one append has overtaken another
+	case a.position <= 0: // the server reported no log position, so we cannot check the order of writes
 	case t.latest == nil || a.position > t.latest.position:
 		t.latest = a
 	default:
@@ -227,7 +229,7 @@ func (t *ServerSink) rewind() {
 		a.link = nil
 		a.repeated = true
 	}
-	again.push(t.inFlight.appends...) // resending is harmless: a server that has an event stores nothing
+	again.push(t.inFlight.appends...) // safe to resend, because the server ignores duplicates
 	t.inFlight = again
 	t.confirmed = appendQueue{}
 	t.latest = nil
@@ -244,14 +246,15 @@ func wait(ctx context.Context, appends ...*pipelinedAppend) error {
 	return nil
 }
 
-// restart starts or repairs the pipeline. It writes one append with an ordinary call, and then resends the later ones.
+// restart gets the pipeline going, at first use or after a failure. It writes the given append synchronously, which
+// waits until the server is ready, and then resends the appends queued behind it.
 func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) error {
 	if err := wait(ctx, t.inFlight.appends...); err != nil {
 		return err
 	}
 
-	// A new leader may have lost our recent appends, so we must notice a reconnect and resend them. A Chain tells us by
-	// failing once its connection is replaced. Create it now, because the write below may itself reconnect.
+	// Tie the pipeline to the current connection now, because the write below may reconnect. We must notice any
+	// reconnect, since a new leader may have lost our recent appends.
 	t.chain = t.Client.Transport(t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
@@ -270,7 +273,7 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) e
 	return nil
 }
 
-// storedOf describes, for an error message, which of the appends the server has stored. The first must be stored.
+// storedOf summarizes the successful appends for an error message. It panics if there are none.
 func storedOf(appends []*pipelinedAppend) string {
 	stored := slices.DeleteFunc(slices.Clone(appends), func(a *pipelinedAppend) bool { return !a.isStored() })
 	if len(stored) == 1 {
@@ -279,13 +282,14 @@ func storedOf(appends []*pipelinedAppend) string {
 	return fmt.Sprintf("%d events that come after it, from %v to %v", len(stored), stored[0], stored[len(stored)-1])
 }
 
-// storeAlone writes one event and waits for the result. Unlike a pipelined append, it waits for the cluster to have a
-// working leader, and reports why a write failed.
+// storeAlone writes one event synchronously, bypassing the pipeline. If the cluster has no leader, it waits for one.
 func (t *ServerSink) storeAlone(ctx context.Context, a *pipelinedAppend) error {
-	// As a side effect, the leader caches our credentials, ready for the pipelined appends that follow.
+	// This write also makes the server cache our credentials. Until it has, it may reorder pipelined appends.
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	a.position = written.Position.Commit
-	if a.isDelete() && engine.IsConflict(err) { // another run has changed the metadata
+	// We tried to delete the stream by writing its metadata, but another copy job changed that metadata first. Try
+	// again based on the current state.
+	if a.isDelete() && engine.IsConflict(err) {
 		return t.delete(ctx, a.s)
 	}
 	return err

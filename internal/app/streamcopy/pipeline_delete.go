@@ -13,25 +13,26 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// The server's delete call cannot be pipelined, and it discards the stream's metadata. So we can also soft-delete a
-// stream ourselves, by appending metadata that sets $tb, "truncate before", to a special number.
+// This file copies stream deletions. A soft delete is only a marker in a stream's metadata, so we can write it
+// ourselves. Unlike the server's delete call, such a write can be pipelined and preserves the other metadata.
 
 // deletion holds the special "truncate before" number by which this server marks a stream as soft-deleted.
 type deletion struct {
-	deletedTB int64 // 0 if no stream of the run needs it
-	seenTB    bool  // the number was read back from a delete that the server did in this run
+	deletedTB int64 // the marker value, or 0 if we have not had to find it out yet
+	seenTB    bool  // we saw the server itself write this value, rather than inferring it from the server's version
 }
 
 // isPlainDelete reports whether Client.Delete can reproduce the stream's soft delete. It cannot if the stream has other
 // metadata, which Delete would remove, or has no events, because newer servers do not delete an empty stream.
 func (s *Stream) isPlainDelete() bool { return s.From.Last >= 0 && SameRules(s.From.Metadata, nil) }
 
-// findDeletedTB finds out which number marks a soft delete on this server version, if the round has to write it.
+// findDeletedTB determines the "truncate before" value that marks a stream as soft-deleted on the target. The value
+// depends on the server's version.
 func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	i := slices.IndexFunc(p.Round, func(s *Stream) bool {
 		return s.Err == nil && s.deletes && s.From.Soft && !s.isPlainDelete()
 	})
-	if i < 0 || t.deletedTB != 0 {
+	if i < 0 || t.deletedTB != 0 { // no stream needs the value, or we already know it
 		return nil
 	}
 
@@ -48,13 +49,13 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	if !errors.As(err, &conflict) {
 		return p.handleWriteError(p.Round[i], err)
 	}
-	if conflict.Actual == eventstore.Any { // servers before 4.0 do not say the actual version
+	if conflict.Actual == eventstore.Any { // only servers before 4.0 leave this unset, and they use a 32-bit value
 		t.deletedTB = streammeta.Deleted32
 	}
 	return nil
 }
 
-// deletedMetadata returns the metadata of a soft-deleted stream for this server.
+// deletedMetadata returns a stream's metadata with the marker that makes the target treat it as soft-deleted.
 func (t *ServerSink) deletedMetadata(s *Stream) []byte {
 	if RulesOf(s.From.Metadata).TruncateBefore == t.deletedTB {
 		return s.From.Metadata
@@ -62,11 +63,11 @@ func (t *ServerSink) deletedMetadata(s *Stream) []byte {
 	return streammeta.WithTruncateBefore(s.From.Metadata, t.deletedTB)
 }
 
-// deleteInOrder deletes a stream after all appends in flight.
+// deleteInOrder deletes a stream on the target, making sure that the delete does not overtake earlier writes.
 func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) error {
 	plain := s.From.Soft && s.isPlainDelete()
-	// The server's delete call cannot be pipelined, but we can soft-delete a stream by writing its metadata instead.
-	// That write succeeds even if someone has just added events, so avoid it while applications are using the target.
+	// The fast way to soft-delete a stream is a pipelined write to its metadata. Avoid that while applications use the
+	// target, because it would also delete any events that they have just added.
 	pipes := t.keepsOrder && s.From.Soft && !p.InUse
 	if pipes && (t.seenTB || !plain) {
 		number := int64(s.prepared) + 1
@@ -84,8 +85,8 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 		return p.handleWriteError(s, err)
 	}
 
-	// A server marks a stream as deleted by setting "truncate before" in its metadata to a huge, version-specific
-	// number. Learn that number now, so that we can delete other streams faster, by pipelining the same metadata write.
+	// The server has just put its "deleted" marker in this stream's metadata. Read the marker, so that we can delete
+	// further streams faster by writing it ourselves.
 	to := NoStream
 	if err := t.readMetadata(ctx, s.Name, &to); err != nil && !transport.IsDeniedByNode(err) {
 		return p.handleWriteError(s, err)
@@ -97,7 +98,7 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 	return nil
 }
 
-// delete deletes a stream with ordinary calls, outside the pipeline. ServerSink.prepare must have run for it.
+// delete deletes a stream on the target and waits for the result. Call it only after ServerSink.prepare.
 func (t *ServerSink) delete(ctx context.Context, s *Stream) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
@@ -105,7 +106,7 @@ func (t *ServerSink) delete(ctx context.Context, s *Stream) (err error) {
 	switch {
 	case s.From.Hard:
 		_, err = t.Client.HardDelete(ctx, s.Name, eventstore.ExpectedVersion(s.To.Last), t.CallOptions())
-		if errors.Is(err, eventstore.ErrStreamDeleted) { // an earlier run deleted it before it was killed
+		if errors.Is(err, eventstore.ErrStreamDeleted) { // already done by an earlier, interrupted copy
 			return nil
 		}
 	case s.isPlainDelete():

@@ -15,27 +15,27 @@ type Stream struct {
 	Name         string
 	From, To     State   // in the source and in the sink
 	First        int64   // the first event that can be read in the source, or From.Last+1
-	verifiedUpTo int64   // earlier rounds have verified the stream up to this event number
-	largest      [2]Size // this round's largest event sizes: [0] ranks by payload only, [1] by the whole event
+	verifiedUpTo int64   // events up to this number are known to be copied correctly
+	largest      [2]Size // the largest event to copy, by each of the two ways in which servers measure size
 	Err          error   // why the stream is not copied
 
 	Repeats    map[int64]*Repeat   // the event numbers that $all of the source has twice in this round
 	deletedAt  eventstore.Position // where the source's log has the stream's delete
 	truncation int64               // the sink's metadata must hide all events before this number
 	linkedBy   *Stream             // a stream that has a link to this stream, or nil
-	deletes    bool                // the source's delete still has to be applied to the sink
+	deletes    bool                // the stream is deleted in the source, but not yet on the target
 
 	Known      bool // the source has the stream
 	InRound    bool
 	index      int    // the stream's index in Plan.Round
-	start      int64  // this round compares the events from this number to From.Last
+	start      int64  // the first event number to compare between source and target
 	Stored     int64  // the last event that the sink has, or that is on its way there
 	want       uint64 // the sum of the hashes of the compared events in the source
 	Got        uint64 // the sum of their hashes in the sink
-	sameLastID bool   // the sink's last event has the same ID in the source
+	sameLastID bool   // the target's last event and the source's event with that number have the same ID
 	waiting    []eventstore.EventData
 
-	prepared eventstore.ExpectedVersion // the version of the sink's metadata after ServerSink.prepare
+	prepared eventstore.ExpectedVersion // the version of the stream's metadata on the target, once we have copied it
 }
 
 // Size is the size of an event.
@@ -48,7 +48,7 @@ func sizeOf(e *eventstore.Event) Size {
 
 func (s Size) bytes() int { return int(s.data) + int(s.metadata) + int(s.eventType) }
 
-// total returns the size as servers count it: with two bytes for each character of the type.
+// total returns an event's size as the server counts it, with two bytes per character of the event's type name.
 func (s Size) total() int { return s.bytes() + int(s.eventType) }
 
 // measure records the size of e if it is the stream's largest event so far.
@@ -65,7 +65,8 @@ func (s *Stream) compares(number int64) bool {
 	return s.InRound && number >= s.start && number <= s.From.Last
 }
 
-// missing returns how many events the sink lacks. Fillers are placeholders for events that the source no longer shows.
+// missing returns how many events the target still needs. Fillers are dummy events that take the place of deleted ones,
+// so that the rest keep their numbers.
 func (s *Stream) missing() (fillers, events int64) {
 	if s.From.Hard {
 		return 0, 0
@@ -73,10 +74,10 @@ func (s *Stream) missing() (fillers, events int64) {
 	return max(s.First-s.To.Last-1, 0), max(s.From.Last+1-max(s.First, s.To.Last+1), 0)
 }
 
-// failed reports whether the stream is not copied. The report has the reason.
+// failed reports whether we have given up on copying this stream.
 func (s *Stream) failed() bool { return s.Err != nil }
 
-// fail records the first reason why the stream is not copied.
+// fail gives up on copying this stream. If it is called more than once, the first reason is kept.
 func (s *Stream) fail(format string, args ...any) {
 	if s.Err == nil {
 		s.Err = fmt.Errorf("copy %q: %w", s.Name, fmt.Errorf(format, args...))
@@ -105,8 +106,8 @@ type Plan struct {
 	UpTo          eventstore.Position // the end of the round in the log of the source
 	Others        Others              // the source's system streams
 	OthersKnown   bool                // Others is complete; an old export file may lack these streams
-	target        Others              // the sink's system streams
-	cannotReadLog bool                // the target denies access to $all, so we cannot find hidden placeholder events
+	target        Others              // the target's system streams
+	cannotReadLog bool                // the target denies us access to $all, so we cannot see its deleted events
 	unmatched     []string            // the exclusion patterns that no stream has matched yet
 	ChecksLinks   bool                // the source checks the ACL of an event that is read through a link
 	linked        []*Stream           // the streams that another stream links to
@@ -118,7 +119,7 @@ func (p *Plan) Selects(name string) bool {
 	return p.ByName[name] != nil || p.Select.Has(name)
 }
 
-// reject records a reason why the run must not write any further.
+// reject records a problem that stops the whole copy, not just one stream.
 func (p *Plan) reject(err error) { p.rejections = append(p.rejections, err) }
 
 // Entry returns the entry of a stream, which it makes if there is none.
@@ -157,13 +158,13 @@ func (p *Plan) Changed(name string) *Stream {
 	return s
 }
 
-// recordLink records that one stream has a link to another, which may expose the linked events to its readers.
+// recordLink notes that one stream points to an event in another. We check later that such links bypass no ACL.
 func (p *Plan) recordLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)
 	}
-	// A link can reveal a protected event to anyone who may read the stream that holds the link. We check only one such
-	// stream, so prefer the likely worst case: a stream without metadata, which has no ACL of its own.
+	// Many streams may link here, but we remember just one for the later permission check. Prefer one without an ACL of
+	// its own, because it probably has the most readers.
 	if to.linkedBy == nil || from.From.Metadata == nil {
 		to.linkedBy = from
 	}

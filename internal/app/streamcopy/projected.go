@@ -30,10 +30,10 @@ func (p *Plan) protections() []Other {
 type protection struct {
 	Other
 
-	completed bool // the sink has the metadata, and the projection has created the stream
+	completed bool // the target has created the stream and has our metadata, so it will not overwrite it again
 }
 
-// checkProtections blocks the run if the metadata of a projection's stream cannot be copied to the sink.
+// checkProtections stops the copy if we cannot carry over the ACLs that users have set on server-generated streams.
 func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	before := t.protections
 	t.protections = make(map[string]*protection)
@@ -74,11 +74,11 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	return err
 }
 
-// checkProjections tells the user about system projections that run in the source but not in the sink, because the sink
-// will not rebuild their streams.
+// checkProjections warns about built-in projections that run in the source but not on the target. We do not copy their
+// output, so the target would be left without it.
 func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool) {
-	// An empty server may not show which projections it runs. For the final check, forget such uncertain answers so
-	// that we ask again.
+	// We may have been unable to tell earlier whether a projection runs, because the target had no events for it to
+	// process. Drop those cached answers, so that the final check asks again.
 	if isLast {
 		maps.DeleteFunc(t.Projections, func(_ string, state ProjectionState) bool { return state == PerhapsRunning })
 	}
@@ -107,7 +107,7 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool)
 // overwrites such a stream's ACL when it creates the stream.
 const protectInterval = 250 * time.Millisecond
 
-// protecting runs f, and meanwhile keeps restoring the user's ACLs on streams that the target server generates.
+// protecting runs f while guarding the ACLs of server-generated streams, which the server resets when it creates them.
 func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if err := t.protect(ctx); err != nil {
 		return err
@@ -117,20 +117,19 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	// The server generates some streams itself, and resets their ACLs to public when it creates them. That can happen
-	// at any moment while we copy, so keep restoring the user's ACLs in the background.
+	// The server may create one of these streams at any moment and make it public, so keep restoring the ACLs.
 	if len(t.protections) > 0 {
 		running.Go(func() {
 			for pause.For(during, protectInterval) == nil {
-				_ = t.protect(during) // a lasting error is reported at the end of the run
+				_ = t.protect(during) // if the error persists, the final attempt at the end of the copy reports it
 			}
 		})
 	}
 	return f()
 }
 
-// awaitProtections waits briefly for the sink's projections to create the streams that need an ACL. It tells the user
-// which streams are still missing.
+// awaitProtections waits briefly for the target to create its server-generated streams. Creating one resets its ACL, so
+// only afterwards can we set the user's ACL for good.
 func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.Time) error {
 	mayBeCreated := func(o *protection) bool {
 		return t.RunsProjection(ctx, p, scope.ProjectionPrefix+index.ProjectionOf(o.Stream)) != Stopped
@@ -147,6 +146,7 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 		}
 	}
 
+	// Warn about the streams that did not appear in time.
 	for _, o := range t.pendingProtections() {
 		p.NoteEach("a projection makes its stream readable by everyone when it writes the first link; "+
 			"rerun the command once these streams exist on the target, to restore their ACLs", o.Stream)
@@ -154,8 +154,8 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 	return nil
 }
 
-// projectionTimeout limits the wait, at the end of a copy, for the target server to create its generated streams. It is
-// short because applications may be paused until the copy ends, and some streams may never appear.
+// projectionTimeout limits how long a finished copy waits for the target's projections to create their output streams.
+// It is short because applications may be paused meanwhile, and some streams may never appear.
 const projectionTimeout = 2 * time.Second
 
 func (t *ServerSink) pendingProtections() (list []*protection) {
@@ -173,8 +173,8 @@ func (t *ServerSink) protect(ctx context.Context) error {
 	list := t.pendingProtections()
 	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {
 		o, to := list[i], NoStream
-		// The server resets this stream's metadata when it creates the stream, just before writing the first event. So
-		// look for an event first. If there is one, the reset is behind us, and the metadata that we set will last.
+		// Check whether the stream has any events before we touch its metadata. The server resets the metadata just
+		// before it writes event 0, so our change is sure to last only if that has already happened.
 		link, err := t.Last(ctx, o.Stream)
 		if err == nil {
 			err = t.readMetadata(ctx, o.Stream, &to)

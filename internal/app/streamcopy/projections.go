@@ -34,7 +34,7 @@ func (t *ServerSink) RunsProjection(ctx context.Context, p *Plan, definition str
 		state = Running
 	case p.target[definition].Data != "":
 		state = Stopped
-	case t.HasLinks(ctx): // the embedded server stores no definitions
+	case t.HasLinks(ctx): // our embedded server does not list its projections, but their output shows that they run
 		state = Running
 	}
 

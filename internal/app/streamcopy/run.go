@@ -140,7 +140,7 @@ func (p *Progress) Begin(name string) *Step {
 	return s
 }
 
-// followInterval is how long a run that follows a live source waits before it looks for new events again.
+// followInterval is how often a continuous copy polls the source for new events.
 const followInterval = 200 * time.Millisecond
 
 // NewPlan returns the plan for one run.
@@ -238,7 +238,7 @@ func (p *Plan) verifyRound(ctx context.Context, last bool) error {
 	return p.Verify(ctx, Round{UpTo: p.UpTo, Last: last, Step: p.Progress.Begin("comparing both servers")})
 }
 
-// announce reports the plan of the first round, and returns an error if the run must not begin.
+// announce tells the caller what is about to be copied. It returns an error if the copy must not start.
 func (p *Plan) announce(r *Report) error {
 	for _, name := range p.Select.Streams {
 		if s := p.ByName[name]; s == nil || !s.InRound {
@@ -268,7 +268,7 @@ func (p *Plan) announce(r *Report) error {
 	return nil
 }
 
-// prepare reads both sides, and finds the streams of the round that cannot be copied.
+// prepare compares the source with the target, to work out what needs copying and whether anything prevents it.
 func (p *Plan) prepare(ctx context.Context) error {
 	if err := p.From.FindChanges(ctx, p); err != nil {
 		return fmt.Errorf("read the source: %w", err)
@@ -300,7 +300,7 @@ func (p *Plan) stopped() bool {
 	return len(p.rejections) > 0
 }
 
-// count adds the events of the round to the report.
+// count adds to the report how many events we are about to copy, and how many the target already has.
 func (p *Plan) count(r *Report) {
 	for _, s := range p.Round {
 		if s.Err == nil {
