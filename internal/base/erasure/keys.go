@@ -57,14 +57,14 @@ func (s *keySet) with(left, right *keySet) *keySet {
 	return &keySet{s.key, s.priority, left.len() + 1 + right.len(), left, right}
 }
 
-// union returns the keys of both sets. It skips shared subtrees, and reuses the argument's nodes where it has a choice.
+// union returns a set with the keys of both sets.
 func (s *keySet) union(other *keySet) *keySet {
 	switch {
-	case s == nil || s == other:
+	case s == nil || s == other: // a subtree that both sets share needs no merging
 		return other
 	case other == nil:
 		return s
-	case s.priority > other.priority:
+	case s.priority > other.priority: // on a tie, reuse the argument's node instead
 		left, right := other.split(s.key)
 		return s.with(s.left.union(left), s.right.union(right))
 	}

@@ -93,7 +93,7 @@ type traits struct {
 	encodes, decodes bool                  // the type or its pointer has a custom marshaling or unmarshaling method
 	needsPointer     bool                  // the marshaling method has a pointer receiver
 	bare             bool                  // the type is a Bare wrapper, which encodes as the value inside
-	plain            bool                  // no custom method affects its JSON, and each field has its own key
+	plain            bool                  // no custom JSON methods, embedded fields, unusual tags or duplicate keys
 	fields           []reflect.StructField // all but locks, protobuf internals, and fields named _ or tagged "-"
 }
 
@@ -148,8 +148,8 @@ func isLock(t reflect.Type) bool {
 	return t == reflect.TypeFor[sync.Mutex]() || t == reflect.TypeFor[sync.RWMutex]() || t == reflect.TypeFor[sync.Once]()
 }
 
-// maxPlainDepth is how deeply a value may nest and still skip the decoding check. It is far below the nesting limit of
-// encoding/json's decoder.
+// maxPlainDepth is the deepest nesting that we trust encoding/json to decode without trying it out. The decoder rejects
+// input that nests too deeply, but its limit is far higher.
 const maxPlainDepth = 100
 
 // isPlain reports whether a value that json.Marshal has accepted is simple enough to be sure to survive decoding.

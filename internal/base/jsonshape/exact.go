@@ -83,7 +83,7 @@ func (c compared) findInFields(a, b reflect.Value) *difference {
 			return &difference{problem: "loses its time zone or its monotonic clock: use UTC, " +
 				"and keep the name of the zone in another field"}
 		case hasMethods(a.Type()) && !field.IsExported():
-			// The user cannot act on advice about the private fields of a type that has its own marshaling methods.
+			// Report the whole value instead of naming the private field, which the user has no way to change.
 			return &difference{problem: "decodes to a different value or form, as a decimal does from 3.00 to 3: " +
 				"keep it in the form that its marshaling methods give back, or use an integer or a string"}
 		}
@@ -155,7 +155,7 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 // WasExact reports whether stored JSON is certain to decode to the value that it was encoded from, when that value is
 // no longer available to compare with. JSON must be able to store the type, as [Check] defines it.
 func WasExact(t reflect.Type, data []byte) bool {
-	// encoding/json replaces invalid UTF-8 with U+FFFD, which it writes as an escape sequence before Go 1.27.
+	// encoding/json turns invalid UTF-8 into U+FFFD. Look for it both escaped and raw, since Go versions differ.
 	isReplaced := bytes.Contains(data, []byte(`\ufffd`)) || bytes.Contains(data, []byte("\ufffd"))
 	return !isReplaced && isAlwaysExact(t, make(map[reflect.Type]bool))
 }
@@ -186,7 +186,7 @@ func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 		return true
 	case reflect.Map:
 		return isAlwaysExact(t.Key(), seen) && isAlwaysExact(t.Elem(), seen)
-	case reflect.Pointer: // a pointer to a nil value would be decoded as a nil pointer
+	case reflect.Pointer: // a pointer to a nil pointer, map or slice encodes as null, and comes back as a nil pointer
 		to := t.Elem().Kind()
 		return to != reflect.Pointer && to != reflect.Map && to != reflect.Slice && isAlwaysExact(t.Elem(), seen)
 	case reflect.Slice, reflect.Array:
@@ -209,8 +209,8 @@ func Describe(t reflect.Type) string {
 		seen[t] = len(seen)
 
 		fmt.Fprintf(&text, "(%s", t.Kind())
-		// Ignore the marshaling methods that only Go 1.27 and later call. Checksums of this text are already stored,
-		// and must not change.
+		// Checksums of this description are stored, so it must not change with the Go version. Count only the
+		// marshaling methods that every version supports.
 		if hasMethodsBeforeV2(t) {
 			fmt.Fprintf(&text, " %s", Name(t))
 		}

@@ -43,7 +43,7 @@ type shape struct {
 	interfaces bool // whether values of interface type are allowed
 }
 
-// add checks that JSON can store a type, and writes the type's structure to s.out. Errors name the type by its path.
+// add checks that JSON can store a type, and writes the type's structure to s.out.
 func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	if err := checkEmbedded(t, path); err != nil {
 		return err
@@ -58,14 +58,14 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	case marshalsBeforeV2(reflect.PointerTo(t)):
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 	default:
-		// Saved state is loaded only while its Go type has the same checksum. Up to commit c9b1ce90, the checksum
-		// covered a type's content even if it had MarshalJSONTo or AppendText. Keep that, so old state still loads.
-		_ = s.addContent(t, path, addressable) // errors do not matter, because the method decides what is stored
+		// This type marshals itself with the newer MarshalJSONTo or AppendText. Earlier releases included the fields of
+		// such a type in its checksum. Keep doing so, or the snapshots that they stored would no longer load.
+		_ = s.addContent(t, path, addressable) // the type marshals itself, so its fields need not be valid for JSON
 	}
 	return nil
 }
 
-// addContent checks and describes the fields or elements of a type.
+// addContent checks that JSON can store a type's fields or elements, and writes their structure to s.out.
 func (s shape) addContent(t reflect.Type, path string, addressable bool) error {
 	if s.open[t] {
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
@@ -100,7 +100,7 @@ func (s shape) addContent(t reflect.Type, path string, addressable bool) error {
 	}
 }
 
-// addFields checks and describes the fields of a struct. names collects the JSON keys used so far, to find duplicates.
+// addFields checks that JSON can store each field of a struct, and writes the fields' names and types to s.out.
 func (s shape) addFields(t reflect.Type, path string, addressable bool, names map[string]bool) error {
 	s.open[t] = true
 	defer delete(s.open, t)
@@ -130,7 +130,7 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 		if names[name] {
 			return fmt.Errorf("several fields have the JSON name %q in %s: give them different names", name, path)
 		}
-		names[name] = true
+		names[name] = true // shared with embedded structs, whose keys end up in the same JSON object
 		if err := s.add(f.Type, path+"."+f.Name, addressable); err != nil {
 			return err
 		}
@@ -155,8 +155,8 @@ func isStringOrInteger(t reflect.Type) bool {
 	}
 }
 
-// checkEmbedded rejects a struct with several fields if an embedded one has a marshaling method. The struct inherits
-// that method, so JSON would store only the embedded field.
+// checkEmbedded rejects a struct that inherits a marshaling method from an embedded field. That method would encode
+// only the embedded field, and drop all the others.
 func checkEmbedded(t reflect.Type, path string) error {
 	if t.Kind() != reflect.Struct || t.NumField() < 2 {
 		return nil

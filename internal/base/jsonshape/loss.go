@@ -37,7 +37,7 @@ const (
 		`pointer methods are not called), or tag it json:"-" if it need not be stored`
 )
 
-// in prepends a field name or "[]" to the path of the lost value. It accepts a nil receiver.
+// in adds a parent, such as ".Lines" or "[]", to the front of the error's field path. A nil error stays nil.
 func (e *LossError) in(step string) *LossError {
 	if e != nil {
 		e.path = step + e.path
@@ -48,13 +48,13 @@ func (e *LossError) in(step string) *LossError {
 // location describes where a value sits inside its parents, which affects how JSON encodes and decodes it.
 type location struct {
 	byValue bool // the value is not addressable, so encoding/json does not call its pointer-receiver methods
-	methods bool // custom marshaling methods handle the value; they may change it, but not drop it
+	methods bool // a custom marshaler encodes the value, so we tolerate changes unless it comes back empty
 	untyped bool // the value is inside an interface, so it is decoded as generic maps, slices and strings
 }
 
 // comparison compares a value with the result of encoding it to JSON and decoding it again.
 type comparison struct {
-	seen    map[visit]bool // the pointer and map pairs that need no further visit, so that cycles terminate
+	seen    map[visit]bool // the pointers and maps already compared, so that cyclic values do not loop forever
 	changes int            // how many values were altered by custom marshaling methods
 }
 
@@ -82,7 +82,7 @@ func (c *comparison) lost(a, b reflect.Value, at location) *LossError {
 		return c.lostInside(a, b, tr, at)
 	case at.untyped && !tr.decodes:
 		return nil
-	case t == reflect.TypeFor[big.Float](): // decoding keeps all digits, and changes only the precision
+	case t == reflect.TypeFor[big.Float](): // its Prec setting may change, but the number keeps all its digits
 		return nil
 	}
 
@@ -94,7 +94,7 @@ func (c *comparison) lost(a, b reflect.Value, at location) *LossError {
 	return nil
 }
 
-// lostInside compares the original a with its decoded copy b according to their kind, and returns the first loss.
+// lostInside looks for data that the JSON round trip lost, by comparing a's fields, elements or value with b's.
 func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (loss *LossError) {
 	if k := a.Kind(); (k == reflect.Pointer || k == reflect.Map) && !a.IsNil() {
 		v := visit{a.Pointer(), b.Pointer(), a.Type()}
@@ -137,7 +137,7 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 		k := a.Elem().Kind()
 		isScalar := k <= reflect.Float64 || k == reflect.String
 		if isScalar && a.Elem().IsZero() && !EncodesItself(a.Type().Elem()) {
-			return &LossError{} // a pointer to false, 0 or "" came back as nil, which means something else
+			return &LossError{} // a pointer to false, 0 or "" came back as nil, so "set to zero" became "unset"
 		}
 		if raw, ok := a.Interface().(*json.RawMessage); ok && string(*raw) == "null" {
 			return nil
@@ -165,19 +165,18 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 	}
 }
 
-// changed handles a value that differs after decoding. That is a loss, unless custom marshaling methods handled the
-// value, in which case it is only counted.
+// changed decides whether a value that was altered by the JSON round trip counts as data loss.
 func (c *comparison) changed(at location) *LossError {
 	if !at.methods {
 		return &LossError{}
 	}
-	c.changes++
+	c.changes++ // not a loss, because a custom marshaler may normalize a value
 	return nil
 }
 
 // lostField returns an error for a struct field whose value did not survive the JSON round trip, or nil.
 func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *LossError {
-	var hidden *LossError // the first lost unexported field; reported only if no exported or embedded one is lost
+	var hidden *LossError // the first unexported field that did not survive; exported ones are reported first
 	changes := c.changes
 	for i := range tr.fields {
 		f := &tr.fields[i]
@@ -194,9 +193,8 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *Los
 	}
 
 	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
-		// A struct with its own marshaling methods may come back in an equivalent form: {digits: 100, exponent: -2} as
-		// {1, 0}. The exponent looks lost, but the new digits make up for it. So if any field was rewritten, accept
-		// that unexported fields became zero.
+		// A type that marshals itself may normalize its value: a decimal encoded as 100e-2 can decode as 1e0. So a
+		// private field that became zero, like this exponent, is not data loss if another field changed too.
 		return nil
 	}
 	return hidden
@@ -223,8 +221,8 @@ func (c *comparison) lostInInterface(a, b reflect.Value, at location) *LossError
 		return c.lost(a, Addressable(b.Elem()), at)
 	}
 
-	// JSON does not record the concrete type inside an interface. So count the content as preserved if it can be
-	// decoded into the original type.
+	// Decoding JSON into an interface does not restore the concrete type. To see whether any data was lost, encode the
+	// value again and decode it into its original type.
 	data, err := json.Marshal(a.Interface())
 	isDropped := b.IsNil() && !at.untyped && string(data) != "null"
 	cannotEncode := err != nil && !at.methods
@@ -272,10 +270,10 @@ type unordered struct {
 	byJSON map[string]int // maps an element's JSON to its index, as a search hint; built on first use
 }
 
-// contains reports whether the list has a lossless copy of the element, at any index.
+// contains reports whether the element survived the JSON round trip at any position in the decoded list.
 func (c *comparison) contains(list *unordered, element reflect.Value) bool {
 	text := func(v reflect.Value) string {
-		data, _ := json.Marshal(v.Addr().Interface()) // only a search hint, so an error just slows the search
+		data, _ := json.Marshal(v.Addr().Interface()) // the JSON only tells us where to look first, so ignore errors
 		return string(data)
 	}
 
@@ -321,8 +319,7 @@ func (c *comparison) lostEntry(a, b reflect.Value, at location) *LossError {
 	return nil
 }
 
-// keyOf returns a value by which a map key can be found again after a JSON round trip. A nonzero key that marshals to
-// text is identified by that text.
+// keyOf converts a map key to a form in which the original and its JSON-decoded copy compare equal.
 func keyOf(key reflect.Value) any {
 	if m, ok := key.Interface().(encoding.TextAppender); ok && isV2 && !key.IsZero() {
 		if text, err := m.AppendText(nil); err == nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
-// This file knows which methods and tags encoding/json honors. From Go 1.27 on, that package is built on
-// encoding/json/v2, and honors more of both.
+// This file deals with differences between versions of encoding/json. From Go 1.27 on, that package is built on
+// encoding/json/v2, and supports additional marshaling methods and struct tags.
 
 var (
 	rawMessageType = reflect.TypeFor[json.RawMessage]()
@@ -58,8 +58,8 @@ func takesJSONText(m reflect.Method, exists bool) bool {
 func hasMethods(t reflect.Type) bool {
 	pointer := reflect.PointerTo(t)
 	hasAny := marshals(pointer) || unmarshals(pointer)
-	// Go 1.27 gave json.Number such methods without changing its JSON. Ignore them, or upgrading Go would change the
-	// type checksums that are stored with snapshots.
+	// Go 1.27 added marshaling methods to json.Number without changing its JSON. Treat it as having none, or upgrading
+	// Go would change the type checksums that are stored with snapshots.
 	return hasAny && t != numberType
 }
 
@@ -97,27 +97,26 @@ var (
 	embedOption  = lazy.Regexp(`,embed\b`)
 )
 
-// isMovedByV2 reports whether JSON v2 is in use and may store a struct field under another key than v1 does.
+// isMovedByV2 reports whether this build uses JSON v2 and that may change the key under which a field is stored.
 func isMovedByV2(f reflect.StructField) bool {
 	tag := f.Tag.Get("json")
-	// JSON v1 ignores the embed option, and key names with unusual characters, as in json:"€". v2 honors both.
+	// Two kinds of tag work only in v2: the embed option, and a name with unusual characters, such as json:"€".
 	isNew := embedOption().MatchString(tag) || !nameBeforeV2().MatchString(tag)
 	return isV2 && isNew
 }
 
-// tagVersion returns "v2" if JSON v2 is in use and may store a struct field under another key than v1 does.
+// tagVersion returns a marker for a type's checksum: "v2" if JSON v2 may change the field's key, and otherwise "".
 func tagVersion(f reflect.StructField) string {
 	if isMovedByV2(f) {
-		// Saved JSON is loaded only if its struct type still has the same checksum, and this text goes into that
-		// checksum. Without it, JSON saved by the other version would load, silently leaving this field zero.
+		// JSON v1 and v2 may store this field under different keys, so data saved by one would load in the other with
+		// the field left zero. Giving them different type checksums keeps such data from being loaded.
 		return "v2"
 	}
 	return ""
 }
 
-// rawMessageInV2 matches jsontext.Value, the name that json.RawMessage has from Go 1.27 on. As a type argument, the
-// name includes the full package path.
-var rawMessageInV2 = lazy.Regexp(`\b(?:(encoding/)json/)?jsontext\.Value\b`)
+// rawMessageInV2 matches jsontext.Value, which is how reflect prints json.RawMessage from Go 1.27 on.
+var rawMessageInV2 = lazy.Regexp(`\b(?:(encoding/)json/)?jsontext\.Value\b`) // type arguments have the full path
 
 // Name returns the name of a type for a checksum. Go 1.27 has made json.RawMessage an alias of jsontext.Value. Name
 // keeps the old name, because otherwise an upgrade of Go would invalidate the snapshots and epochs of all types that

@@ -83,7 +83,7 @@ type Retries struct {
 	backoff   backoff.BackOff
 	waited    bool      // the backoff has advanced since the last call of Reset
 	confirmed time.Time // when the server confirmed the subscription
-	due       time.Time // when the current sleep is over; zero once it has been completed
+	due       time.Time // when the current sleep should end; stays set if the sleep is interrupted
 }
 
 // NewRetries returns Retries that start at the shortest delay.

@@ -63,8 +63,8 @@ func isComment(line string) bool {
 	return line[0] == '#' || line[0] == ';' || isSlashes
 }
 
-// onlyASCII keeps only printable ASCII and line breaks, which is all that PEM needs. Dropping byte-order marks and zero
-// bytes turns UTF-16 into ASCII, even in a file where PowerShell's >> has mixed encodings.
+// onlyASCII drops every byte except printable ASCII and line breaks, which is all that PEM needs. This makes a file
+// readable even if all or part of it is in UTF-16, as PowerShell writes it.
 func onlyASCII(data []byte) string {
 	text := make([]byte, 0, len(data))
 	for _, b := range data {

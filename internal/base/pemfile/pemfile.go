@@ -69,7 +69,7 @@ func KeyPair(read ReadFunc, cert, key File) (*tls.Certificate, error) {
 		return &pair, nil
 	}
 
-	if chain.damaged { // if the first certificate is damaged, crypto/tls skips it and compares the key with the next
+	if chain.damaged { // report the damage, since crypto/tls skips a bad certificate and may blame the key instead
 		return nil, cert.errorf(corrupt)
 	}
 	if _, err := x509.ParseCertificate(chain.first(certificate).Bytes); err != nil {

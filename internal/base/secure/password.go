@@ -10,8 +10,8 @@ var (
 	// afterKey captures what follows a key such as "password=". It takes the whole rest of the string, because a
 	// password can contain the character that separates keys.
 	afterKey = lazy.Regexp(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
-	// beforeLogin finds where a user:password may start: after a URL scheme, even a mistyped one, or at "admin:" or
-	// "ops:". Every server has those two users. Any other name would look like ordinary text with a colon.
+	// beforeLogin finds where a user:password may start: after a URL scheme, or at the built-in users admin and ops. It
+	// matches no other user names, because it would then match any text with a colon.
 	beforeLogin = lazy.Regexp(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
 	// address matches text that is clearly a host:port, so that it is not mistaken for a user with a numeric password.
 	address = lazy.Regexp(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)
@@ -57,7 +57,8 @@ func loginRange(text string) (start, end int) {
 		return start + colon + 1, len(text)
 	}
 
-	// There is no user:password@, but the @ may be missing by mistake. Look for a colon that is not part of an address.
+	// A mistyped URL can lack the @ and still contain a password. Assume that one follows the first colon that is not
+	// part of a host:port.
 	if found := beforeLogin().FindStringSubmatch(text); found != nil {
 		before := found[1] + found[2]
 		rest := address().ReplaceAllStringFunc(text[len(before):], func(s string) string { return strings.ReplaceAll(s, ":", " ") })

@@ -63,8 +63,8 @@ type Conn struct {
 // Read makes the handshake if it is the first call.
 func (c *Conn) Read(b []byte) (int, error) {
 	c.once.Do(func() {
-		// Closing the socket aborts the handshake. If it fails, the Read below returns the same error.
-		_ = c.HandshakeContext(context.Background())
+		// The handshake's error can be ignored, because the Read below returns it again.
+		_ = c.HandshakeContext(context.Background()) // to abort the handshake, close the socket
 		close(c.handshakeDone)
 	})
 	return c.Conn.Read(b)

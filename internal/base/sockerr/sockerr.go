@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// The Windows socket error codes, which no other system uses. They are defined here because package syscall lacks some
-// of them, and the root package must not link golang.org/x/sys.
+// The Windows socket error codes, which no other system uses. Package syscall lacks some of them, and importing
+// golang.org/x/sys would add a dependency to every program that uses the client.
 const (
 	windowsAddressInUse = syscall.Errno(10048) // WSAEADDRINUSE
 	windowsAborted      = syscall.Errno(10053) // WSAECONNABORTED

@@ -40,8 +40,8 @@ func (g *Group) Call(f func()) {
 
 // CallFrom calls a function of the user. It uses Call if ctx comes from Context.
 func (g *Group) CallFrom(ctx context.Context, f func()) {
-	// Wait returns once the number of goroutines inside Call reaches the number that the group is running. A goroutine
-	// from outside the group must therefore bypass Call, or Wait could return while a member is still working.
+	// Only the group's own goroutines may be counted as being in a callback. Wait subtracts that count from the running
+	// goroutines, so counting an outsider could make it return too early.
 	if ctx.Value(workerKey{g}) == nil {
 		f()
 		return
@@ -49,9 +49,8 @@ func (g *Group) CallFrom(ctx context.Context, f func()) {
 	g.Call(f)
 }
 
-// workerKey is the context key that marks a goroutine as belonging to one particular Group. A key shared by all
-// groups would not do, because a callback of one client may pass its context to another client.
-type workerKey struct{ of *Group }
+// workerKey is the context key that marks the contexts used by one Group's goroutines.
+type workerKey struct{ of *Group } // one key per group, since a callback may pass its context to another client
 
 // Context returns a context for the goroutines of the group. It has the values of ctx, but is not canceled with it.
 func (g *Group) Context(ctx context.Context) context.Context {
@@ -85,8 +84,8 @@ func (g *Group) Wait() {
 // Logger returns a logger that calls the handler of l with Call, because that handler may close the client.
 func (g *Group) Logger(l *slog.Logger) *slog.Logger { return slog.New(userHandler{l.Handler(), g}) }
 
-// userHandler wraps the application's log handler so that Group.Wait does not wait for a goroutine that is logging.
-// Otherwise a handler that closes the client would deadlock.
+// userHandler runs the application's log handler as a user callback, which the group does not wait for. Otherwise a
+// handler that closes the client would deadlock, because closing waits for the goroutine that is logging.
 type userHandler struct {
 	slog.Handler
 	group *Group

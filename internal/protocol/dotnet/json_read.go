@@ -26,7 +26,7 @@ type JSONReader struct {
 	Kind    Kind
 	Text    string // the decoded member name or string
 	integer int64
-	literal string // the token as .NET would write it back, unless it is a name, string or comment
+	literal string // the token in normalized form for output, such as 16 for 0x10; not for names, strings or comments
 }
 
 type jsonState uint8
@@ -220,7 +220,7 @@ func (r *JSONReader) value(c byte) bool {
 	return r.number(c)
 }
 
-// jsonWords lists the keywords that .NET accepts as JSON values, and how it writes each of them back.
+// jsonWords lists the keywords that the server's lenient JSON parser accepts, each with the form that it outputs.
 var jsonWords = []struct {
 	text, written string
 	kind          Kind
@@ -349,7 +349,7 @@ func unescape(b *strings.Builder, s string) int {
 		}
 	}
 
-	b.WriteRune(high) // half of a surrogate pair becomes the replacement character
+	b.WriteRune(high) // if this is an unpaired surrogate, WriteRune writes U+FFFD instead
 	return 5
 }
 
