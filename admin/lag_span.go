@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
-// scanTime limits how long one call may scan $all, for all groups together.
+// scanTime limits the total time that one Admin method call may spend scanning the global log to count backlogs.
 const scanTime = 3 * time.Second
 
 // span describes a range of consecutive events in the stream that a group consumes.
@@ -29,12 +29,12 @@ func (s span) created(i int64) time.Time {
 	return s.read(i)
 }
 
-// span counts the events between two checkpoints. The second must be eventstore.End or lie just after an event.
+// span counts the events between two checkpoints. The end must be eventstore.End or an "after event X" checkpoint.
 func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint, limit int64) span {
 	switch {
-	case from.IsEnd(): // callers pass End when they do not know where to start, so nothing can be counted
+	case from.IsEnd(): // the starting point is unknown, so nothing can be counted
 		return span{}
-	case m.Stream == eventstore.AllStreams: // counting $all means reading every event, so only it needs a limit
+	case m.Stream == eventstore.AllStreams: // the global log has no event numbers to subtract, so scan it
 		return m.spanOfAll(ctx, from, end, limit)
 	}
 
@@ -99,8 +99,8 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 	return span{count: int64(len(times)), complete: err == nil && !b.IsLowerBound, read: func(i int64) time.Time { return times[i] }}
 }
 
-// newest steps back at most n events from a checkpoint, and returns where to start reading to get those events. It
-// returns eventstore.End if it cannot tell.
+// newest returns the position from which to read the last n events before the given end. It returns eventstore.End if
+// that position cannot be determined.
 func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n int64) eventstore.Checkpoint {
 	if n <= 0 || end.IsEnd() {
 		return eventstore.End
@@ -113,9 +113,11 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 	if err != nil {
 		return eventstore.End
 	}
-	opts, count := m.reader.readOptions(eventstore.Backward()), 2*n // $all also has events that groups never receive
+	// Read twice as many events as needed, because the loop below skips the server's bookkeeping events.
+	opts, count := m.reader.readOptions(eventstore.Backward()), 2*n
 	if !m.where.IsZero() {
-		opts, count = append(opts, m.where), n // with a filter, asking for more could scan the whole log
+		// A filtered read scans until it has enough matches. Asking for extra ones could scan the whole log.
+		opts, count = append(opts, m.where), n
 	}
 
 	ctx, cancel := context.WithDeadline(ctx, m.reader.scanUntil)

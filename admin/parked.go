@@ -22,7 +22,7 @@ func (a *Admin) ReplayParked(ctx context.Context, stream, name string) error {
 	return a.replay(ctx, stream, name, "")
 }
 
-// firstWithStopAt is the first major server version that can replay only some of the parked messages.
+// firstWithStopAt is the first major server version that supports the stopAt parameter for a partial replay.
 const firstWithStopAt = 20
 
 // ReplayParkedUpTo replays the parked messages whose [ParkedMessage.Number] is less than stopAt, which must be at least
@@ -57,7 +57,7 @@ func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopA
 	return a.replay(ctx, stream, name, query("stopAt", strconv.FormatInt(stopAt, 10)))
 }
 
-// needsReplay reports whether a message whose number is less than stopAt may be parked.
+// needsReplay reports whether the group's dead-letter stream might contain a message numbered below stopAt.
 func (a *Admin) needsReplay(ctx context.Context, op, stream, name string, stopAt int64) (bool, error) {
 	r := a.readerOfParked(ctx, stream, name)
 	if r == nil {
@@ -223,8 +223,8 @@ type parkedPage struct {
 // atomJSON is the media type of a page of a stream.
 const atomJSON = "application/vnd.eventstore.atom+json"
 
-// newestPage reads a group's newest parked messages through the HTTP API for streams. It returns ErrNotFound if the
-// group has never parked a message, or if the server has that API turned off.
+// newestPage reads the newest entries of a consumer group's dead-letter stream over HTTP. It returns ErrNotFound if
+// that stream does not exist yet, or if the server has disabled reading streams over HTTP.
 func (a *Admin) newestPage(ctx context.Context, op, stream, name string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{

@@ -47,7 +47,7 @@ func (p *projection) toProjection() Projection {
 	return p.Projection
 }
 
-// progress decodes a percentage. A server that does not know it sends a string such as "NaN", which becomes -1.
+// progress decodes a percentage. When the value is unknown, the server sends a string such as "NaN", which becomes -1.
 type progress float64
 
 func (p *progress) UnmarshalJSON(b []byte) error {

@@ -114,8 +114,8 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 		return a.doProjection(ctx, r)
 	}
 
-	// The caller wants to keep the current emit setting. Over HTTP, omitting it does that. A gRPC update turns it off
-	// even when told to leave it alone with no_emit_options, so read the current value and send it back.
+	// The caller wants to keep the setting that lets the projection write events. A gRPC update turns that setting off,
+	// even with no_emit_options, so first read the current value and send it along.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
 			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+
@@ -187,19 +187,18 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 	}
 
 	p, err := a.Projection(ctx, name)
-	if errors.Is(err, ErrNotFound) { // the reset request will report this error
+	if errors.Is(err, ErrNotFound) { // let the caller go on; its own request will report the missing projection
 		return nil
 	}
-	// Servers do not report the engine, but only engine 1 reports how far a projection has read.
+	// Servers do not report the engine version. A read position rules out engine 2, which never reports one.
 	if err != nil || p.Position != "" {
 		return err
 	}
 
-	// The status is also "Faulted" if the projection's query does not compile, but Epoch is then -1 rather than 0.
-	// Only version 1 of the projection engine reports a positive Epoch.
-	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
-	// These statuses mean that the server has loaded the projection. Version 1 of its projection engine would report a
-	// position by now, so this must be version 2.
+	// Tell a failure at run time from a query that never compiled. Both have the status "Faulted", but the server
+	// reports an Epoch of 0 for the first and -1 for the second.
+	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0 // a positive Epoch means engine 1
+	// The projection is loaded but reports no read position. Engine 1 would have one by now, so this is engine 2.
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
 		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, "+
 			"which keeps its state after a reset and after a delete; create it under a new name instead", ErrUnsupported))
@@ -250,16 +249,16 @@ func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProje
 // RestartProjections restarts the server's projection subsystem. It requires server version 20.6 or later and a user in
 // $admins or $ops.
 func (a *Admin) RestartProjections(ctx context.Context) error {
-	return a.do(ctx, request{ // without a media type, the reply is 415
+	return a.do(ctx, request{
 		op:         "restart projections",
 		method:     http.MethodPost,
 		path:       "/projections/restart",
-		body:       []byte{},
+		body:       []byte{}, // an empty body still sets Content-Type, without which the server replies 415
 		textErrors: true,
 	})
 }
 
-// invalid wraps err as the ErrArgument of an operation.
+// invalid returns the error for a bad argument to the named operation. It matches eventstore.ErrArgument.
 func invalid(op string, err error) error {
 	return &eventstore.OpError{Op: op, Err: fmt.Errorf("%w: %w", eventstore.ErrArgument, err)}
 }

@@ -35,7 +35,7 @@ type projectionRequest struct {
 	hasMetadata, hasEngine2 bool
 }
 
-// named encodes a projection's name as the first field of the options of a gRPC call.
+// named encodes a projection's name as protobuf field 1, which is where the gRPC requests expect it.
 func named(name string) []byte { return wire.AppendString(nil, 1, name) }
 
 // maxProjectionName keeps the HTTP request line below the servers' limit of 8 KiB, even if every byte is escaped.
@@ -72,8 +72,8 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return a.do(ctx, r.request)
 	}
 
-	// The request uses a newer feature, or a name that is unsafe in a URL. Ask for the server's version, to decide
-	// whether to send the request over HTTP, send it over gRPC or reject it.
+	// What we can do with newer options, or with special characters in the projection's name, depends on the server's
+	// version. Ask for it first.
 	var info Info
 	if err := a.do(ctx, request{op: r.op, method: http.MethodGet, path: "/info", into: &info}); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return unsupported("engine 2", "26.1")
 	case isPlain(r.name) && !r.hasMetadata:
 		return a.do(ctx, r.request)
-	case info.IsAtLeast(22, 10, 0): // unlike HTTP, gRPC can carry metadata and keeps the name out of the URL
+	case info.IsAtLeast(22, 10, 0): // use gRPC, since HTTP cannot carry metadata or may garble the name
 		return a.callLeader(ctx, r, info)
 	}
 
@@ -98,10 +98,11 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 	if r.rpcMethod == "Create" || isMisread {
 		return unsupported(`a name with / \ ? # or %`, "22.10")
 	}
-	return a.do(ctx, r.request) // this server will not mistake the name for another projection
+	return a.do(ctx, r.request) // on this server, the name's special characters cannot select the wrong projection
 }
 
-// callLeader sends a projection request to the leader over gRPC. info describes the node that a sends requests to.
+// callLeader sends a projection request to the cluster's leader over gRPC. The info parameter describes the node that
+// the Admin currently talks to.
 func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info) error {
 	leader := a
 	if !gossipdoc.IsLeader(info.State) { // a node that is not the leader would never reply
@@ -128,7 +129,7 @@ func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info)
 
 // findLeader returns a copy of the Admin that talks to the cluster's leader.
 func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, error) {
-	if !a.isCluster { // credentials meant for a single node must not be sent to another
+	if !a.isCluster { // the user configured one node, so do not send its credentials to a different one
 		cluster := "kurrentdb+discover://" + a.side.Addrs[0]
 		if a.side.TLS == nil {
 			cluster += "?tls=false"
@@ -208,7 +209,7 @@ func rpcOutcome(reply *http.Response, body []byte, hasValue bool) (status int, r
 		return rpcStatuses[s.Code], s.Message, nil, nil
 	}
 
-	// Most rejections arrive with the code Unknown, and their text names the reply of the server's projection manager.
+	// Most rejections have the gRPC code Unknown, so look for the cause in their text: "... received Conflict instead".
 	for name, status := range map[string]int{
 		"Conflict": http.StatusConflict, "NotFound": http.StatusNotFound, "NotAuthorized": http.StatusForbidden,
 		"OperationFailed": http.StatusInternalServerError,

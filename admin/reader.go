@@ -75,7 +75,7 @@ func connector(
 type reader struct {
 	admin   *Admin
 	opts    []eventstore.CallOption
-	client  func() (*eventstore.Client, error)  // returns the program's client, or connects on first use
+	client  func() (*eventstore.Client, error)  // returns the client given to WithClient, or connects on first use
 	configs func() ([]groupconfig.Group, error) // reads the stored settings of all groups on first use
 	own     *eventstore.Client                  // the client that this reader opened and must close, or nil
 
@@ -121,11 +121,11 @@ var errInterrupted = errors.New("an earlier read panicked")
 func once[T any](f func() (T, error)) func() (T, error) {
 	var value T
 	var err error
-	claim, done := make(chan struct{}, 1), make(chan struct{}) // the first caller fills claim and closes done
+	claim, done := make(chan struct{}, 1), make(chan struct{})
 	return func() (T, error) {
 		// Wait on a channel, because the mutex in sync.OnceValues would stop the fake clock of testing/synctest.
 		select {
-		case claim <- struct{}{}:
+		case claim <- struct{}{}: // only the first caller finds room in this channel
 			defer close(done) // also after a panic, so that the other callers do not hang
 			err = errInterrupted
 			value, err = f()
@@ -141,7 +141,7 @@ func (r *reader) close() {
 	}
 }
 
-// readOptions returns the options of a read from the leader that does not resolve links.
+// readOptions returns options that send a read to the leader and return link events without resolving them.
 func (r *reader) readOptions(more ...eventstore.ReadOption) []eventstore.ReadOption {
 	return append(groupconfig.ReadOptions(r.opts), more...)
 }
@@ -183,8 +183,7 @@ func (r *reader) event(ctx context.Context, stream string, from int64) (*eventst
 	return e.Original(), err
 }
 
-// errEventGone means that the requested event was truncated or has expired. An HTTP reply does not tell which event is
-// the first that remains.
+// errEventGone means that the requested event was truncated or has expired.
 var errEventGone = errors.New("the event is hidden")
 
 // eventOverHTTP reads one event through the HTTP API. It returns ErrNotFound both for a missing stream and for a server
@@ -217,7 +216,7 @@ func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*
 	switch {
 	case err != nil:
 		return nil, err
-	case len(page.Entries) == 0:
+	case len(page.Entries) == 0: // over HTTP, the server does not skip ahead to the first event that still exists
 		return nil, errEventGone
 	}
 

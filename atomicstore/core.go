@@ -10,7 +10,8 @@ import (
 // To save compile time, Store and FoldedStore are thin generic wrappers around a core without type parameters. See
 // docs/maintainers/aggregates.md, "Fronts and cores".
 
-// anyScopes hides the core of a store from the generic types. Its only implementation is *scopes.
+// anyScopes is the non-generic implementation behind Store and FoldedStore. They hold it as an interface, because a
+// *scopes field would make every importing package compile the generic types inside it again.
 type anyScopes interface {
 	store(ctx context.Context, scope string, values []any, validate func(context.Context, any) error, opts []Option) (accepted, error)
 	read(ctx context.Context, scope string) (state any, err error)

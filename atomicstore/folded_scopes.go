@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// foldedWeight is the number of events that one folded state counts as toward Config.CacheSize.
+// foldedWeight is the cost of one cached FoldedStore state. Config.CacheSize is measured in events, so this is too.
 const foldedWeight = 50
 
 func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConfig[any, any]) (anyScopes, error) {
@@ -68,6 +68,7 @@ func (r *request) readEarlier(ctx context.Context) (err error) {
 	if err != nil || r.after.Last == r.earlier.Last {
 		return err
 	}
+	// The stream has grown since the original request, so recompute the state as it was then.
 	r.after, err = r.stateAt(ctx, r.scope, r.after.earlierStates.UpTo(r.earlier.Last), r.earlier.Last)
 	return err
 }

@@ -19,14 +19,13 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// A snapshot stream has two event types. Compaction always keeps the last event of a stream, so a snapshot can only be
-// removed if another event follows it.
+// These are the event types in a snapshot stream.
 const (
 	snapshotType = "snapshot"
-	removedType  = "snapshot-removed"
+	removedType  = "snapshot-removed" // appended to erase a snapshot, as compaction keeps a stream's last event
 )
 
-// snapshot is the stored JSON form of a scope's state.
+// snapshot is the JSON form in which a stream's computed state is saved, so that its events need not be replayed.
 type snapshot struct {
 	// Event and ID identify the last event that State includes. The snapshot is not used if the stream lacks that
 	// event, because the events were deleted or an old backup was restored.
@@ -51,9 +50,9 @@ func checksum(description string) string {
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(description)))
 }
 
-// hasStateType reports whether a snapshot was made from the current state type. It also accepts the different checksum
-// that an earlier release computed on Go 1.27.
+// hasStateType reports whether a snapshot was made from the current state type.
 func (s *scopes) hasStateType(v snapshotVersion) bool {
+	// Go 1.27 renamed json.RawMessage, which changed the checksum in older releases of this library. Accept both.
 	return v.State == s.version.State || v.State == checksum(jsonshape.WithV2Names(jsonshape.Describe(s.stateType)))
 }
 
@@ -61,14 +60,14 @@ func (s *scopes) snapshotStream(scope string) string { return s.snapshots + "-" 
 
 func (s *scopes) logger() *slog.Logger { return s.server.Client.Logger() }
 
-// foundSnapshot says how the last snapshot of a scope can be used. At most one field is set.
+// foundSnapshot is the result of loading a stream's latest snapshot. At most one field is set.
 type foundSnapshot struct {
-	exact      *scopeState // set if replaying the events would give the same state
-	lastResort *scopeState // set if a replay may give another state; used only if the events were deleted
-	isPersonal bool        // an earlier release wrote the snapshot, and it may hold personal data in plaintext
+	exact      *scopeState // the snapshot's state, if it is as good as replaying the events
+	lastResort *scopeState // the snapshot's state, if from another code version; used only if the events are gone
+	isPersonal bool        // true if the snapshot is unusable because it may hold personal data in plaintext
 }
 
-// loadSnapshot reads the last snapshot of a scope.
+// loadSnapshot reads a stream's latest snapshot, and checks whether the current code can use it.
 func (s *scopes) loadSnapshot(ctx context.Context, scope string) (found foundSnapshot, err error) {
 	if s.snapshots == "" {
 		return found, nil
@@ -113,7 +112,7 @@ func (s *scopes) loadSnapshot(ctx context.Context, scope string) (found foundSna
 	return found, nil
 }
 
-// removeSnapshots removes the snapshots of a scope. A failure is only logged, because the request can still succeed.
+// removeSnapshots erases a stream's snapshots. It only logs a failure, because the caller's work can still succeed.
 func (s *scopes) removeSnapshots(ctx context.Context, scope string) {
 	stream := s.snapshotStream(scope)
 	removed := eventstore.JSONEvent(removedType, struct{}{})
@@ -148,8 +147,8 @@ func (s *scopes) saveSnapshot(ctx context.Context, scope string, p *scopeState) 
 }
 
 func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *scopeState) (err error) {
-	// Events that this process appended carry the local time instead of the server's. Keep that out of the snapshot by
-	// rebuilding the state from the stored events.
+	// Rebuild the state from the stored events, so that the snapshot has the server's timestamps. The cached state has
+	// local timestamps for the events that this process appended.
 	if read := &p.progress.read; read.Load() != nil {
 		p, err = s.stateAt(ctx, scope, read.Load(), p.Last)
 		if err != nil || p.Expiry != nil || p.ID == uuid.Nil {
@@ -170,7 +169,7 @@ func (s *scopes) storeSnapshot(ctx context.Context, scope string, p *scopeState)
 	if err != nil {
 		return fmt.Errorf("the state cannot be read back: %w", err)
 	}
-	// Compare with the state as it is now, because its MarshalJSON method may have modified it.
+	// Compare with the variable that we marshaled rather than p.state, because MarshalJSON may have modified it.
 	err = jsonshape.Exact(s.stateType, state.Interface(), restored.Elem().Interface())
 	if err != nil {
 		return err

@@ -14,14 +14,14 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// scopeState is the state of a scope after a certain event. It is immutable once other goroutines can see it.
+// scopeState is the state computed from a stream up to a certain event. It is immutable once other goroutines see it.
 type scopeState struct {
 	engine.Entry
 	state     any
 	ownsState bool              // false if the state's memory may be shared, so it may need a defensive copy
 	isDeleted bool              // the stream was deleted, and has no new event yet
 	isPartial bool              // an event was skipped or could not be decoded
-	progress  *snapshotProgress // snapshot progress, shared with the states that derive from this state
+	progress  *snapshotProgress // tracks when the next snapshot is due; shared by all copies of this state
 
 	// earlierStates keeps a few older states. When a caller retries a request that already succeeded, its original
 	// result is recomputed from one of them.
@@ -31,8 +31,8 @@ type scopeState struct {
 // snapshotProgress holds what is needed to decide when a stream's next snapshot is due, and to compute it.
 type snapshotProgress struct {
 	atomic.Int64 // the number of the last event that is in a snapshot, or -1
-	// read is a state built only from events read from the server. The next snapshot is computed from it, because the
-	// cached state has local timestamps for the events that this process appended. It is nil until the first append.
+	// read holds the state from which the next snapshot is computed, built only from events that the server returned.
+	// It is set when this process first appends to the stream.
 	read atomic.Pointer[scopeState]
 }
 
@@ -49,27 +49,28 @@ func (p *scopeState) copy() scopeState {
 	return next
 }
 
-// addNew applies events that are not stored yet to p.
+// addNew updates the state p with events that are about to be appended.
 func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) {
 	for _, e := range events {
 		s.add(p, e, true)
-		// The state may now share memory with the event, which the caller's result and any retry also use.
+		// The state may have kept a slice, map or pointer from the event. Mark the state as shared, so that later
+		// updates cannot modify an event that we still have to return to the caller or use in a retry.
 		if s.guard != nil && engine.HasReferences(e.Value) {
 			p.ownsState = false
 		}
 	}
 }
 
-// add applies the next event to p, which no other goroutine may see yet. isNew means that the event is not stored yet.
+// add updates the state p in place with the next event, so p must not be shared with other goroutines. The isNew flag
+// marks an event that is not stored yet.
 func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
 		older := *p
 		older.earlierStates = engine.EarlierStates[*scopeState]{}
-		// A cached state is dropped when personal data in it may have been erased. This copy needs no such check,
-		// because it is dropped together with the state that holds it.
+		// Keep the older state inside the current one, so that erasing personal data evicts both from the cache.
 		p.earlierStates.Add(&older)
-		// The saved copy shares the state's memory. Mark it as shared even if the application set no Clone function.
-		// Otherwise a later slices.Insert by the application could silently shift the copy's elements.
+		// The current state now shares its slices with the older one. Mark it as shared, so that a later slices.Insert
+		// by the application reallocates instead of shifting the older state's elements.
 		p.ownsState = false
 	}
 
@@ -110,7 +111,8 @@ func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) 
 			s.cache.Replace(stream, known, p) // even after an error, so that the next call resumes from there
 		}
 
-		// Deleting events does not change a stream's version, so an append would not detect it. Force a read first.
+		// If events were deleted, make the next request reread the stream instead of trusting the cache. Its append
+		// would not detect the deletion, which leaves the stream's version unchanged.
 		if engine.IsDeletion(err) {
 			s.cache.Invalidate(stream, func(cached *scopeState) *scopeState {
 				next := cached.copy()
@@ -121,13 +123,13 @@ func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) 
 	})
 }
 
-// These are the starting points for computing a state. They are tried in order, until the stream still has all the
-// events that follow one of them.
+// These are the starting points for computing a state, in order of preference. One is skipped if the events that follow
+// it are no longer in the stream.
 const (
 	fromCache = iota
 	fromSnapshot
 	fromFirstEvent
-	fromLastResort // a snapshot that may differ from what a replay would give
+	fromLastResort // a snapshot from another version of the code, better than nothing once the events are gone
 	fromRecreation // an empty state, for a stream that was deleted and starts over
 )
 
@@ -155,8 +157,8 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 			return nil, err
 		}
 
-		// Without a Clone function, the application's Fold must not modify its argument. Once a runtime check has seen
-		// it do so, the cached state cannot be trusted, because other requests pass it to Fold too.
+		// The application's Fold callback may have been caught modifying a shared state in place. If so, the cached
+		// state may be corrupt, and we must not start from it.
 		isCorrupted := func() bool { return start == known && s.cache.Purity.IsBroken() }
 		if start == nil || start.Last > until || isCorrupted() {
 			continue
@@ -171,8 +173,8 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 
 		isBadStart := errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated)
 		if source >= fromRecreation || !isBadStart || errors.Is(err, eventstore.ErrHistoryChanged) {
-			// Earlier releases wrote snapshots that may hold personal data in plaintext, so those are never used.
-			// Remove such a snapshot once the state has been computed without it, or the stream is permanently deleted.
+			// Older releases could leave plaintext personal data in a snapshot. Remove such a snapshot once we have
+			// computed the state without it, or once the stream is permanently deleted.
 			isUnneeded := err == nil || errors.Is(err, eventstore.ErrStreamDeleted)
 			if found.isPersonal && isUnneeded {
 				s.removeSnapshots(ctx, scope)
@@ -182,8 +184,8 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 	}
 }
 
-// advance brings a state forward by reading and applying newer events. If a read fails partway, it returns the state
-// reached so far along with the error. That state is nil if no event was applied or if decoding failed.
+// advance brings a state forward by reading and applying newer events. If a read fails after some progress, it returns
+// the state reached so far along with the error.
 func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, until int64) (*scopeState, error) {
 	p := from.copy()
 	registry, trace := engine.Traced(ctx, s.cfg.Events)
@@ -219,8 +221,8 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, un
 // stream could not be told from a truncated one, because the server reports both in the same way.
 const firstKey = "atomicStoreFirst"
 
-// afterDeletion returns the empty state from which a deleted or recreated scope starts over. It fails with ErrTruncated
-// if the stream was only truncated.
+// afterDeletion returns the empty state from which a stream starts over after it was deleted. It fails with
+// ErrTruncated if the stream was only truncated.
 func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, error) {
 	stream := s.stream(scope)
 	page, failed := history.ReadPage(ctx, s.server.Client, stream, eventstore.End, 1, s.server.Calls, eventstore.Backward())
@@ -234,8 +236,8 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	if err != nil {
 		return nil, err
 	}
-	// A stream without events was either deleted, and may start over, or truncated, which is an error. Only the first
-	// of this function's two reads can tell which, so give up if that read failed.
+	// A stream without events was either deleted or truncated. The backward read above was meant to tell which, so if
+	// it failed, return its error rather than guess.
 	if failed != nil && len(page.Events) == 0 {
 		return nil, failed
 	}
@@ -244,7 +246,8 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	p.Last = page.Last
 	if len(page.Events) > 0 {
 		p.Last = page.Events[0].Original().Number - 1
-		_, _ = typed.Metadata(page.Events[0], firstKey, &isFirst) // other programs can write other metadata
+		// Ignore metadata that cannot be decoded, as another program may have written it. The event is then unmarked.
+		_, _ = typed.Metadata(page.Events[0], firstKey, &isFirst)
 	}
 	if !isFirst {
 		return nil, fmt.Errorf("%w: set Config.AllowTruncated if validations do not need them", engine.Truncated(stream, p.Last+1))
