@@ -112,7 +112,7 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 		return fmt.Errorf("%w: the old storage has more events in %q, but event %d, which precedes them, cannot be compared",
 			ErrTruncated, stream, number)
 	}
-	return nil // the stream was moved, and truncated afterwards
+	return nil // the new storage is not behind, and a deleted event cannot be compared
 }
 
 // checkSame returns an error if the two storages have different events at the same number.
@@ -124,8 +124,7 @@ func checkSame(to, from *eventstore.Event) error {
 	return nil
 }
 
-// readEvent returns the event with the given number, or nil if it was deleted. It skips the read if the event is in the
-// known page.
+// readEvent returns the event with the given number, or nil if it was deleted.
 func readEvent(ctx context.Context, storage Storage, stream string, number int64, known eventstore.Page) (*eventstore.Event, error) {
 	if e := findEvent(known, number); e != nil {
 		return e, nil
@@ -150,7 +149,8 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 		return page, err
 	}
 
-	missing := max(from, page.Last+1) // the first event that may be in the old storage only
+	// Continue in the old storage where the new one ends, in case some events have not been copied yet.
+	missing := max(from, page.Last+1)
 	older, err := j.from.ReadPage(ctx, stream, missing, max(count-len(page.Events), 1))
 	if err != nil {
 		return eventstore.Page{Last: -1}, err
@@ -184,12 +184,12 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 		}
 
 		compared := false
-		// A caller can attach the last event it has read to the context, to have us verify that the server still has
-		// it. So far that event may exist only in the old storage, so replace it with an empty value.
+		// Clear the "last event read" that the caller may have put in the context. The new storage would report that
+		// event as lost if it has not been copied there yet.
 		unloaded := lastLoaded{}.in(ctx)
 		for e, err := range j.to.Follow(unloaded, stream, from) {
-			// Compare the storages once more. The new storage may have received events that differ from what was read
-			// from the old storage.
+			// While we waited, the new storage may have received events that contradict those we read from the old one.
+			// Any ReadPage call detects that, so make one when the first event arrives.
 			if err == nil && !compared {
 				compared = true
 				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil {

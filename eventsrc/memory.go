@@ -99,7 +99,7 @@ func checkAppend(ctx context.Context, events []eventstore.EventData) error {
 	return nil
 }
 
-// add appends events to the stream, and wakes its followers.
+// add appends events to the stream, and wakes the subscribers that are waiting for them.
 func (s *memoryStream) add(name string, events []eventstore.EventData) eventstore.WriteResult {
 	first, now := s.last()+1, time.Now().UTC()
 	for i, e := range events {

@@ -57,8 +57,8 @@ func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, e
 	}
 	if o.atLeast >= 0 {
 		en := v.cache.Get(key)
-		// A nil ID means that the cached state skipped its last event as deleted. But an event that the server is still
-		// committing can look deleted too. Such a state may be incomplete, so do not return it.
+		// A nil ID means that the newest event looked deleted when we read the stream. The server may only have been in
+		// the middle of committing it, so do not trust such a cached state.
 		hasEvent := en != nil && en.Last >= o.atLeast && en.ID != uuid.Nil
 		if hasEvent && en.Connection == v.stream.engine.Streams.Connection() {
 			return en, nil
@@ -77,7 +77,8 @@ func (v *viewCore) getStored(ctx context.Context, key string, o getOptions) (*en
 	found := v.emptyEntry(key)
 	var unusable error
 	for en, err := range v.storedEntries(ctx, key, o.before-1, toShow) {
-		// Fail if the context is done or the client is closed. Carrying on could return the wrong snapshot.
+		// A canceled read must fail the call. If we skipped it like a damaged snapshot, we could pass over the snapshot
+		// that was asked for and return another.
 		if isStop(ctx, err) {
 			return nil, err
 		}
@@ -124,8 +125,7 @@ func (v *viewCore) At(ctx context.Context, key string, sequence int64) (State[an
 	return v.state(en, key), nil
 }
 
-// entryAt computes the entry as of the last event in a range. It starts from a cached entry if there is one that is not
-// past that event.
+// entryAt computes the state that a stream had at event number s.Until.
 func (v *viewCore) entryAt(ctx context.Context, key string, s span) (*entry, error) {
 	en := v.cache.Get(key)
 	if en != nil && en.Last > s.Until {
@@ -162,13 +162,14 @@ func (v *viewCore) lastAt(ctx context.Context, key string, t time.Time) (int64, 
 		return -1, err
 	}
 	if len(page.Events) == 0 && !v.cfg.AllowTruncated {
-		return page.Last, nil // -1 unless all events were deleted
+		// There are no events to search. Return the number of the last deleted event, or -1 if there never was one.
+		return page.Last, nil
 	}
 
 	// Binary search for the event number, with the invariant found <= result < after.
 	found, after := int64(-1), page.Last+1
 	if len(page.Events) > 0 {
-		// Any earlier events were deleted and their times are unknown, so treat them as older than t.
+		// The stream's first events may have been deleted. Their times are unknown, so treat them as older than t.
 		found = page.Events[0].Original().Number - 1
 	}
 	for {
@@ -229,7 +230,8 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 	}
 }
 
-// startEntry returns the state from which History and Follow start, and the number of the first event to report.
+// startEntry prepares to iterate over a stream's states from a given event number. It returns the state to start from,
+// and that number, which it may raise to skip deleted events.
 func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (*entry, int64, error) {
 	isTruncated := false
 	if v.cfg.AllowTruncated {
@@ -249,8 +251,8 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 	}
 	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1)) // the state just before the first event to report
 
-	// We cannot replay events that were deleted. But the application may have saved an epoch, a permanent snapshot,
-	// before it deleted them. If one ends exactly at the first event to report, start from that.
+	// If the earlier events were deleted, we cannot replay them. The application may have saved a snapshot exactly at
+	// the first requested event, so try to start from that.
 	mayNeedEpoch := isTruncated || errors.Is(err, ErrTruncated)
 	if mayNeedEpoch && v.cfg.Keys == nil {
 		epoch, epochErr := v.entryAt(ctx, stream, v.spanUntil(first))
@@ -283,8 +285,8 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			return
 		}
 
-		// A nil ID means that the state is empty or skipped its last events as deleted. But an event that the server is
-		// still committing can look deleted too. Continuing from this state would lose that event, so start over.
+		// A nil ID can mean that the newest events looked deleted when we read the stream. The server may only have
+		// been in the middle of committing them, so start from the beginning rather than miss them.
 		if en.ID == uuid.Nil {
 			en = v.emptyEntry(stream)
 		}
@@ -315,8 +317,8 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 				return
 			}
 
-			// Do not apply the event if Evolve could modify a value that another caller holds. In that case the renew
-			// call below reloads the state from the storage, so the event is not lost.
+			// Skip the event if applying it could corrupt a state that other callers share. The event is not lost,
+			// because in that case we reload the state before we next yield it.
 			if !it.mayBeCorrupt() {
 				v.add(en, stream, e)
 			}
@@ -334,12 +336,12 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 	}
 }
 
-// iteration is the state of one History or Follow loop, which applies event after event to a single entry.
+// iteration holds what we need to keep a state valid while the application loops over a stream's successive states.
 type iteration struct {
 	view     *viewCore
-	key      string         // the stream key
-	trace    *erasure.Trace // the encryption keys that were used to compute the entry
-	isShared bool           // the entry may share its values with the cache
+	key      string         // identifies the stream, such as the "42" in "order-42"
+	trace    *erasure.Trace // the encryption keys of the personal data that the loop has read
+	isShared bool           // the loop's state may share maps or slices with the cache
 }
 
 func (v *viewCore) startIteration(ctx context.Context, key string) (context.Context, *iteration) {
@@ -347,12 +349,11 @@ func (v *viewCore) startIteration(ctx context.Context, key string) (context.Cont
 	return ctx, &iteration{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
 }
 
-// mayBeCorrupt reports whether the values may be corrupt: they may be shared with other callers, and Evolve is known to
-// modify its argument.
+// mayBeCorrupt reports whether another caller may have damaged the loop's state. That can happen if the state is shared
+// and the application's callback has been caught modifying states in place.
 func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
-// renew reloads a state from the storage if it is no longer safe to hand to the application. It overwrites en in
-// place, so no other goroutine may be using en.
+// renew reloads a state from the storage if it may be corrupt, or may hold personal data that has since been erased.
 func (it *iteration) renew(ctx context.Context, en *entry) error {
 	isValid, err := it.trace.Renew(ctx) // false if the state may contain personal data that has since been erased
 	if err != nil {
@@ -370,7 +371,7 @@ func (it *iteration) renew(ctx context.Context, en *entry) error {
 	if again.Last != en.Last {
 		return engine.ErrOtherEvents
 	}
-	*en = *again.copy()
+	*en = *again.copy() // overwrites the entry, so no other goroutine may be using it
 	return nil
 }
 

@@ -11,15 +11,15 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// operation is one part of a Save: new events and the condition for storing them. It is the non-generic form of
-// Operation.
+// operation is the non-generic form of Operation: some events to append, and the precondition for storing them.
 type operation struct {
-	// decide holds a decideFunc. It is declared as any to keep users' builds fast; see docs/maintainers/aggregates.md.
+	// decide holds a decideFunc. Declaring it with that type would pull our generic internals into every user's
+	// package, and slow its build; see docs/maintainers/aggregates.md.
 	decide      any
 	isBlind     bool // the events do not depend on what the stream contains
 	makesEvents bool // an application function computes the events from the current state
 	options     []WriteOption
-	ids         []string // the IDs passed to RequestID and Once
+	ids         []string // the idempotency keys that were found among the options
 	isOnce      bool
 }
 
@@ -41,9 +41,9 @@ func (o operation) With(opts ...WriteOption) operation {
 	return o
 }
 
-// insert returns an operation that appends events unconditionally. It gets them from a function, because the
-// application may still fill its slice until it calls Save.
+// insert returns an operation that appends events unconditionally.
 func insert(events func() []any) operation {
+	// Fetch the events late, because the application may fill in the slice that it gave us until it calls Save.
 	return operation{isBlind: true, decide: func(context.Context, *attempt) ([]any, error) { return events(), nil }}
 }
 
@@ -54,8 +54,8 @@ func ifSequence(sequence int64, events func() []any) operation {
 			return nil, fmt.Errorf("%w: the sequence must be at least -1, got %d", eventstore.ErrArgument, sequence)
 		}
 
-		// One Save can run several operations, and each expects the stream to end with the events of those before it.
-		// Count those events even if they were rejected, so that one failed check does not fail the later ones too.
+		// The expected number includes the events of earlier operations in the same write. Count even the rejected
+		// events, or one failed check would make all later checks fail too.
 		earlier := int64(len(a.data) + a.rejected)
 		if a.turn.Last() == engine.Unknown {
 			if err := a.turn.Guess(ctx, sequence-earlier); err != nil {
@@ -82,11 +82,10 @@ func (s *streamCore) Save(ctx context.Context, key string, operations ...operati
 type round struct {
 	events []typed.Event[any] // the events to append, decoded as a reader would see them
 	expiry *erasure.Expiry    // how long the personal data in these events may be used
-	views  []*viewUse         // the views whose states the calls have read
+	views  []*viewUse         // the cached states that the calls have read, to be updated after the append
 }
 
-// commit updates the caches of the views after a batch of events was stored. It returns a function that stores the
-// snapshots that are now due, or nil if there are none.
+// commit brings the cached states up to date after a batch of events was stored.
 func commit(_ string, r round) func(context.Context) {
 	var due []*viewUse
 	for _, v := range r.views {
@@ -98,8 +97,8 @@ func commit(_ string, r round) func(context.Context) {
 	if len(due) == 0 {
 		return nil
 	}
-	// Our next write to this stream waits for the function that we return. Otherwise it would find the same snapshots
-	// still due, and try to store them too.
+	// Return the slow work of saving snapshots as a function, which must finish before the next write to this stream
+	// starts. Otherwise that write would find the same snapshots still due, and save them again.
 	return func(ctx context.Context) {
 		for _, v := range due {
 			v.saveSnapshot(ctx)
@@ -116,7 +115,7 @@ type attempt struct {
 	result     Result
 
 	turn     *engine.Turn[round]
-	keysRead *erasure.Trace // the encryption keys used for the states that were read; nil without Registry.Personal
+	keysRead *erasure.Trace // the keys with which this call has decrypted personal data; nil without encryption
 	// Concurrent Save calls on one stream are batched into a single append. round holds that batch so far.
 	round
 	data     typed.NewEvents // only this call's events, encoded
@@ -150,7 +149,8 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 	}
 
 	switch {
-	case err != nil && len(a.reasons) > 0: // the condition may have failed only because the state was outdated
+	// A precondition failed, but an error then kept us from confirming that it was checked against the latest events.
+	case err != nil && len(a.reasons) > 0:
 		return a, fmt.Errorf("store in %q: the condition was not met (%s), but the stream may have newer events: %w",
 			a.request.Stream, a.reasons[0].Error(), err)
 	case err != nil:
@@ -173,7 +173,8 @@ func (a *attempt) check() (err error) {
 		if err != nil {
 			return err
 		}
-		// A repeated call with RequestID must return its original result, so have the views cache earlier states too.
+		// A retried request must return the same result as the first time. Tell the caches to start keeping older
+		// states, from which that result can be recomputed.
 		if len(o.ids) > 0 && !o.isOnce {
 			a.stream.usesIDs.Store(true)
 		}
@@ -184,8 +185,8 @@ func (a *attempt) check() (err error) {
 	return checkKey(a.key)
 }
 
-// onlyID checks that a Save has at most one request ID across its operations, and returns that ID. Call it for each
-// operation in turn, passing in the previous result, or "" the first time.
+// onlyID returns the idempotency key of a write, given the key found so far and the write's next operation. It fails if
+// the write has two different keys.
 func onlyID(id string, o operation) (string, error) {
 	what := "RequestID"
 	if o.isOnce {
@@ -205,8 +206,8 @@ func onlyID(id string, o operation) (string, error) {
 	return id, nil
 }
 
-// decide runs all operations of the call and returns the events to append. It returns no events if any condition is not
-// met.
+// decide works out which events one Save call should append. It returns none if any of its operations has a
+// precondition that fails.
 func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eventstore.EventData, err error) {
 	ctx, read := engine.Attempt(t.ShareReads(caller), a.stream.events)
 	a.keysRead = read
@@ -237,13 +238,13 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		events, err := o.decide.(decideFunc)(ctx, a)
 		switch {
 		case err != nil || len(events) == 0:
-		case len(a.reasons) > reasons: // the condition failed, so later operations must not see these events
+		// This operation's precondition has just failed. Leave its events out, so later operations do not see them.
+		case len(a.reasons) > reasons:
 			a.rejected += len(events)
 		case o.makesEvents:
 			err = a.add(ctx, events, o.options, nil)
-		// Personal data is erased by deleting its encryption key. ctx tracks the keys that we use, so that we can
-		// recompute the events if one is deleted. These events came ready-made and cannot be recomputed, so use the
-		// parent of ctx.
+		// ctx is set up to recompute the events if personal data in them is erased meanwhile. These events came
+		// ready-made and cannot be recomputed, so use the caller's own context.
 		default:
 			err = a.add(caller, events, o.options, read)
 		}
@@ -252,12 +253,12 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		}
 	}
 
-	// The Once option detects repeated calls by an ID in their events, so such a call must store at least one event.
-	// A call that only appends unconditionally is exempt, because it decides nothing.
+	// The Once option recognizes a repeated call by an ID stored in its events. A call that looks at the state and then
+	// stores nothing would leave no record of its decision, so reject it.
 	hasOutcome := len(a.data) > 0 || len(a.reasons) > 0
 	if a.request.Once && !hasOutcome && slices.ContainsFunc(a.operations, operation.needsState) {
-		// The operations may have seen a stale cached state, and might produce events from a fresh one. An error would
-		// end the call, so report a failed condition instead, which is retried if the stream has changed.
+		// Record this as a failed precondition, because returning an error would be final. We may have looked at a
+		// stale cached state, and a failed precondition is retried if the stream has changed.
 		a.reasons = []error{errNoOutcome}
 	}
 	if len(a.reasons) > 0 {
@@ -276,12 +277,12 @@ func (a *attempt) finish() []eventstore.EventData {
 	return a.data
 }
 
-// add encodes events and adds them to the pending append. unchecked may be nil.
+// add encodes events and adds them to the pending append.
 func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, unchecked *erasure.Trace) error {
 	encoded, err := engine.Encode(ctx, &a.stream.engine, &a.request, a.stream.events, events, options)
 	if err == nil {
-		// Personal data that was erased after we read it must not be stored again. Encode has checked that for data
-		// read with ctx. Do the same for any data that was read with another context.
+		// Personal data is erased by deleting its encryption key, and must not be written back afterward. Encode has
+		// checked that the keys recorded in ctx still exist. Check the keys that were passed separately, if any.
 		err = unchecked.CheckEncoded(ctx, encoded.Expiry)
 	}
 	if err != nil {
@@ -294,9 +295,9 @@ func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, 
 	return nil
 }
 
-// numbered returns the pending events of the batch with correct event numbers. It renumbers this call's events if they
-// were added before the stream's last event number was known.
+// numbered returns all events of the pending append, each with the event number that it will be stored under.
 func (a *attempt) numbered() []typed.Event[any] {
+	// Our own events come last. Renumber them if they were added before we knew where the stream ends.
 	own := a.events[len(a.events)-len(a.data):]
 	if first := a.turn.Last() + 1; len(own) > 0 && own[0].Event.Number != first {
 		for i := range own {

@@ -29,7 +29,7 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 	case err == nil && en.ID != uuid.Nil:
 		err = v.replaceSnapshots(ctx, stream, en)
 	case err == nil || errors.Is(err, ErrTruncated) || errors.Is(err, eventstore.ErrStreamDeleted):
-		// The stream is empty or has lost events, so no new snapshot can be built. Just clean up the old ones.
+		// The stream is empty or events were deleted, so we cannot build a new snapshot. Just clean up the old ones.
 		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeLegacy(ctx, stream, true)); failed != nil {
 			// Return only the cleanup failure. If we joined it with ErrStreamDeleted, a caller that expects the stream
 			// to be deleted would ignore both errors.
@@ -43,7 +43,7 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 	return v.state(en, key), nil
 }
 
-// replay computes an entry from the first event on, ignoring the cache and all snapshots.
+// replay computes a stream's state from scratch, using neither the cache nor any snapshot.
 func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
 	en, err := v.advance(ctx, key, v.emptyEntry(key), v.spanUntil(engine.End))
 	if !errors.Is(err, ErrTruncated) || !v.cfg.AllowTruncated {
@@ -72,7 +72,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 		v.warn(ctx, "store", key, encodeErr)
 	}
 
-	// The snapshots that View.Epoch saves are stored separately. Write a new one there only if some exist.
+	// Check whether the application has saved any permanent snapshots, called epochs. If so, we replace those too, but
+	// we never create the first one.
 	hasEpochs := false
 	for _, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 		hasEpochs = true
@@ -95,7 +96,9 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 			default:
 				errs = append(errs, v.remove(ctx, name, func(s Snapshot) (bool, error) {
 					isOwn, err := v.stream.hasEventOf(ctx, key, s)
-					return !isOwn, err // another view may have stored it under the same legacy name
+					// Older releases of this library could store the snapshots of two views under one name. A snapshot
+					// whose event is not in our stream may belong to the other view, so keep it.
+					return !isOwn, err
 				}))
 			}
 		}
@@ -103,12 +106,11 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 	return errors.Join(errs...)
 }
 
-// removeUnused removes the snapshots of a key, including permanent ones, if they refer only to events that are no
-// longer in the stream.
+// removeUnused cleans up a stream's snapshots once the events at which they were taken have all been deleted.
 func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
-	// If only part of the stream was deleted, a snapshot may be all that is left of those events. Keep the snapshots in
-	// that case, unless they may contain personal data.
+	// If the stream was only truncated, a snapshot may be the last record of the deleted events. Keep the snapshots
+	// then, unless they may contain personal data.
 	mayBeOnlyRecord := len(page.Events) > 0 && !v.isPersonal
 	mustKeep := err != nil || mayBeOnlyRecord
 	if mustKeep && !errors.Is(err, eventstore.ErrStreamDeleted) {
@@ -164,19 +166,20 @@ func (v *viewCore) tryRemoveLegacy(ctx context.Context, key string) {
 	}
 }
 
-// removeLegacy deletes snapshots from earlier releases if they may contain personal data.
+// removeLegacy deletes the snapshots that older releases of this library wrote, if they may contain personal data.
 func (v *viewCore) removeLegacy(ctx context.Context, key string, always bool) error {
 	if !v.isPersonal {
 		return nil
 	}
 
 	for _, name := range v.names(kindSnapshot, key) {
-		// Checking the newest is enough, because snapshots from earlier releases are removed before a new snapshot is
-		// stored.
+		// Find out whether there are snapshots in the old format. Looking at the newest is enough, because we remove
+		// all such snapshots before we store a new one.
 		s, err := v.newest(ctx, name)
 		isOld := s.Event != uuid.Nil && strings.Count(s.Version, ".") < strings.Count(v.snapshotVersion, ".")
 		isNeeded := false
-		// The snapshot may be all that is left of deleted events. Only the application may decide to lose that.
+		// If events were deleted, this snapshot may be the last record of them. Keep it then, unless the application
+		// has forced the cleanup by calling Refresh.
 		if isOld && !always {
 			isNeeded, err = v.isOnlyRecord(ctx, key, s)
 		}
@@ -202,8 +205,7 @@ func (v *viewCore) newest(ctx context.Context, name string) (Snapshot, error) {
 	return Snapshot{}, failed
 }
 
-// isOnlyRecord reports whether deleting a snapshot would lose data. That is so if it includes deleted events that the
-// view needs, and no permanent snapshot replaces them.
+// isOnlyRecord reports whether deleting a snapshot would lose data, because its state could not be rebuilt.
 func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bool, error) {
 	if has, err := v.stream.hasEventOf(ctx, key, s); !has || v.cfg.AllowTruncated {
 		return false, err
@@ -215,5 +217,5 @@ func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bo
 	}
 
 	last, err := v.stream.lastEpoch(ctx, key, v)
-	return last < 0, err
+	return last < 0, err // a permanent snapshot could stand in for the deleted events
 }

@@ -4,11 +4,13 @@ import (
 	"maps"
 )
 
-// states is a copy-on-write map from view keys to their states.
+// states is a copy-on-write map for a stream that yields many states, such as one balance per account.
 type states struct {
 	base   map[string]State[any] // the bulk of the states; never modified
 	recent map[string]State[any] // the states that have changed since base was built
-	shared bool                  // must be set after copying the struct, because both copies then use the same maps
+	// shared makes the next write clone the map of recent changes. After copying this struct, set it on each copy that
+	// will be written to.
+	shared bool
 }
 
 func (s *states) get(key string) State[any] {
@@ -18,7 +20,7 @@ func (s *states) get(key string) State[any] {
 	return s.base[key]
 }
 
-// set stores the state of a key. A deleted value is dropped, so that memory use depends only on the values that exist.
+// set stores the state of a key, or removes the key if its state is empty.
 func (s *states) set(key string, state State[any]) {
 	if s.shared || s.recent == nil {
 		// The map of recent changes is cloned below, so keep it small. Merge it into the large map once its size
@@ -41,6 +43,7 @@ func (s *states) set(key string, state State[any]) {
 		s.recent[key] = state
 		return
 	}
+	// The state was deleted. Drop it, so that memory use depends only on the states that still exist.
 	if _, old := s.base[key]; old {
 		s.recent[key] = State[any]{} // a tombstone, which hides the old value
 	} else {
