@@ -35,7 +35,7 @@ func External(connectionString string) Option {
 	return option(func(c *config) { c.external = &connectionString })
 }
 
-// external is a server that the test has not started.
+// external describes a server that runs outside the test process, such as one in a container.
 type external struct {
 	source string   // the option or environment variable that specified the server; used in errors
 	shown  string   // the connection string without its password
@@ -86,7 +86,7 @@ func logIgnored(tb testing.TB, reason string) {
 	}
 }
 
-// serverOfOption returns the server that the test passed to External, or nil if it passed an empty string.
+// serverOfOption returns the server named by the External option, or nil if its connection string is empty.
 func (cfg *config) serverOfOption() (*external, error) {
 	if *cfg.external == "" {
 		return nil, nil
@@ -104,8 +104,7 @@ func (cfg *config) serverOfOption() (*external, error) {
 		return nil, fmt.Errorf("%s: the option TLS cannot add TLS to gRPC; remove it, or name a server with TLS", e)
 	}
 
-	// If the connection string implies no HTTP address, take it from the environment, unless the environment describes
-	// a different server.
+	// Take a missing HTTP address from the environment, unless its variables name a server other than this test's.
 	named := strings.TrimSpace(testenv.TCP.Get())
 	isOfThisServer := named == "" || named == *cfg.external
 	if e.http == "" && isOfThisServer {

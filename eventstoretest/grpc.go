@@ -70,7 +70,7 @@ func (s *Server) tlsOfGRPC() (target.TLS, error) {
 		return target.TLS{}, err
 	}
 
-	// Settings in the HTTP address take precedence. The server's connection string fills in the missing settings.
+	// Take the TLS settings from the server's HTTP URL, and fill any gaps from its database connection string.
 	settings, named := tlsOf(&web), tlsOf(&direct)
 	if settings.CA == "" && !settings.SkipVerify {
 		settings.CA = named.CA

@@ -98,7 +98,7 @@ func Clock(now func() time.Time) Option {
 // event that you append. It implies [ForceEmbedded].
 func IDs(seed uint64) Option {
 	return option(func(c *config) {
-		var mu sync.Mutex // the nodes of a cluster share source
+		var mu sync.Mutex // all nodes of a cluster share this random number generator
 		source := rand.NewPCG(seed, seed)
 		c.newID = func() (id uuid.UUID) {
 			mu.Lock()

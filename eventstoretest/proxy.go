@@ -66,8 +66,8 @@ func (p *proxy) open(at *port) error {
 
 	l, err := p.network.Listen("tcp", "127.0.0.1:0")
 	if err == nil && slices.ContainsFunc(p.ports, func(o *port) bool { return o.addr == l.Addr().String() }) {
-		// While the proxy refuses connections, its listeners are closed, so the system can hand out one of their
-		// addresses again. That has just happened, so keep the address occupied and ask for another.
+		// We got the address of one of our own ports, which is closed for now to simulate an outage. Keep that address
+		// occupied while we ask for another.
 		taken := l
 		l, err = p.network.Listen("tcp", "127.0.0.1:0")
 		_ = taken.Close()
@@ -86,7 +86,7 @@ func (p *proxy) open(at *port) error {
 	return nil
 }
 
-// startAccepting starts accepting a port's connections from l. The caller must hold p.mu.
+// startAccepting puts a proxy port into service, using the given listener. The caller must hold p.mu.
 func (p *proxy) startAccepting(at *port, l net.Listener) {
 	if at.identity != nil {
 		l = secure.Listen(l, at.identity.Server)
@@ -95,7 +95,7 @@ func (p *proxy) startAccepting(at *port, l net.Listener) {
 	p.start(at, l)
 }
 
-// listen reopens the ports that were closed to refuse connections, at their old addresses.
+// listen makes the proxy accept connections again, at the same addresses as before.
 func (p *proxy) listen() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -303,7 +303,7 @@ func (l *link) markInterrupted() bool {
 	return first
 }
 
-// sever resets both connections on Server.Cut, on an error, or when the proxy closes. The link may still be connecting.
+// sever aborts a proxied connection, by sending a TCP reset to both the client and the server.
 func (l *link) sever() {
 	isFirst := l.markInterrupted()
 	if isFirst {
@@ -315,7 +315,7 @@ func (l *link) sever() {
 	l.mu.Unlock()
 
 	reset(l.client)
-	if server != nil {
+	if server != nil { // it is nil while we are still dialing the server
 		reset(server)
 	}
 }
@@ -371,7 +371,7 @@ func reset(c net.Conn) {
 	_ = c.Close()
 }
 
-// closeWrite sends EOF to the peer, which first receives everything that was sent before.
+// closeWrite signals EOF to the peer, without discarding data that is still on its way.
 func closeWrite(c net.Conn) {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite()

@@ -27,7 +27,7 @@ func newSide(c net.Conn) *side { return &side{Conn: c, writeLock: make(chan stru
 // pump forwards one direction of a proxied connection. It is the only reader of its source.
 type pump struct {
 	link       *link
-	from, to   *side // both are written to, because an interceptor can reply to the sender of a frame
+	from, to   *side // source and destination; we also write to the source, to inject fake replies
 	fromServer bool
 
 	reader      *messages.Reader
@@ -36,7 +36,7 @@ type pump struct {
 	forwarded   int    // offset in buffer where the unsent bytes start; exceeds parsed if a frame is partly sent
 	number      int    // how many frames have been received
 	isMidFrame  bool   // a frame is partly written, so this pump still holds to.writeLock
-	hasReturned bool   // run finished normally, rather than through runtime.Goexit in an interceptor
+	hasReturned bool   // the run method reached its end, so no t.FailNow aborted its goroutine
 }
 
 func newPump(l *link, from, to *side, fromServer bool) *pump {
@@ -48,8 +48,7 @@ func newPump(l *link, from, to *side, fromServer bool) *pump {
 // errNotForwarded means that forwarding has stopped, because a write failed or the connection was interrupted.
 var errNotForwarded = errors.New("not passed")
 
-// forwardingReader wraps the connection from which the proxy parses frames. A read can block, so each Read first sends
-// the data that is ready in the proxy's buffer on to its recipient, the client or the server.
+// forwardingReader flushes the proxy's pending output before each read, because the read may block for a long time.
 type forwardingReader struct{ p *pump }
 
 func (k forwardingReader) Read(b []byte) (int, error) {
@@ -58,7 +57,7 @@ func (k forwardingReader) Read(b []byte) (int, error) {
 	// The read below may block, so first forward all bytes that no interceptor needs to see.
 	upTo := p.parsed // hold back a partial frame, because interceptors decide on whole frames
 	if p.forwarded > p.parsed || len(p.interceptors()) == 0 {
-		upTo = len(p.buffer) // send a partial frame too, so that the receiver sees that the connection is alive
+		upTo = len(p.buffer) // send a partial frame too, or a slow transfer would look like a dead connection
 	}
 	if !p.forward(upTo) {
 		return 0, errNotForwarded
@@ -107,7 +106,7 @@ func (p *pump) interceptors() []*interceptor { return *p.link.proxy.interceptors
 // run forwards frames until the source closes or the connection is interrupted.
 func (p *pump) run() {
 	defer func() {
-		if !p.hasReturned { // an interceptor has called FailNow, which ends this goroutine
+		if !p.hasReturned { // a test's callback has called t.FailNow, which ends this goroutine
 			p.link.sever()
 		}
 	}()
@@ -148,7 +147,7 @@ func (p *pump) forwardFrames() bool {
 		interceptors := p.interceptors()
 		if len(interceptors) == 0 || p.forwarded > start {
 			p.trace(&f, pass)
-			continue // the frame is forwarded before the next read from the connection, with any that follow it
+			continue // leave the frame in the buffer; the next socket read first sends all buffered frames at once
 		}
 		if !p.forward(start) {
 			return false
@@ -157,11 +156,11 @@ func (p *pump) forwardFrames() bool {
 		fault := p.decide(interceptors, &f)
 		p.trace(&f, fault.kind)
 		if fault.kind != pass {
-			p.forwarded = p.parsed // skip the original bytes, because the fault decides what is sent
+			p.forwarded = p.parsed // do not forward the original bytes, because the test interferes with this frame
 		}
 		more, isComplete := p.apply(&f, p.buffer[start:p.parsed], fault)
 		if !more {
-			return isComplete
+			return isComplete // true if the source connection is closed, so that no input is left to discard
 		}
 	}
 }
@@ -201,8 +200,7 @@ func (p *pump) writeFrames(to *side, b []byte) bool {
 	return err == nil
 }
 
-// lockSide waits for exclusive write access to one side. It returns false if the proxied connection is interrupted
-// first.
+// lockSide takes the write lock of a client or server connection. It returns false if the connection is cut first.
 func (p *pump) lockSide(to *side) bool {
 	select {
 	case to.writeLock <- struct{}{}:
@@ -236,8 +234,7 @@ func (p *pump) decide(interceptors []*interceptor, f *messages.Frame) Fault {
 	return Pass
 }
 
-// apply carries out the fault that an interceptor chose for a frame. The first result is true if forwarding should
-// continue. The second is true if the fault has closed the source connection, so that no input is left to drain.
+// apply does to a frame what the test has asked for, such as dropping, delaying or replacing it.
 func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComplete bool) {
 	switch fault.kind {
 	case drop:
@@ -260,7 +257,7 @@ func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComple
 	}
 }
 
-// cut breaks the connection for the faults Cut and CutAfter, and delivers the final frame if one is given.
+// cut simulates a broken connection. If it is given a last frame, the receiver still gets that before the break.
 func (p *pump) cut(last []byte) bool {
 	if !p.link.waitWhilePaused() || !p.lockSide(p.to) {
 		return false // something else broke the connection first
@@ -270,29 +267,26 @@ func (p *pump) cut(last []byte) bool {
 	p.link.markInterrupted()
 	reset(p.from.Conn)
 
-	// The receiver gets EOF, because a reset could destroy data that it has not read yet. Whatever it sends is
-	// discarded until it closes its connection.
 	if len(last) > 0 {
 		_, _ = p.to.Write(last)
 	}
-	closeWrite(p.to.Conn)
+	// End with EOF rather than a TCP reset, which could destroy data that the receiver has not read yet.
+	closeWrite(p.to.Conn) // whatever the receiver still sends is discarded
 	<-p.to.writeLock
 	return true
 }
 
-// makeFrame encodes the frame that a Replace or Answer fault sends. A frame that is too large for the protocol is
-// dropped, and the trace records the error.
+// makeFrame encodes a frame that the test injects, either in place of a real frame or as a fake reply to it.
 func (p *pump) makeFrame(f *messages.Frame, credentials []byte, fault Fault) []byte {
 	b := messages.AppendFrameStart(nil, fault.command, f.ID, credentials)
 	b, err := messages.EndFrame(append(b, fault.body...), 0)
-	if err != nil {
+	if err != nil { // the frame is too large for the protocol, so it is dropped
 		p.record(err.Error())
 	}
 	return b
 }
 
-// handleReadError handles the error that stopped the pump from reading. It returns false if the remaining input must be
-// read and discarded.
+// handleReadError reacts to a failed read from one peer, usually by passing the EOF or the failure on to the other.
 func (p *pump) handleReadError(err error) bool {
 	if !p.link.waitWhilePaused() {
 		return false // the connection has already been interrupted
@@ -300,7 +294,7 @@ func (p *pump) handleReadError(err error) bool {
 
 	switch {
 	case errors.Is(err, errNotForwarded):
-		return false
+		return false // the source may still be sending, so the caller must read and discard its input
 	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		if !p.forward(len(p.buffer)) { // the buffer may still hold an incomplete frame
 			return false
@@ -314,7 +308,7 @@ func (p *pump) handleReadError(err error) bool {
 		p.record(err.Error())
 		p.link.sever()
 	}
-	return true
+	return true // the source is closed, so no input is left to discard
 }
 
 // forwardBytes forwards bytes without looking for frames, and returns the error that stops it.
@@ -328,7 +322,9 @@ func (p *pump) forwardBytes() error {
 		n, err := p.read(b)
 		p.buffer = append(p.buffer[:0], b[:n]...)
 		p.forwarded = 0
-		p.parsed = -1 // treat the input as one endless frame, which keeps the write lock held
+		// We do not know where frames end, so no injected frame may be written between these bytes. Treat the input as
+		// one endless frame, which keeps the destination locked against other writers.
+		p.parsed = -1
 		if err != nil {
 			return err
 		}

@@ -29,14 +29,14 @@ func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int6
 	return nil
 }
 
-// truncateItem deletes an item's events before the given number. If another writer changes the item first, it rereads
-// the item and tries again.
+// truncateItem deletes the events before the given number from one DynamoDB item, which holds a batch of events.
 func (s *Storage) truncateItem(ctx context.Context, it item, number int64) error {
 	for it.deleteBefore(number) {
 		done, err := s.replace(ctx, "truncate", it)
 		if done || err != nil {
 			return err
 		}
+		// The item has changed since we read it, so reread it and try again.
 		if it, err = s.itemOf(ctx, it.Stream, it.First); err != nil {
 			return s.opError("truncate", it.Stream, true, err)
 		}

@@ -74,10 +74,10 @@ func (it *item) isSameAppend(other *item) bool {
 
 // deleteBefore strips the events before the given number down to their IDs. It reports whether anything changed.
 func (it *item) deleteBefore(number int64) (changed bool) {
-	// The item stays in the table even if all its events are deleted, because its key blocks a stale append:
+	// Keep the DynamoDB item even if all its events are deleted, because its primary key blocks a stale append:
 	//  1. Writer A reads that the last event is number 5, and then stalls.
 	//  2. Writer B appends event 6, appends event 7, and deletes event 6.
-	//  3. Writer A appends its own event 6. That fails only because B's item still occupies the key for number 6.
+	//  3. Writer A appends its own event 6. That fails only because B's item with the key 6 still exists.
 	for i := range it.Events {
 		if e := &it.Events[i]; it.First+int64(i) < number && !e.deleted() {
 			*e = event{ID: e.ID}

@@ -32,14 +32,15 @@ func (it *item) key() map[string]types.AttributeValue {
 // allItems is a query limit so high that no reply reaches it.
 const allItems = 1 << 20
 
-// items returns up to limit items of a stream. It selects the items that start at an event number in [first, last].
+// items queries a stream's DynamoDB items, each a batch of events. It selects them by the number of their first event.
 func (s *Storage) items(ctx context.Context, stream string, first, last int64, limit int, newestFirst bool) ([]item, error) {
 	// The AWS client would replace invalid bytes, so different streams could end up under the same name.
 	if !utf8.ValidString(stream) {
 		return nil, fmt.Errorf("%w: the stream name is not valid UTF-8", eventstore.ErrArgument)
 	}
 
-	// DynamoDB returns at most 1 MB at once, so only an empty result proves that there are no more items.
+	// A reply holds at most 1 MB, so it can have fewer items than the limit although more exist. A caller that needs
+	// them all must keep asking until it gets none.
 	reply, err := s.client.Query(ctx, &dynamodb.QueryInput{
 		TableName:              &s.table,
 		ConsistentRead:         aws.Bool(true),
@@ -144,7 +145,7 @@ type attempts struct {
 	unknown bool // some attempt may have been applied; only a 4xx reply proves that an attempt was not
 }
 
-// watch is a request option for the AWS client. It adds middleware that inspects the reply to each attempt.
+// watch is a request option for the AWS client that notes whether any try of the request may have taken effect.
 func (a *attempts) watch(o *dynamodb.Options) {
 	step := func(
 		ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler,

@@ -126,7 +126,7 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 		for _, it := range items {
 			next = addEvents(&page, it, next, count)
 		}
-		// Query again only if all the events so far were deleted.
+		// Stop as soon as we have an event to return, or have reached the end of the stream.
 		if len(page.Events) > 0 || len(items) == 0 {
 			break
 		}
@@ -140,19 +140,18 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 	return page, nil
 }
 
-// addEvents copies an item's events into a page, starting at the given event number, until the page has count events.
-// It returns the event number to continue with.
+// addEvents fills a page with events from one DynamoDB item, which holds a batch of them.
 func addEvents(page *eventstore.Page, it item, next int64, count int) int64 {
 	for ; next <= it.last() && len(page.Events) < count; next++ {
 		if e := it.event(next); e != nil {
 			page.Events = append(page.Events, eventstore.ResolvedEvent{Event: e})
 		} else {
-			// Events are deleted oldest first, so the earlier events that we have just collected are gone by now too.
+			// This event was deleted. Deletion goes oldest first, so any that we collected before it are now gone too.
 			page.Events = nil
 		}
 	}
 	page.Last = max(page.Last, it.last())
-	return next
+	return next // the event number to continue with
 }
 
 // Follow implements [eventsrc.Storage] by polling; see [PollInterval].

@@ -35,7 +35,7 @@ func (s *Storage) Append(
 
 		first = last + 1
 		if after := int64(expected) + 1; expected != eventstore.Any && after != first {
-			// The version is wrong, unless this call repeats an append that is already stored.
+			// The stream is not at the expected version. That is a conflict, unless it already has these very events.
 			first = after
 			ids, err := s.ids(ctx, tx, stream, after, events)
 			if err != nil || haveSameIDs(ids, events) {
@@ -143,7 +143,7 @@ func (s *Storage) verifyCommit(ctx context.Context, stream string, first int64, 
 		switch {
 		case err == nil && haveSameIDs(ids, events):
 			return nil
-		case err == nil && (last < first || len(ids) > 0): // these numbers are unused, or belong to other events
+		case err == nil && (last < first || len(ids) > 0): // our events' slots are empty, or hold other events
 			return fmt.Errorf("nothing was stored: %w", lost)
 		case err == nil:
 			err = errors.New("the events with these numbers were deleted")
@@ -154,7 +154,7 @@ func (s *Storage) verifyCommit(ctx context.Context, stream string, first int64, 
 	}
 }
 
-// maybeApplied marks the error of a lost COMMIT as having an unknown outcome. It returns other errors unchanged.
+// maybeApplied marks an error as having an unknown outcome if the reply to COMMIT was lost.
 func maybeApplied(op, stream string, err error) error {
 	if errors.Is(err, sqltx.ErrCommitLost) {
 		return &eventstore.OpError{Op: op, Stream: stream, Unknown: true, Err: err}
@@ -162,14 +162,14 @@ func maybeApplied(op, stream string, err error) error {
 	return err
 }
 
-// lock locks a stream until the transaction ends, and returns the number of its last event. Call it first, because in
-// SQLite the transaction must start with a write.
+// lock locks a stream until the transaction ends, and returns the number of its last event.
 func (s *Storage) lock(ctx context.Context, tx *sql.Tx, stream string) (last int64, err error) {
+	// This upsert must be the transaction's first statement. After a read, SQLite would not wait for its write lock.
 	err = tx.QueryRowContext(ctx, s.sql.lock, stream).Scan(&last)
 	return last, err
 }
 
-// ids returns the IDs of the stored events in the range of len(events) numbers that starts at the given number.
+// ids returns the IDs already stored in the slots that a batch of events would fill, from the given event number on.
 func (s *Storage) ids(
 	ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData,
 ) (ids []string, err error) {

@@ -36,7 +36,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 	}
 }
 
-// names returns the next page of stream names, which sort after the given name.
+// names returns one page of stream names in sorted order, starting after the given name.
 func (s *Storage) names(ctx context.Context, tx sqltx.Querier, last string) (names []string, err error) {
 	rows, err := tx.QueryContext(ctx, s.sql.names, last, namesPerPage)
 	if err != nil {

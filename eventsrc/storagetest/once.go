@@ -35,7 +35,7 @@ func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	}
 	writers.Wait()
 
-	for range 110 { // too many events for deduplication by RequestID to find the first call
+	for range 110 { // bury the first write under more events than ordinary deduplication remembers
 		_, err := storage.Append(t.Context(), stream, eventstore.Any, newEvents(10))
 		require.NoError(t, err)
 	}
@@ -47,7 +47,7 @@ func testOnce(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.NoError(t, err)
 	require.Equal(t, eventsrc.Result{Sequence: 1103}, result)
 
-	// If the first write's events may have been deleted, a duplicate cannot be recognized, so the write must fail.
+	// Delete the original events. A retry can no longer be recognized as a duplicate, so it must fail.
 	require.NoError(t, storage.TruncateBefore(t.Context(), stream, 2))
 	_, err = react(storage, "post/é")
 	require.ErrorIs(t, err, eventsrc.ErrTruncated)

@@ -49,7 +49,7 @@ func RunSnapshots(t *testing.T, open func(t *testing.T) eventsrc.SnapshotStorage
 			require.Equal(t, stored[:len(found)], found, "the one that was stored last comes first")
 		}
 
-		for s, err := range open(t).Snapshots(t.Context(), name) { // the caller may stop
+		for s, err := range open(t).Snapshots(t.Context(), name) { // check that breaking out early is safe
 			require.NoError(t, err)
 			require.Equal(t, stored[0], s)
 			break

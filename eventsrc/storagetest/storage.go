@@ -114,7 +114,7 @@ func testAppend(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		name     string
 		expected eventstore.ExpectedVersion
 		events   []eventstore.EventData
-		first    int64 // -1: wrong expected version
+		first    int64 // the number that the first event should get, or -1 if the append should conflict
 	}{
 		{"a stream that does not exist", 0, events[:1], -1},
 		{"the first events", eventstore.NoStream, events[:2], 0},
@@ -426,7 +426,7 @@ func testList(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.Empty(t, all(prefix+"-d"))
 
 	for range storage.Streams(t.Context(), prefix) {
-		break // the caller may stop
+		break // check that the iterator copes with an early exit
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())

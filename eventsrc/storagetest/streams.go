@@ -27,7 +27,7 @@ func openMulti(t *testing.T, open func(t *testing.T) eventsrc.Storage) eventsrc.
 	return storage
 }
 
-// plainEvents returns events whose types a server accepts in an append to several streams.
+// plainEvents returns events without a space in their type, which a server rejects in an append to several streams.
 func plainEvents(count int) []eventstore.EventData {
 	events := newEvents(count)
 	for i := range events {
