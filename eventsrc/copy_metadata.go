@@ -30,8 +30,8 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 			return fmt.Errorf("copy the metadata to the new storage: %w", err)
 		}
 	case joined:
-		// The destination is in the middle of a migration of its own. Finish that one first, so that its newer settings
-		// take precedence over the ones copied here.
+		// Joins can be nested, so that a stream moves from storage A through B to C. Copying never overwrites a
+		// metadata value, so copy B to C first, or A's outdated values would win.
 		if err := to.copy(ctx, stream); err != nil {
 			return err
 		}

@@ -87,7 +87,8 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	return oldest, nil
 }
 
-// lastEpoch returns the event number at which a view took its latest usable permanent snapshot, or -1 if it has none.
+// lastEpoch returns the event number before which a view no longer needs a stream's events. The number comes from the
+// view's newest epoch, which is a snapshot saved so that older events can be deleted.
 func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
 	for epoch, err := range view.epochs(ctx, key) {
 		if err != nil {
@@ -102,7 +103,7 @@ func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStrea
 			return epoch.Sequence, nil
 		}
 	}
-	return -1, nil
+	return -1, nil // the view has no usable snapshot, so it needs every event
 }
 
 // hasEventOf reports whether the stream still contains the last event that a snapshot includes.
@@ -134,7 +135,8 @@ func (v *viewCore) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, e
 	}
 }
 
-// otherView is a reader of the stream that we know only by name, for example because it runs in another program.
+// otherView represents a consumer whose code we do not have, such as another program that reads the same stream. We
+// look up its snapshots by name to learn which events it still needs.
 type otherView struct {
 	snapshots      SnapshotStorage
 	category, name string

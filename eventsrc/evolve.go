@@ -8,17 +8,20 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// noGeneration marks a state as possibly shared, so that it is copied before the next event is applied to it.
-const noGeneration = 0 // real generations start at 1, because an entry is copied before it gets events
+// noGeneration forces a state to be copied before its next update. We skip that copy only when a state and its cache
+// entry have the same generation number, and an entry that is being updated never has 0.
+const noGeneration = 0
 
-// add applies an event to the entry's state. If the entry has one state per key, add updates those the event affects.
+// add applies an event to the states in a cache entry.
 func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 	if v.cfg.Keys == nil {
 		en.one = v.evolve(en, key, en.one, e)
 		return
 	}
 
+	// This view keeps many states per stream, such as one per user. Ask the application which ones the event affects.
 	keys := v.cfg.Keys(e)
+
 	// One event can update several states, and each might keep the same slice from it. Remove the spare capacity, so
 	// that their appends cannot overwrite each other.
 	sharesMemory := len(keys) > 1 && v.guard != nil && engine.HasReferences(e.Value)
@@ -32,7 +35,9 @@ func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 		}
 		next := v.evolve(en, key, en.many.get(key), e)
 		if sharesMemory && v.guard.Clones() {
-			next.generation = noGeneration // the states may share a map from the event, so clone before changing one
+			// If the event contains a map, several states may now point to it, and changing one would change them all.
+			// So flag this state to be cloned before its next update.
+			next.generation = noGeneration
 		}
 		en.many.set(key, next)
 	}
@@ -44,24 +49,24 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 		return v.callEvolve(key, s, e)
 	}
 
-	// The entry's generation goes up whenever its states are shared. A state with an older number may therefore be in
-	// use elsewhere, so work on a copy.
+	// The cache or a caller may still be using this state, so copy it before the update. Equal generation numbers mean
+	// that we already have a private copy.
 	if s.generation != en.generation {
 		s.Value = v.guard.Own(s.Value)
 	}
 	// Clear this private field before the application sees the state, or equal states could compare as different.
 	s.generation = noGeneration
 
-	// Have the guard check that the application's callback leaves the old state unchanged. That matters most while we
-	// are writing the event, or when a caller still holds the old state.
+	// A buggy application callback may modify the old state in place, but checking every call is slow. Ask for a check
+	// when the old state is still needed, either to retry a failed write or because a caller holds it.
 	step := engine.Step{Stream: en.name, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: en.lastRead != nil || en.isShared}
 	v.guard.Apply(step, s.Value, func() any {
 		s = v.callEvolve(key, s, e)
 		return s.Value
 	})
 
-	// The new state may point into the event, as after order.Lines = e.Lines. If we are appending that event, retries
-	// and other views use the same object, so the state counts as shared.
+	// An event that we are writing is used again, for example on a retry, so it must not change. If it contains a map
+	// or slice, the state may now point to that too, and must be copied before its next update.
 	sharesMemory := en.lastRead != nil && engine.HasReferences(e.Value)
 	if !sharesMemory {
 		s.generation = en.generation // mark the state as unshared, so that the next event need not copy it
@@ -82,19 +87,20 @@ func (v *viewCore) callEvolve(key string, s State[any], e typed.Event[any]) Stat
 	return s
 }
 
-// maxCheckedStates is how many of the states that a view yields, over its lifetime, are checked for being modified
-// later. The limit exists because a check can take a hundred times as long as applying an event.
-const maxCheckedStates = 1000
+// maxCheckedStates limits a slow safety check. After handing a state to the application, we verify that later events do
+// not alter it, but only for this many states in the life of a view.
+const maxCheckedStates = 1000 // one check can take as long as applying a hundred events
 
 // share protects a state that is about to be handed to the application, so that later events do not change it.
 func (v *viewCore) share(en *entry) {
-	// Turn on the check for callbacks that modify a state in place. Checking only during writes would miss a misused
-	// slices.Insert, because a write starts from slices that have no spare capacity to overwrite.
+	// Check that later events do not overwrite the state that we hand out. For example, the application's callback
+	// might use slices.Insert, which can shift elements in place. See TestHistoryAndFollowNoticeASortedInsert.
 	en.isShared = v.yielded.Add(1) <= maxCheckedStates
 
-	// An application that supplies a Clone function may modify states in place, so make the next event work on a copy.
-	if v.guard.Clones() { // without Clone, it may only append, which does not alter slices handed out earlier
-		en.generation++
+	// Only an application that supplies a Clone function is allowed to overwrite data in a state. Other applications
+	// can at most append to a slice, which does no harm to a state that we have handed out.
+	if v.guard.Clones() {
+		en.generation++ // turns on copy-on-write, so that each state is cloned before its next update
 	}
 }
 

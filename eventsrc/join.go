@@ -112,7 +112,9 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 		return fmt.Errorf("%w: the old storage has more events in %q, but event %d, which precedes them, cannot be compared",
 			ErrTruncated, stream, number)
 	}
-	return nil // the new storage is not behind, and a deleted event cannot be compared
+	// One of the storages has deleted the event that we wanted to compare. We can do without the comparison here,
+	// because the old storage has no later events that would need to be copied.
+	return nil
 }
 
 // checkSame returns an error if the two storages have different events at the same number.
@@ -184,15 +186,15 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 		}
 
 		compared := false
-		// Clear the "last event read" that the caller may have put in the context. The new storage would report that
-		// event as lost if it has not been copied there yet.
+		// The context may carry the ID of the caller's last event, so that a storage can detect that it has lost data.
+		// Remove the ID: if only the old storage has that event so far, the new one would raise a false alarm.
 		unloaded := lastLoaded{}.in(ctx)
 		for e, err := range j.to.Follow(unloaded, stream, from) {
-			// While we waited, the new storage may have received events that contradict those we read from the old one.
-			// Any ReadPage call detects that, so make one when the first event arrives.
+			// The storages can diverge while we wait for new events. For example, we read event 5 from the old one, and
+			// someone then writes a different event 5 to the new one. Check for that when the first event arrives.
 			if err == nil && !compared {
 				compared = true
-				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil {
+				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil { // this method compares both storages
 					e = eventstore.ResolvedEvent{}
 				}
 			}
