@@ -46,8 +46,8 @@ type round[S any] struct {
 	present  int // how many members are still waiting for the result
 	events   []eventstore.EventData
 	bytes    int
-	// isSeen means that a second caller has seen the first caller's changes to the in-memory state. They can then no
-	// longer be undone if the append fails.
+	// isSeen means that the in-memory state, as changed by the batch's first caller, was passed on to a second caller.
+	// The state is then shared, so it is no longer safe to undo those changes if the append fails.
 	isSeen bool
 	cancel context.CancelFunc // cancels the append if it runs in its own goroutine
 	end    *Watermark         // where the stream ends after this batch; nil unless the batch succeeded
@@ -230,8 +230,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 
 	r := c.round
-	// Events kept from an earlier attempt were computed to follow that attempt's batch. Discard them if that batch
-	// failed, or if another caller's events would now come in between.
+	// A caller that misses a batch keeps the events that it computed, to save work on its retry. They are valid only
+	// directly after that batch, so discard them if it failed or if another caller now gets to write first.
 	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
 		c.late = nil
 	}
@@ -383,7 +383,9 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	case len(r.members) > 0:
 		if time.Since(r.startedAt) >= roundTimeout {
 			r.deciding.alone = true
-			if e.CallTimeout == 0 { // this setting promises that a stream's callers never compute events concurrently
+			// With no timeout configured, we promise never to run two callbacks for one stream at the same time. This
+			// slow caller's callback is still running, so make the next batch wait for it.
+			if e.CallTimeout == 0 {
 				q.straggler = r.deciding
 			}
 			e.sendEarly(r)

@@ -25,8 +25,9 @@ type receipt struct {
 	Created []string `json:"created,omitempty"` // the streams' categories, if all streams were new
 }
 
-// errHasReceipt signals that an earlier call with the same request ID has already stored its result.
-var errHasReceipt = errors.New("the request's receipt was deleted") // shown only if that result cannot be found
+// errHasReceipt signals that a request is a duplicate, so the application should get the first call's stored result.
+// The application sees this error only if that result can no longer be found, which is why the text says "deleted".
+var errHasReceipt = errors.New("the request's receipt was deleted")
 
 // receiptPart builds the extra write that records the transaction's result under its request ID.
 func (tx *Transaction) receiptPart() *part {
@@ -64,16 +65,17 @@ func (tx *Transaction) newCategories() (categories []string) {
 	return slices.Compact(categories)
 }
 
-// createsLike reports whether tx looks like a retry of the transaction that r records, in which all streams were new.
+// createsLike reports whether tx creates the same kinds of streams as the earlier transaction that r describes. If it
+// does, tx is taken to be a retry of that transaction.
 func (tx *Transaction) createsLike(r *receipt) bool {
 	// A retry may generate different stream names, such as "order-43" for "order-42", so compare only the prefixes.
-	categories := tx.newCategories()
+	categories := tx.newCategories() // nil if any of the streams already exists, which rules out a match
 	if slices.ContainsFunc(tx.parts, func(p *part) bool { return len(p.events) > 0 }) {
 		return categories != nil && slices.Equal(categories, r.Created)
 	}
 
-	// The application's function added no events, so it may have returned early, before it used all its streams. One
-	// matching prefix is therefore enough.
+	// This transaction wrote nothing, so it may have returned before it reached all the streams that the original used.
+	// Accept it as a retry if the two have even one kind of stream in common, such as "order".
 	return slices.ContainsFunc(categories, func(c string) bool { return slices.Contains(r.Created, c) })
 }
 
