@@ -28,7 +28,7 @@ type viewCore struct {
 	cache     engine.Cache[*entry]
 	tail      int64 // how many of the last events determine the value; 0 means all
 	outage    outage
-	yielded   atomic.Int64 // counts states yielded to callers; only the first ones get a costly mutation check
+	yielded   atomic.Int64 // counts the states handed to the application, to enforce maxCheckedStates
 
 	// version identifies the format of saved values. It is ViewConfig.Version plus a checksum of their type definition.
 	version string
@@ -179,7 +179,7 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 	} else if !v.cache.Replace(key, known, next) {
 		return next, nil
 	}
-	return v.saveSnapshot(ctx, key, next), nil // a snapshot needs the stored timestamps, which we have just read
+	return v.saveSnapshot(ctx, key, next), nil
 }
 
 // load computes an entry without the cache: from a snapshot and the events after it, or else from all events.

@@ -95,7 +95,9 @@ func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep
 			keep = 1
 		}
 		s.Version = v.snapshotVersion
-	case v.isPersonal: // the events may hold personal data, but this permanent snapshot does not
+	case v.isPersonal:
+		// This stream's events can hold personal data, so a reader will suspect that the snapshot does too. Mark it as
+		// clean, which the snapshotOf method verified when it built the snapshot.
 		s.Version += notPersonal
 	}
 	return v.writeSnapshot(ctx, v.names(kind, key)[0], s, keep)
@@ -119,7 +121,7 @@ func (o *outage) recordTimeout(ctx, limited context.Context) {
 	}
 }
 
-// errSnapshotTimeout blames the snapshot storage, so do not add it to the error of a slow read of events.
+// errSnapshotTimeout is the cause that a context reports when it is canceled because SnapshotTimeout has expired.
 var errSnapshotTimeout = errors.New("the snapshot storage did not respond within SnapshotTimeout")
 
 // readSnapshots yields the snapshots stored under a name. If SnapshotTimeout expires, the error says so.
@@ -139,6 +141,7 @@ func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, k
 }
 
 // withTimeoutCause marks an error from the snapshot storage as a timeout, if that is why ctx was canceled.
+// Do not use it for a failed read of events, because the message would blame the wrong storage.
 func withTimeoutCause(ctx context.Context, err error) error {
 	switch {
 	case err == nil || !errors.Is(context.Cause(ctx), errSnapshotTimeout) || errors.Is(err, errSnapshotTimeout):
@@ -241,7 +244,7 @@ const (
 	toReplaceEvents                // to recover a state whose events were deleted
 )
 
-// storedEntries yields the states in a stream's usable snapshots, best first, up to the given event number.
+// storedEntries decodes a stream's snapshots and yields their states, in the order in which the caller should try them.
 func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry, error] {
 	return func(yield func(*entry, error) bool) {
 		if v.cfg.Snapshots == nil {
@@ -262,8 +265,8 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
 			isUnverified := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
-			// Snapshots from older releases of this library do not record how the event structs were defined. Trust
-			// such a snapshot unless a newer one was built with definitions that differ from today's.
+			// Early releases of this library did not record which event struct definitions a snapshot was built from.
+			// If a more recent snapshot was built from outdated definitions, assume that the early snapshot was too.
 			isTrustedOld := isOld && !hasChanged
 
 			switch {
@@ -271,7 +274,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 				if !yield(nil, err) {
 					return
 				}
-			case s.Sequence > until:
+			case s.Sequence > until: // skip a snapshot that includes later events than the caller asked for
 			case s.Version == v.snapshotVersion || isTrustedOld && v.wasExact(s):
 				if !yield(v.restore(key, s)) {
 					return
@@ -336,7 +339,8 @@ func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kin
 		for i, name := range v.names(kind, key) {
 			for s, err := range v.readWithTimeout(ctx, limit, name) {
 				isOwn := s.Event != uuid.Nil
-				// Only the first storage name is unique to this view. Under the others, check whose snapshot it is.
+				// Earlier releases stored snapshots under a name that two views could share by accident. So a snapshot
+				// found under that old name counts as ours only if its last event is in our stream.
 				if err == nil && isOwn && i > 0 {
 					isOwn, err = v.stream.hasEventOf(ctx, key, s)
 				}
@@ -385,8 +389,8 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 
-	// A state that has no value yet is missing from s.Values. Restore its event number and time anyway, because the
-	// application's callback can read them.
+	// A stream's events may not have given the state a value yet, in which case s.Values is empty. The application can
+	// still read the state's event number and time, so restore those separately.
 	if v.cfg.Keys == nil { // the stream has a single state, not one per key
 		en.one.Sequence = s.Sequence
 		en.one.Time = s.Time

@@ -37,9 +37,11 @@ func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	var followed []Token
 	for _, t := range result.Tokens {
-		// Ask whether the read model receives this stream's events at all. With -1, the call does not wait.
-		err := model.WaitFor(ctx, t.Stream, -1) // t.Sequence would also fail if just that event's type is ignored
+		// Ask whether the read model subscribes to this stream. With the event number -1, the call does not wait.
+		err := model.WaitFor(ctx, t.Stream, -1)
 		if !errors.Is(err, listener.ErrNotFollowed) {
+			// A read model can subscribe to a single event type. If our event has another type, keep its token anyway,
+			// so that the wait below reports the mismatch.
 			followed = append(followed, t)
 		}
 	}

@@ -36,7 +36,7 @@ type pump struct {
 	forwarded   int    // offset in buffer where the unsent bytes start; exceeds parsed if a frame is partly sent
 	number      int    // how many frames have been received
 	isMidFrame  bool   // a frame is partly written, so this pump still holds to.writeLock
-	hasReturned bool   // the run method reached its end, so no t.FailNow aborted its goroutine
+	hasReturned bool   // the run method ended normally, rather than by a panic or runtime.Goexit
 }
 
 func newPump(l *link, from, to *side, fromServer bool) *pump {
@@ -160,7 +160,7 @@ func (p *pump) forwardFrames() bool {
 		}
 		more, isComplete := p.apply(&f, p.buffer[start:p.parsed], fault)
 		if !more {
-			return isComplete // true if the source connection is closed, so that no input is left to discard
+			return isComplete
 		}
 	}
 }
@@ -322,8 +322,8 @@ func (p *pump) forwardBytes() error {
 		n, err := p.read(b)
 		p.buffer = append(p.buffer[:0], b[:n]...)
 		p.forwarded = 0
-		// We do not know where frames end, so no injected frame may be written between these bytes. Treat the input as
-		// one endless frame, which keeps the destination locked against other writers.
+		// A test can make the proxy send fake replies, and one sent between these unparsed bytes could split a frame.
+		// The forward method keeps other writers out until a frame is complete, so pretend that this one never is.
 		p.parsed = -1
 		if err != nil {
 			return err

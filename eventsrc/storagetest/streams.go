@@ -27,11 +27,11 @@ func openMulti(t *testing.T, open func(t *testing.T) eventsrc.Storage) eventsrc.
 	return storage
 }
 
-// plainEvents returns events without a space in their type, which a server rejects in an append to several streams.
+// plainEvents returns test events that are valid in an append to several streams.
 func plainEvents(count int) []eventstore.EventData {
 	events := newEvents(count)
 	for i := range events {
-		events[i].Type = "plain"
+		events[i].Type = "plain" // the default types contain a space, which the server forbids in a multi-stream append
 	}
 	return events
 }

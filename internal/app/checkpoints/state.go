@@ -64,8 +64,7 @@ const (
 	// layoutTag ends with a warning for anyone who runs an older release of this library. Such a release cannot parse
 	// the tag, and prints it in an error that wrongly advises clearing the checkpoint.
 	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
-	// roundTag marks the checkpoint of a partitioned consumer that is being reset. The number counts the attempts to
-	// stop all its partitions.
+	// roundTag marks a checkpoint whose reset has begun but not finished. Its number is the Round field of State.
 	roundTag   = "reset %d"
 	partialTag = "partly unknown"
 )
@@ -192,8 +191,8 @@ func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, ta
 	rest, tag, _ := strings.Cut(stored.String(), tagWord)
 	position, held, _ := strings.Cut(rest, heldWord)
 	at = stored
-	// Only a negative position fails to parse. withSuffix cannot add a suffix to such a position either, so it is
-	// correct to ignore the error and return the checkpoint unchanged.
+	// Parsing fails only if the checkpoint holds an invalid, negative number, as in "at -5". Such a checkpoint never
+	// has a suffix to remove, so we can ignore the error.
 	_ = at.UnmarshalText([]byte(position))
 	return at, held, tag
 }

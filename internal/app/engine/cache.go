@@ -55,7 +55,7 @@ type Cache[S State] struct {
 	used     list.List // holds *item[S], the most recently used first
 	bytes    int
 	weight   int
-	oversize *list.Element       // keys that are being loaded; an entry is nil until a second caller wants that key
+	oversize *list.Element       // the one item that alone exceeds the limits; not counted in the totals above
 	loading  map[string]*loading // the reads in progress, by key; a value is nil until someone waits
 }
 
@@ -73,8 +73,7 @@ type loading struct {
 	hasExpired bool          // the result has already expired, so each waiting goroutine must load its own
 }
 
-// size is the latest measurement of a cached value's memory use, in bytes. The second field says when it was taken, as
-// the total bytes of events that had been applied to the value.
+// size remembers the last measurement of a cached value's memory use, which is too costly to take on every update.
 type size struct{ measured, at int }
 
 // Get returns the state of a key, or nil.
@@ -209,6 +208,7 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		if !isWhole {
 			bytes += min(en.bytes, c.MaxBytes/4) // capped, because a long stream can have a small state
 		}
+		// Also record the total size of the events applied so far, so that a later call can tell how much is new.
 		now = size{bytes, en.bytes}
 		c.mu.Lock()
 		element = c.find(key)
@@ -277,7 +277,7 @@ func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 	}
 }
 
-// count sets how much an item counts toward each of the cache's two limits, and updates the totals.
+// count sets an item's size and weight, and adjusts the cache's totals to match.
 func (c *Cache[S]) count(element *list.Element, bytes, weight int) {
 	it := element.Value.(*item[S])
 	c.bytes += bytes - it.bytes
