@@ -105,8 +105,8 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 			_ = tx.check(ctx, false) // called only to mark stale streams; a later attempt finds any that it misses
 		}
 	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):
-		// Some storages cannot do a transaction that, for example, reads a stream without writing to it. Which streams
-		// we write to depends on what we read, so if that was stale, retry instead of failing.
+		// Some storages reject certain transactions, such as one that reads a stream without writing to it. Given fresh
+		// data, the application might choose writes that the storage does support. So retry if our data was stale.
 		if outdated := tx.check(ctx, false); errors.Is(outdated, errOutdated) {
 			err = outdated
 		}

@@ -32,7 +32,8 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	switch {
 	case !ordering.Before(confirmed, at):
 		return false, nil
-	// Over gRPC, the end that the server reports for $all can be too early, so leave that case to the check below.
+	// Reject the checkpoint right away only if we know exactly where the stream ends. For the global log of all events,
+	// that takes a protocol with RecordPositions. gRPC lacks them, and may report an end that is too early.
 	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
 		return true, nil // for example, the checkpoint is "after event 7" but the last event is number 5
 	case !s.isAll():
@@ -51,7 +52,9 @@ func endOfLog(
 	// A forward read from (-1, -1) returns the end of the log. ReadPage cannot send that request.
 	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
-		return eventstore.End, err // the server did not say where its log ends, so rule out no checkpoint
+		// We could not learn where the log ends. Return the highest possible checkpoint, so that the caller does not
+		// reject a valid checkpoint as being past the end.
+		return eventstore.End, err
 	}
 	next := eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit}
 	if c.Transport().Protocol().RecordPositions {
@@ -70,8 +73,8 @@ func endOfLog(
 		return eventstore.AfterPosition(next), err
 	}
 
-	// A checkpoint that means "after the record at offset N" is valid only if that record exists. The read above does
-	// not prove that, because it also succeeds if the log ends exactly at N.
+	// A checkpoint that means "after the record at offset N" needs a record at N. If the log ends exactly at N, the
+	// offset is in range but that record has not been written yet. So check for this case separately.
 	if unverified.Exclusive() {
 		// Read from an impossible position on purpose. Newer servers say in their error where the log ends.
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)

@@ -58,9 +58,11 @@ reading:
 // oldestPosition finds the oldest event whose timestamp is t or later, and returns its position in the global log. It
 // searches one stream, up to the given event number.
 func (f Finder) oldestPosition(ctx context.Context, stream string, last int64, t time.Time) (p eventstore.Position, ok bool) {
-	// usable reports whether we can start a read of the global log at this event.
+	// usable reports whether we can start a read of the global log at this event. That takes its position in the
+	// log, which is zero if the server did not send it, as over TCP.
 	usable := func(e *eventstore.ResolvedEvent) bool {
-		// Commit is 0 if the position is unknown, as over TCP. It differs from Prepare for events in a transaction.
+		// The offsets Commit and Prepare differ only for an event that was written in a transaction. Avoid such events,
+		// because over gRPC a backward read cannot start in the middle of a transaction.
 		return e != nil && e.Position.Commit > 0 && e.Position.Commit == e.Position.Prepare
 	}
 	// This search is only an optimization, so ignore read errors such as a deleted stream or denied access.
