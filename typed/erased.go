@@ -37,13 +37,12 @@ func (r *Registry[E]) tracked(ctx context.Context) context.Context {
 	return TrackKeys(ctx)
 }
 
-// erasedError reports that a handler tried to write personal data that was erased in the meantime. A listener then runs
-// the handler again without that data, instead of counting a failure.
+// erasedError rejects a write because personal data that the caller read to prepare it has since been erased.
 type erasedError struct{ cause error }
 
 func (e erasedError) Error() string { return e.cause.Error() }
 
-// Unwrap includes ErrStoreUnavailable, because listeners always retry after that error.
+// Unwrap includes ErrStoreUnavailable, so that a listener always retries its handler instead of counting a failure.
 func (e erasedError) Unwrap() []error { return []error{e.cause, listener.ErrStoreUnavailable} }
 
 // encryption supplies the encryption keys for one call of Encode. It looks up each person's key only once.
@@ -84,15 +83,16 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 
 	k, found := e.byPerson[person]
 	if !found {
-		// The value may be a copy of data that was decrypted earlier, so look for the key without creating one. A copy
-		// must share the original's key, so that deleting that key erases both.
+		// Deleting a person's key must erase all their data, even what the caller has read and now writes again. So if
+		// we have decrypted this person's data before, fetch their existing key instead of creating one.
 		if isCopy || trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
 			}
 		}
-		// Check for deleted keys only after the lookup above. In the opposite order, a key could be deleted right after
-		// the check, and the data that it protected would be stored again under a new key.
+		// If we have no key by now, we create one below and encrypt the value with it. That would bring back erased
+		// data if the value was read with a key that has since been deleted, so check for that. Checking before the
+		// lookup above would miss a key that is deleted between the two steps.
 		if err := trace.Check(ctx, person, e.stored); err != nil {
 			return k, err
 		}

@@ -92,8 +92,8 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	r := reference{t: v.Type(), hidden: hidden}
 	switch v.Kind() {
 	case reflect.Pointer:
-		// Do not mark a pointer as searched if it leads to encrypted fields. Another field may point to the same struct
-		// and write it as plaintext, and the search must still find that.
+		// If two fields point to the same struct, it is serialized twice, and perhaps only one copy gets encrypted. Do
+		// not count a visit to the encrypted copy, or our search for unencrypted personal data would skip the other.
 		leadsTo := func(f personalField) bool {
 			return len(index) < len(f.index) && slices.Equal(f.index[:len(index)], index)
 		}

@@ -103,8 +103,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		return k, false, nil
 	}
 
-	// Record the key in a context from TrackKeys. If the key is then deleted, a write with that context fails instead
-	// of storing the erased data again.
+	// The caller may decrypt personal data with this key and later copy it into a new event. Remember the key in the
+	// context, so that such a write can be refused if the key has been deleted by then to erase the data.
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
 		read := erasure.Key{
 			Person:   person,
@@ -119,7 +119,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	return k, true, nil
 }
 
-// decrypted reports a decrypted value to the key cache, if any, so that it can recognize copies after an erasure.
+// decrypted notes which key a value was decrypted with, if there is a cache to keep the note in. Personal data is
+// erased by deleting its key, and the note lets us refuse to store the value again after that.
 func (l lookup) decrypted(person string, id keyID, value []byte) {
 	if cached, ok := l.keys.(*cachedKeys); ok {
 		cached.recordValue(person, id, value)

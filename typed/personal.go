@@ -24,8 +24,8 @@ const personalTag = "personal"
 type personalField struct {
 	name, key string // the encrypted field's name in Go and in JSON
 	person    string // the JSON key of the field with the person's ID
-	// ownPerson is the JSON key of the ID field in the struct that declares the tag. If that struct is embedded, the
-	// outer struct may have an ID field of the same name, and encoding fails if the two IDs differ.
+	// ownPerson matters when the encrypted field is in an embedded struct, and the inner and outer structs both have an
+	// ID field such as UserID. It holds the inner ID's JSON key, while the field above holds the outer ID's.
 	ownPerson       string
 	index           []int        // the path to the field, for reflect.Value.FieldByIndex
 	personIndex     []int        // the path to the field with the person's ID

@@ -48,7 +48,7 @@ func (e *LossError) in(step string) *LossError {
 // location describes where a value sits inside its parents, which affects how JSON encodes and decodes it.
 type location struct {
 	byValue bool // the value is not addressable, so encoding/json does not call its pointer-receiver methods
-	methods bool // a custom marshaler encodes the value, so we tolerate changes unless it comes back empty
+	methods bool // a custom marshaler encodes the value, so the decoded copy is allowed to differ from the original
 	untyped bool // the value is inside an interface, so it is decoded as generic maps, slices and strings
 }
 
@@ -156,7 +156,7 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 		switch {
 		case a.IsZero() || a.Equal(b):
 			return nil
-		case b.IsZero():
+		case b.IsZero(): // a value that decodes as zero counts as lost, even if it has a custom marshaler
 			return &LossError{}
 		case a.Kind() == reflect.String && !utf8.ValidString(a.String()) && strings.ContainsRune(b.String(), utf8.RuneError):
 			return &LossError{advice: adviceText}
@@ -193,8 +193,9 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *Los
 	}
 
 	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
-		// A type that marshals itself may normalize its value: a decimal encoded as 100e-2 can decode as 1e0. So a
-		// private field that became zero, like this exponent, is not data loss if another field changed too.
+		// A private field that decodes as zero usually means lost data. But this type's own JSON methods changed
+		// another field too, so assume that they only put the value into an equivalent form. For example, a decimal can
+		// go from {digits: 100, exp: -2} to {digits: 1, exp: 0}.
 		return nil
 	}
 	return hidden

@@ -97,7 +97,7 @@ var (
 	embedOption  = lazy.Regexp(`,embed\b`)
 )
 
-// isMovedByV2 reports whether this build uses JSON v2 and that may change the key under which a field is stored.
+// isMovedByV2 reports whether a field's JSON key in this build may differ from its key under encoding/json v1.
 func isMovedByV2(f reflect.StructField) bool {
 	tag := f.Tag.Get("json")
 	// Two kinds of tag work only in v2: the embed option, and a name with unusual characters, such as json:"€".
@@ -105,7 +105,8 @@ func isMovedByV2(f reflect.StructField) bool {
 	return isV2 && isNew
 }
 
-// tagVersion returns a marker for a type's checksum: "v2" if JSON v2 may change the field's key, and otherwise "".
+// tagVersion returns extra text to hash along with a field's tag when a struct type's checksum is computed. The
+// checksum is saved with stored data, so that a later build can tell whether its JSON format is still the same.
 func tagVersion(f reflect.StructField) string {
 	if isMovedByV2(f) {
 		// JSON v1 and v2 may store this field under different keys, so data saved by one would load in the other with
@@ -116,7 +117,7 @@ func tagVersion(f reflect.StructField) string {
 }
 
 // rawMessageInV2 matches jsontext.Value, which is how reflect prints json.RawMessage from Go 1.27 on.
-var rawMessageInV2 = lazy.Regexp(`\b(?:(encoding/)json/)?jsontext\.Value\b`) // type arguments have the full path
+var rawMessageInV2 = lazy.Regexp(`\b(?:(encoding/)json/)?jsontext\.Value\b`)
 
 // Name returns the name of a type for a checksum. Go 1.27 has made json.RawMessage an alias of jsontext.Value. Name
 // keeps the old name, because otherwise an upgrade of Go would invalidate the snapshots and epochs of all types that
@@ -135,6 +136,8 @@ func withoutV2Names(name string) string {
 	if !isV2 {
 		return name
 	}
+	// Inside a generic type's brackets, reflect prints whole import paths, as in List[encoding/json/jsontext.Value].
+	// ${1} keeps the "encoding/" prefix, so that this example becomes List[encoding/json.RawMessage].
 	return rawMessageInV2().ReplaceAllString(name, "${1}json.RawMessage")
 }
 

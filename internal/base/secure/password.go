@@ -57,10 +57,10 @@ func loginRange(text string) (start, end int) {
 		return start + colon + 1, len(text)
 	}
 
-	// A mistyped URL can lack the @ and still contain a password. Assume that one follows the first colon that is not
-	// part of a host:port.
+	// The @ may be missing or mistyped, as in "postgres://bob:secret#db", and the password must still be found.
 	if found := beforeLogin().FindStringSubmatch(text); found != nil {
 		before := found[1] + found[2]
+		// Blank out the colons in each host:port, so that the first colon left is the one in user:password.
 		rest := address().ReplaceAllStringFunc(text[len(before):], func(s string) string { return strings.ReplaceAll(s, ":", " ") })
 		if colon := strings.IndexByte(rest, ':'); colon >= 0 {
 			return len(before) + colon + 1, len(text)

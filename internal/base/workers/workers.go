@@ -40,8 +40,8 @@ func (g *Group) Call(f func()) {
 
 // CallFrom calls a function of the user. It uses Call if ctx comes from Context.
 func (g *Group) CallFrom(ctx context.Context, f func()) {
-	// Only the group's own goroutines may be counted as being in a callback. Wait subtracts that count from the running
-	// goroutines, so counting an outsider could make it return too early.
+	// Wait does not wait for goroutines that are inside Call, but it knows only how many there are. A goroutine from
+	// outside the group must therefore bypass Call, or Wait could return while a member is still working.
 	if ctx.Value(workerKey{g}) == nil {
 		f()
 		return

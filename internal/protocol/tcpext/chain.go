@@ -15,8 +15,8 @@ type Chained struct {
 	Chain uint64 // identifies the chain on its connection; not 0
 }
 
-// chainKey starts an encoded Chained append. It is the protobuf tag of field 100, which holds the 8-byte chain ID.
-var chainKey = []byte{0xa1, 0x06}
+// chainKey is the byte prefix that marks an encoded append request as part of an ordered series of appends.
+var chainKey = []byte{0xa1, 0x06} // the protobuf tag of field 100, which holds the 8-byte ID of the series
 
 // AppendTo implements messages.Request.
 func (m Chained) AppendTo(b []byte) ([]byte, error) {

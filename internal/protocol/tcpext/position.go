@@ -19,7 +19,9 @@ func (p Position) Marker() Position {
 	switch {
 	case p.Commit == p.Prepare: // advancing Prepare would put it past Commit, which clients reject
 		return Position{p.Commit + 1, p.Prepare}
-	case p.Prepare > 0 && p.Prepare < p.Commit: // in a transaction, the next event may have the same Commit
+	case p.Prepare > 0 && p.Prepare < p.Commit:
+		// Events written in one transaction can share a Commit offset, and are then ordered by their Prepare offsets.
+		// Advance only Prepare, so that the result still comes before the transaction's next event.
 		return Position{p.Commit, p.Prepare + 1}
 	}
 	return p // p is not the position of an event, so there is nothing to step over
