@@ -174,9 +174,10 @@ type settings struct {
 	Strategy        string `json:"namedConsumerStrategy"`
 }
 
-// eventNumber converts an event number from the server's JSON, returning -1 for "no such event". Newer servers signal
-// that case with a null in the number's string form, which the caller passes in texts.
+// eventNumber returns an event number from the server's statistics, or -1 if there is no such event.
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
+	// Newer servers send each event number both as an integer and as a string. If there is no such event, the integer
+	// is a misleading 0, and only a null in place of the string tells us so.
 	for _, text := range texts {
 		if string(text) == "null" && g.Stream != eventstore.AllStreams { // $all has no event numbers, so keep the 0
 			return -1

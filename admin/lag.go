@@ -97,8 +97,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 			g.OldestWaiting = unread.created(0)
 		}
 	case hasKnown && g.LiveBuffer > 0:
-		// Events were appended while the group was catching up. That moved the server's "last known event" statistic to
-		// the end of the stream, so measure progress from the checkpoint instead.
+		// After an append, the server's "last known event" is the end of the stream, not how far the group has read.
+		// Estimate the backlog by counting the events between the group's checkpoint and that end.
 		m.fromCheckpoint(ctx, known)
 	default: // nothing shows the group's progress, for example before its first read of the stream
 		m.fromCheckpoint(ctx, eventstore.End)
@@ -164,18 +164,18 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
 	if !hasOrigin && m.hasWrittenAt && m.writtenAt.IsZero() && m.Processed == 0 {
-		// This consumer group began at the end of the stream and has delivered nothing. The server buffers every later
-		// append for it, so unless that buffer is full, we have counted from the group's true start.
+		// This group subscribed to new events only, and has delivered none. The server buffers them for it, so the
+		// oldest buffered event marks where the group started. A full buffer may have lost that event.
 		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
 	}
 
 	finished, inOrder := m.maxFinished(), m.maxFinishedInOrder(s)
-	// No unacknowledged message is holding the checkpoint back, so the server keeps advancing it. That limits how many
-	// events after the checkpoint can have been processed already.
+	// The server advances the checkpoint after each batch of processed events, unless an earlier event is still
+	// pending. Nothing is pending here, so less than one batch can have been processed since the checkpoint.
 	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() {
 		finished = min(finished, inOrder)
 	}
-	m.lag.lower = s.count - finished // finished can be negative, as requeued dead letters add to the backlog
+	m.lag.lower = s.count - finished
 
 	// With a filter, the server can move the checkpoint past unprocessed events. Counting from the checkpoint would
 	// miss those, so a filtered group gets no upper bound on its backlog.
@@ -205,13 +205,14 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 
 // maxFinished returns a high estimate of how many events after the checkpoint are acknowledged or dead-lettered.
 func (m *measurement) maxFinished() int64 {
-	// With a pinned strategy, server 26.1 puts an event in the retry queue while its assigned consumer is busy. That
-	// event was never counted as a delivery, so unlike below, do not subtract the queue from the delivery count.
+	// A group can pin each event to one consumer. While that consumer is busy, server 26.1 keeps the event in the retry
+	// queue, undelivered. Processed counts only deliveries, so do not subtract that queue from it.
 	if m.isPinned() && m.Processed > 0 {
 		return m.Processed - int64(m.InFlight)
 	}
 	// Processed counts the deliveries since the group last resumed from its checkpoint. Assume that all of them
 	// succeeded, except those still in flight or queued for a retry.
+	// The result can be negative, because requeued dead letters join that queue before they count as deliveries.
 	return m.Processed - m.unfinished()
 }
 
@@ -229,7 +230,8 @@ func (m *measurement) maxFinishedInOrder(s span) int64 {
 		return s.count
 	}
 
-	// Had MaxCheckpoint consecutive events been processed, the server would already have written a newer checkpoint.
+	// The server writes a new checkpoint as soon as the next MaxCheckpoint events are all processed. It has not done so
+	// yet, so at most MaxCheckpoint-1 events in a row have been processed since the last checkpoint.
 	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
 	if m.hasWrittenAt && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
 		// Once the checkpoint interval has passed, MinCheckpoint events are enough for the server to write one.
@@ -251,7 +253,7 @@ func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error)
 	return m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
 }
 
-// useReplayTime dates a backlog that consists only of requeued dead letters. Their wait began when they were requeued.
+// useReplayTime sets OldestWaiting to when dead letters were last requeued, for a backlog that holds nothing else.
 func (m *measurement) useReplayTime(ctx context.Context) {
 	replay, _ := m.lastReplay(ctx)
 	if replay != nil {
@@ -275,8 +277,8 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	// group while a checkpoint is still being written.
 	order, _ := m.origin.Compare(end)
 	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
-		// The checkpoint is unknown or may be past unprocessed events, so search backward for the oldest waiting
-		// message. Assume that the waiting messages are the ones that the group read last.
+		// Without a reliable checkpoint to count from, we have to guess. If 10 messages are unprocessed, assume that
+		// they are the last 10 events that the group read, and use the timestamp of the oldest.
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
 	}
@@ -285,7 +287,9 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	limit := min(2*enough, backlog.DefaultLimit) // doubled, as $all has bookkeeping events that are never delivered
 	s := m.span(ctx, m.origin, end, limit)
 	switch {
-	case s.complete && s.count+s.hidden == 0: // nothing follows the checkpoint, so only requeued dead letters wait
+	case s.complete && s.count+s.hidden == 0:
+		// The group has unprocessed messages, yet the stream has no events after its checkpoint. So the messages must
+		// be older events that were dead-lettered and then requeued.
 		m.useReplayTime(ctx)
 	case s.complete || s.count >= enough:
 		m.OldestWaiting = s.created(max(min(s.count-waiting, m.maxFinishedInOrder(s)), 0))

@@ -114,8 +114,8 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 		return a.doProjection(ctx, r)
 	}
 
-	// The caller wants to keep the setting that lets the projection write events. A gRPC update turns that setting off,
-	// even with no_emit_options, so first read the current value and send it along.
+	// The caller left Emit nil, so the projection's permission to write events must stay unchanged. A gRPC update that
+	// omits this permission revokes it, so read the current value first and send it along.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
 			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+
@@ -125,6 +125,7 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 			Emit bool `json:"emitEnabled"`
 		}
 		err := leader.do(ctx, request{op: op, method: http.MethodGet, path: r.path + query("config", "yes"), into: &present})
+		// The protobuf field no_emit_options should mean "leave unchanged", but the server takes it as "off".
 		r.rpcOptions = wire.AppendBool(r.rpcOptions, 3, present.Emit)
 		return err
 	}
@@ -190,15 +191,17 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 	if errors.Is(err, ErrNotFound) { // let the caller go on; its own request will report the missing projection
 		return nil
 	}
-	// Servers do not report the engine version. A read position rules out engine 2, which never reports one.
+	// The server has two engines for running projections, and does not say which one a projection uses. Only engine 1
+	// reports how far it has read, so a projection with a Position cannot be on engine 2.
 	if err != nil || p.Position != "" {
 		return err
 	}
 
-	// Tell a failure at run time from a query that never compiled. Both have the status "Faulted", but the server
-	// reports an Epoch of 0 for the first and -1 for the second.
-	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0 // a positive Epoch means engine 1
-	// The projection is loaded but reports no read position. Engine 1 would have one by now, so this is engine 2.
+	// A "Faulted" projection either crashed while running or has a query that did not compile. Version 2 of the
+	// projection engine reports Epoch 0 after a crash. A compile error gives -1, and only version 1 goes above 0.
+	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
+	// In these states, the server has loaded the projection. Version 1 of its projection engine would have set Position
+	// by now. We found that field empty, so the projection must run on version 2.
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
 		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, "+
 			"which keeps its state after a reset and after a delete; create it under a new name instead", ErrUnsupported))

@@ -94,11 +94,13 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return a.callLeader(ctx, r, info)
 	}
 
+	// Before version 22.10 we have to use HTTP, which puts the name in the URL. The server can misread it there, taking
+	// "a%41" for "aA", and act on the wrong projection. Refuse such names.
 	isMisread := misread().MatchString(r.name) || (!info.IsAtLeast(20, 0, 0) && strings.ContainsAny(r.name, `?#\`))
 	if r.rpcMethod == "Create" || isMisread {
 		return unsupported(`a name with / \ ? # or %`, "22.10")
 	}
-	return a.do(ctx, r.request) // on this server, the name's special characters cannot select the wrong projection
+	return a.do(ctx, r.request)
 }
 
 // callLeader sends a projection request to the cluster's leader over gRPC. The info parameter describes the node that

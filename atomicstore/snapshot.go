@@ -22,7 +22,7 @@ import (
 // These are the event types in a snapshot stream.
 const (
 	snapshotType = "snapshot"
-	removedType  = "snapshot-removed" // appended to erase a snapshot, as compaction keeps a stream's last event
+	removedType  = "snapshot-removed" // a placeholder event that means "there is no snapshot"
 )
 
 // snapshot is the JSON form in which a stream's computed state is saved, so that its events need not be replayed.
@@ -52,7 +52,8 @@ func checksum(description string) string {
 
 // hasStateType reports whether a snapshot was made from the current state type.
 func (s *scopes) hasStateType(v snapshotVersion) bool {
-	// Go 1.27 renamed json.RawMessage, which changed the checksum in older releases of this library. Accept both.
+	// A snapshot identifies its state type by a checksum that includes type names. Older releases of this library, when
+	// built with Go 1.27, hashed json.RawMessage under its new name, jsontext.Value. Accept that checksum too.
 	return v.State == s.version.State || v.State == checksum(jsonshape.WithV2Names(jsonshape.Describe(s.stateType)))
 }
 
@@ -115,6 +116,8 @@ func (s *scopes) loadSnapshot(ctx context.Context, scope string) (found foundSna
 // removeSnapshots erases a stream's snapshots. It only logs a failure, because the caller's work can still succeed.
 func (s *scopes) removeSnapshots(ctx context.Context, scope string) {
 	stream := s.snapshotStream(scope)
+	// The server keeps a stream's last event on disk even after truncation. Append a placeholder first, so that the
+	// event that survives is not a snapshot.
 	removed := eventstore.JSONEvent(removedType, struct{}{})
 	written, err := s.server.Client.AppendOne(ctx, stream, eventstore.Any, removed, s.server.Calls)
 	if err == nil {

@@ -31,8 +31,8 @@ type scopeState struct {
 // snapshotProgress holds what is needed to decide when a stream's next snapshot is due, and to compute it.
 type snapshotProgress struct {
 	atomic.Int64 // the number of the last event that is in a snapshot, or -1
-	// read holds the state from which the next snapshot is computed, built only from events that the server returned.
-	// It is set when this process first appends to the stream.
+	// read points to the state from which the next snapshot is computed. The cached state will not do, because it has
+	// local timestamps for the events that we appended, and a snapshot needs the server's timestamps.
 	read atomic.Pointer[scopeState]
 }
 
@@ -67,7 +67,8 @@ func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
 		older := *p
 		older.earlierStates = engine.EarlierStates[*scopeState]{}
-		// Keep the older state inside the current one, so that erasing personal data evicts both from the cache.
+		// A state can hold personal data, and is evicted from the cache when that data is erased. This older copy, kept
+		// to answer retried requests, must be evicted too, so store it inside the current state.
 		p.earlierStates.Add(&older)
 		// The current state now shares its slices with the older one. Mark it as shared, so that a later slices.Insert
 		// by the application reallocates instead of shifting the older state's elements.
@@ -111,8 +112,8 @@ func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) 
 			s.cache.Replace(stream, known, p) // even after an error, so that the next call resumes from there
 		}
 
-		// If events were deleted, make the next request reread the stream instead of trusting the cache. Its append
-		// would not detect the deletion, which leaves the stream's version unchanged.
+		// Deleting events does not change a stream's version, so an append based on a stale cache would still succeed.
+		// If this read found events missing, make the next request reread the stream before it appends.
 		if engine.IsDeletion(err) {
 			s.cache.Invalidate(stream, func(cached *scopeState) *scopeState {
 				next := cached.copy()
@@ -129,7 +130,7 @@ const (
 	fromCache = iota
 	fromSnapshot
 	fromFirstEvent
-	fromLastResort // a snapshot from another version of the code, better than nothing once the events are gone
+	fromLastResort // a possibly inexact snapshot, for when old events were deleted and cannot be replayed
 	fromRecreation // an empty state, for a stream that was deleted and starts over
 )
 
@@ -246,7 +247,8 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	p.Last = page.Last
 	if len(page.Events) > 0 {
 		p.Last = page.Events[0].Original().Number - 1
-		// Ignore metadata that cannot be decoded, as another program may have written it. The event is then unmarked.
+		// Check whether the oldest event is flagged as the first one after a deletion. Another program may have written
+		// metadata that we cannot decode, so treat a decoding error as "not flagged".
 		_, _ = typed.Metadata(page.Events[0], firstKey, &isFirst)
 	}
 	if !isFirst {
