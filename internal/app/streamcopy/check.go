@@ -70,7 +70,8 @@ func (p *Plan) checkErasure(s *Stream) {
 		// Only the user can fix this, because a copy never changes its source.
 		s.fail("a key that was erased on the target is still readable in the source; erase it in the source too")
 	case p.Moved(s) && !to.Hard && to.first() < s.First:
-		// Erasing the key means deleting events that applications may be using on the target. Leave that to the user.
+		// Encryption keys are stored as events, so we would have to delete events to erase this key. Applications may
+		// already be using this stream on the target, so leave that decision to the user.
 		s.fail("a key that was erased in the source is still readable on the target; erase it on the target too")
 	case !to.Hard && to.first() < min(s.First, to.Last+1):
 		p.Note(noteErased, s.Name)

@@ -54,12 +54,12 @@ func (p *Plan) compare(ctx context.Context) error {
 	return p.checkOrder(ctx, skips, nil)
 }
 
-// compareLast checks that the stream on the target ends with an event that came from the source. It takes the number
-// and ID of a source event, and records a conflict if only the number matches.
+// compareLast compares an event from the source with the last event that the target has in the same stream.
 func (s *Stream) compareLast(number int64, id uuid.UUID) {
 	if number != s.To.Last || number == s.To.filler || s.To.LastID == uuid.Nil {
 		return
 	}
+	// A copy keeps each event's number and ID. The same number with another ID means that somebody else wrote it.
 	s.sameLastID = id == s.To.LastID
 	if !s.sameLastID {
 		s.fail(eventDiffers)

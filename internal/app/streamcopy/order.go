@@ -61,7 +61,8 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 
 	// Compare only events that can still be read in the source.
 	counts := func(s *Stream, number int64) bool {
-		// If the caller passed each stream's last event number from before the copy, skip the events up to there.
+		// After a copy, only the newly written events need checking. In that case, the had slice tells us where each
+		// stream ended on the target before the copy began.
 		return s != nil && s.Err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
 	t := p.toServer
@@ -81,7 +82,8 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 	defer stop()
 
 	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
-		// Skip deletes, which arrive as nil. We copy only a stream's last delete, so the two sides need not match.
+		// A nil event marks the deletion of a stream. Leave deletions out of the comparison: a stream can be deleted
+		// and recreated many times, but we copy only its last deletion.
 		if e == nil || !counts(s, e.Number) {
 			return nil
 		}

@@ -284,7 +284,8 @@ func storedOf(appends []*pipelinedAppend) string {
 
 // storeAlone writes one event synchronously, bypassing the pipeline. If the cluster has no leader, it waits for one.
 func (t *ServerSink) storeAlone(ctx context.Context, a *pipelinedAppend) error {
-	// This write also makes the server cache our credentials. Until it has, it may reorder pipelined appends.
+	// The server checks a new login asynchronously, which lets requests overtake each other. This write gets our login
+	// into the server's cache, so that the pipelined appends that follow stay in order.
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	a.position = written.Position.Commit
 	// We tried to delete the stream by writing its metadata, but another copy job changed that metadata first. Try

@@ -32,7 +32,7 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	i := slices.IndexFunc(p.Round, func(s *Stream) bool {
 		return s.Err == nil && s.deletes && s.From.Soft && !s.isPlainDelete()
 	})
-	if i < 0 || t.deletedTB != 0 { // no stream needs the value, or we already know it
+	if i < 0 || t.deletedTB != 0 {
 		return nil
 	}
 
@@ -49,7 +49,9 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	if !errors.As(err, &conflict) {
 		return p.handleWriteError(p.Round[i], err)
 	}
-	if conflict.Actual == eventstore.Any { // only servers before 4.0 leave this unset, and they use a 32-bit value
+	// Servers before 4.0 omit the stream's actual version from the error, which the client reports as Any. Those
+	// servers mark a stream as deleted with MaxInt32 instead of MaxInt64.
+	if conflict.Actual == eventstore.Any {
 		t.deletedTB = streammeta.Deleted32
 	}
 	return nil
@@ -66,8 +68,8 @@ func (t *ServerSink) deletedMetadata(s *Stream) []byte {
 // deleteInOrder deletes a stream on the target, making sure that the delete does not overtake earlier writes.
 func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) error {
 	plain := s.From.Soft && s.isPlainDelete()
-	// The fast way to soft-delete a stream is a pipelined write to its metadata. Avoid that while applications use the
-	// target, because it would also delete any events that they have just added.
+	// An ordinary delete fails if the stream has gained new events, but a pipelined one has no such check. So do not
+	// pipeline while applications write to the destination server, or we could delete their new events.
 	pipes := t.keepsOrder && s.From.Soft && !p.InUse
 	if pipes && (t.seenTB || !plain) {
 		number := int64(s.prepared) + 1

@@ -16,7 +16,7 @@ type Stream struct {
 	From, To     State   // in the source and in the sink
 	First        int64   // the first event that can be read in the source, or From.Last+1
 	verifiedUpTo int64   // events up to this number are known to be copied correctly
-	largest      [2]Size // the largest event to copy, by each of the two ways in which servers measure size
+	largest      [2]Size // for size limit checks: [0] is the event with the most data, [1] the largest in total
 	Err          error   // why the stream is not copied
 
 	Repeats    map[int64]*Repeat   // the event numbers that $all of the source has twice in this round
@@ -163,8 +163,8 @@ func (p *Plan) recordLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)
 	}
-	// Many streams may link here, but we remember just one for the later permission check. Prefer one without an ACL of
-	// its own, because it probably has the most readers.
+	// A link can expose a protected event to anyone who may read the stream that holds the link. We check only one such
+	// stream for this leak, so prefer the likeliest culprit: one without an ACL of its own.
 	if to.linkedBy == nil || from.From.Metadata == nil {
 		to.linkedBy = from
 	}

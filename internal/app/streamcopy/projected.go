@@ -30,7 +30,8 @@ func (p *Plan) protections() []Other {
 type protection struct {
 	Other
 
-	completed bool // the target has created the stream and has our metadata, so it will not overwrite it again
+	// Creating a stream resets its metadata, so we are done only once the stream exists and has the user's metadata.
+	completed bool
 }
 
 // checkProtections stops the copy if we cannot carry over the ACLs that users have set on server-generated streams.
@@ -117,7 +118,8 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	// The server may create one of these streams at any moment and make it public, so keep restoring the ACLs.
+	// When the server creates one of its built-in index streams, it replaces the user's ACL with a public default. That
+	// can happen at any time, so keep restoring the user's ACLs in the background.
 	if len(t.protections) > 0 {
 		running.Go(func() {
 			for pause.For(during, protectInterval) == nil {
@@ -173,8 +175,8 @@ func (t *ServerSink) protect(ctx context.Context) error {
 	list := t.pendingProtections()
 	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {
 		o, to := list[i], NoStream
-		// Check whether the stream has any events before we touch its metadata. The server resets the metadata just
-		// before it writes event 0, so our change is sure to last only if that has already happened.
+		// First find out whether the server has created this stream yet. Creating it overwrites its metadata with
+		// defaults, so what we write below is final only if the stream already exists.
 		link, err := t.Last(ctx, o.Stream)
 		if err == nil {
 			err = t.readMetadata(ctx, o.Stream, &to)
@@ -184,7 +186,7 @@ func (t *ServerSink) protect(ctx context.Context) error {
 			metadata := streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore)
 			_, err = t.setMetadata(ctx, o.Stream, to.Version, metadata)
 		}
-		o.completed = err == nil && link.Event != nil
+		o.completed = err == nil && link.Event != nil // the server never resets the metadata after the first event
 		if err != nil && !engine.IsConflict(err) {
 			return fmt.Errorf("copy the metadata of %q: %w", o.Stream, err)
 		}

@@ -34,7 +34,9 @@ func (t *ServerSink) RunsProjection(ctx context.Context, p *Plan, definition str
 		state = Running
 	case p.target[definition].Data != "":
 		state = Stopped
-	case t.HasLinks(ctx): // our embedded server does not list its projections, but their output shows that they run
+	// A server can run projections without listing them, as this module's in-process server does. Projections write
+	// link events, so finding one shows that they are running.
+	case t.HasLinks(ctx):
 		state = Running
 	}
 

@@ -155,7 +155,7 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 			to.Soft = false
 			to.Copied = true
 			to.Version = written.Last + 1
-			to.Metadata = streammeta.Restored(metadata, to.Last+1) // the server keeps the old events hidden
+			to.Metadata = streammeta.Restored(metadata, to.Last+1)
 			continue
 		case !engine.IsConflict(err) || attempts >= 10:
 			return err

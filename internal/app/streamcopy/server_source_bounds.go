@@ -116,9 +116,10 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0:
-		// We can do without this read: unless events expire by age, the global log has told us which ones to copy.
+		// We are not allowed to read this stream directly, but can still copy it. Our earlier scan of the server's
+		// global log saw its events and metadata, which is enough to work out where it starts and ends.
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		s.fail("%w", err)
+		s.fail("%w", err) // if events expire by age, only a direct read of the stream can tell which ones are left
 	case errors.As(err, &rejected):
 		s.fail("the source cannot read the stream (check its metadata): %w", err)
 	default:
@@ -217,11 +218,11 @@ func (s *Stream) determineFirst(a *streamBounds) {
 		s.First = min(s.First, byRules)
 	case a.changed || !a.known || from.Last < 0:
 	case s.First < from.FirstByRules():
-		// The source still serves events that the stream's retention settings should hide. Drop those settings, so
-		// that the target serves the same events.
+		// The source still serves events that the stream's retention settings should hide. For example, servers before
+		// 4.0 ignore a setting that does not fit in 32 bits.
 		from.Soft = false
-		from.Ignored = true // for example, servers before version 4.0 ignore a limit that exceeds 32 bits
-		from.Metadata = withoutRetention(from.Metadata)
+		from.Ignored = true
+		from.Metadata = withoutRetention(from.Metadata) // so that the target serves the same events as the source
 	case from.Soft && a.found && RulesOf(from.Metadata).TruncateBefore == streammeta.Deleted32:
 		// Old servers mark a stream as deleted by truncating it at MaxInt32, but this stream is merely truncated there.
 		// Add one, so that the target cannot mistake it for a deleted stream.

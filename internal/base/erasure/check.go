@@ -12,7 +12,8 @@ var ErrErased = errors.New("the personal data were erased after they were read")
 // Error reports that new events were derived from data whose key has been erased. It matches ErrErased.
 type Error struct {
 	Person string
-	trace  *Trace // identifies the outermost operation that used the erased key, so it can be retried; may be nil
+	// trace identifies the operation that read the data before it was erased, and so must start over. It may be nil.
+	trace *Trace
 }
 
 func (e *Error) Error() string {
@@ -53,6 +54,7 @@ func (t *Trace) Check(ctx context.Context, person string, stored map[KeyID]bool)
 	if t == nil {
 		return nil
 	}
+	// Check the enclosing operation first. If it read the erased data too, retrying only the inner one would not help.
 	if err := t.outer.Check(ctx, person, stored); err != nil {
 		return err
 	}

@@ -52,8 +52,8 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 		return other
 	case other.Until.IsZero():
 		return e
-	// The two expiries being merged watch different counters of erased keys, and the result can watch only one. It
-	// could miss an erasure, so make it expire at once.
+	// A decrypted value must expire when its encryption key is erased, and an Expiry can monitor only one key cache for
+	// that. These two values did not get their keys from the same cache, so play safe and expire the result now.
 	case e.Erasures != other.Erasures:
 		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
 	}
@@ -80,8 +80,8 @@ type Trace struct {
 	trustedUntil time.Time // until this time, Renew trusts the keys without reading them again
 }
 
-// fewKeys limits the cost of checking whether a value's encryption keys have been erased. With more keys than this, a
-// recent check may be reused instead of reading them all again.
+// fewKeys is the number of encryption keys above which we may throttle the check for erased keys. Each person has their
+// own key, so checking a value that was built from many people's data takes many lookups.
 const fewKeys = 16
 
 type traceKey struct{}
@@ -98,9 +98,10 @@ func From(ctx context.Context) *Trace {
 	return t
 }
 
-// next returns the trace of the enclosing operation, if it too should record the encryption keys that t records.
+// next returns the parent trace, to which t forwards the encryption keys that it records. The parent needs them because
+// its result includes data from nested operations, and must expire if one of their keys is erased.
 func (t *Trace) next() *Trace {
-	if t.isAttempt {
+	if t.isAttempt { // if a failed attempt left an erased key in the parent, the retry would fail on that key too
 		return nil
 	}
 	return t.outer
@@ -156,7 +157,8 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 
 	start := time.Now()
 	keys, isPartial := t.take()
-	// We cannot check whether the encryption keys behind cached data still exist, so assume that one was erased.
+	// Some data came from a cache, already decrypted, so its keys are missing from those that we check below. One of
+	// the missing keys may have been erased, so make the caller compute the value again.
 	if isPartial {
 		return false, nil
 	}

@@ -64,11 +64,12 @@ func (s *keySet) union(other *keySet) *keySet {
 		return other
 	case other == nil:
 		return s
-	case s.priority > other.priority: // on a tie, reuse the argument's node instead
+	case s.priority > other.priority: // the node with the higher priority becomes the root of the merged tree
 		left, right := other.split(s.key)
 		return s.with(s.left.union(left), s.right.union(right))
 	}
 
+	// If both roots hold the same key, reuse the argument's node. Sharing nodes makes the next union with it cheap.
 	left, right := s.split(other.key)
 	return other.with(left.union(other.left), right.union(other.right))
 }
