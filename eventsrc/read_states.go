@@ -57,8 +57,8 @@ func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, e
 	}
 	if o.atLeast >= 0 {
 		en := v.cache.Get(key)
-		// A nil ID means that the newest event looked deleted when we read the stream. The server may only have been in
-		// the middle of committing it, so do not trust such a cached state.
+		// The server can report an event's number before the event is readable, as when a deleted stream is recreated.
+		// A state cached at that moment lacks the event, which we can tell from its nil event ID.
 		hasEvent := en != nil && en.Last >= o.atLeast && en.ID != uuid.Nil
 		if hasEvent && en.Connection == v.stream.engine.Streams.Connection() {
 			return en, nil
@@ -230,8 +230,7 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 	}
 }
 
-// startEntry prepares to iterate over a stream's states from a given event number. It returns the state to start from,
-// and that number, which it may raise to skip deleted events.
+// startEntry loads the state onto which History and Follow replay a stream's events, starting at event number first.
 func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (*entry, int64, error) {
 	isTruncated := false
 	if v.cfg.AllowTruncated {
@@ -242,7 +241,7 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 		if len(page.Events) > 0 {
 			oldest := page.Events[0].Original().Number
 			isTruncated = oldest >= first
-			first = max(first, oldest) // skip the deleted events
+			first = max(first, oldest) // tell the caller to start after the deleted events
 		}
 	}
 
@@ -285,8 +284,8 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			return
 		}
 
-		// A nil ID can mean that the newest events looked deleted when we read the stream. The server may only have
-		// been in the middle of committing them, so start from the beginning rather than miss them.
+		// The server can report an event's number before the event is readable. A state loaded at that moment lacks the
+		// event and has a nil event ID, so rebuild it from the start of the stream.
 		if en.ID == uuid.Nil {
 			en = v.emptyEntry(stream)
 		}
@@ -317,12 +316,13 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 				return
 			}
 
-			// Skip the event if applying it could corrupt a state that other callers share. The event is not lost,
-			// because in that case we reload the state before we next yield it.
+			// Applying an event calls the application's Evolve function. Skip that if Evolve is known to modify its
+			// argument and other goroutines may be using the same state.
 			if !it.mayBeCorrupt() {
 				v.add(en, stream, e)
 			}
 			if en.Last >= first && v.affectsKey(e, key) {
+				// If we skipped any events above, this call catches up by reloading the state.
 				if err := it.renew(ctx, en); err != nil {
 					yield(State[any]{Sequence: -1}, v.wrapError("follow", key, err))
 					return
@@ -336,12 +336,13 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 	}
 }
 
-// iteration holds what we need to keep a state valid while the application loops over a stream's successive states.
+// iteration serves one History or Follow call, which keeps a state in memory and applies events to it one by one. It
+// detects when that state must be reloaded, for example because personal data in it has been erased.
 type iteration struct {
 	view     *viewCore
-	key      string         // identifies the stream, such as the "42" in "order-42"
-	trace    *erasure.Trace // the encryption keys of the personal data that the loop has read
-	isShared bool           // the loop's state may share maps or slices with the cache
+	key      string         // which stream to reload from, such as "42" for the stream "order-42"
+	trace    *erasure.Trace // the encryption keys of the personal data in the state
+	isShared bool           // the state in memory may share maps or slices with cached states
 }
 
 func (v *viewCore) startIteration(ctx context.Context, key string) (context.Context, *iteration) {
@@ -349,8 +350,8 @@ func (v *viewCore) startIteration(ctx context.Context, key string) (context.Cont
 	return ctx, &iteration{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
 }
 
-// mayBeCorrupt reports whether another caller may have damaged the loop's state. That can happen if the state is shared
-// and the application's callback has been caught modifying states in place.
+// mayBeCorrupt reports whether other goroutines may have overwritten parts of the state that we are building. They can
+// if it shares memory with the cache and the application's Evolve function modifies its argument.
 func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
 // renew reloads a state from the storage if it may be corrupt, or may hold personal data that has since been erased.

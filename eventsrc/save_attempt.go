@@ -13,9 +13,9 @@ import (
 
 // operation is the non-generic form of Operation: some events to append, and the precondition for storing them.
 type operation struct {
-	// decide holds a decideFunc. Declaring it with that type would pull our generic internals into every user's
-	// package, and slow its build; see docs/maintainers/aggregates.md.
-	decide      any
+	// decide is declared as any to keep users' builds fast. Its real type refers to generic types, which Go would
+	// compile again in every package that uses this struct; see docs/maintainers/aggregates.md.
+	decide      any  // a decideFunc, which returns the events to append
 	isBlind     bool // the events do not depend on what the stream contains
 	makesEvents bool // an application function computes the events from the current state
 	options     []WriteOption
@@ -43,7 +43,8 @@ func (o operation) With(opts ...WriteOption) operation {
 
 // insert returns an operation that appends events unconditionally.
 func insert(events func() []any) operation {
-	// Fetch the events late, because the application may fill in the slice that it gave us until it calls Save.
+	// The application can create an operation, change its slice of events, and only then run it. So get the events when
+	// the operation runs, in order to store the slice's final contents.
 	return operation{isBlind: true, decide: func(context.Context, *attempt) ([]any, error) { return events(), nil }}
 }
 
@@ -54,8 +55,8 @@ func ifSequence(sequence int64, events func() []any) operation {
 			return nil, fmt.Errorf("%w: the sequence must be at least -1, got %d", eventstore.ErrArgument, sequence)
 		}
 
-		// The expected number includes the events of earlier operations in the same write. Count even the rejected
-		// events, or one failed check would make all later checks fail too.
+		// One write can combine several operations. The caller chose the expected number on the assumption that all
+		// earlier operations succeed, so count their events too.
 		earlier := int64(len(a.data) + a.rejected)
 		if a.turn.Last() == engine.Unknown {
 			if err := a.turn.Guess(ctx, sequence-earlier); err != nil {
@@ -149,7 +150,8 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 	}
 
 	switch {
-	// A precondition failed, but an error then kept us from confirming that it was checked against the latest events.
+	// A precondition was not met, but perhaps only because our cached state was stale. An error kept us from finding
+	// out, so we cannot report a definite rejection.
 	case err != nil && len(a.reasons) > 0:
 		return a, fmt.Errorf("store in %q: the condition was not met (%s), but the stream may have newer events: %w",
 			a.request.Stream, a.reasons[0].Error(), err)
@@ -173,8 +175,8 @@ func (a *attempt) check() (err error) {
 		if err != nil {
 			return err
 		}
-		// A retried request must return the same result as the first time. Tell the caches to start keeping older
-		// states, from which that result can be recomputed.
+		// A write that is retried with the same ID must return its original result, even if the stream has grown since.
+		// This flag makes us cache past versions of a stream's state too, from which we can recompute that result.
 		if len(o.ids) > 0 && !o.isOnce {
 			a.stream.usesIDs.Store(true)
 		}
@@ -240,12 +242,15 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		case err != nil || len(events) == 0:
 		// This operation's precondition has just failed. Leave its events out, so later operations do not see them.
 		case len(a.reasons) > reasons:
+			// Count the dropped events, or later operations that expect a certain event number would fail too.
 			a.rejected += len(events)
 		case o.makesEvents:
+			// A callback computed these events from a state that may hold personal data. ctx tracks that data, so that
+			// we can run the callback again if the data has been erased meanwhile.
 			err = a.add(ctx, events, o.options, nil)
-		// ctx is set up to recompute the events if personal data in them is erased meanwhile. These events came
-		// ready-made and cannot be recomputed, so use the caller's own context.
 		default:
+			// The application built these events in advance, so a retry could not remove erased personal data from
+			// them. Encode them with the caller's context, because with ctx an erasure would cause that retry.
 			err = a.add(caller, events, o.options, read)
 		}
 		if err != nil {
@@ -281,8 +286,8 @@ func (a *attempt) finish() []eventstore.EventData {
 func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, unchecked *erasure.Trace) error {
 	encoded, err := engine.Encode(ctx, &a.stream.engine, &a.request, a.stream.events, events, options)
 	if err == nil {
-		// Personal data is erased by deleting its encryption key, and must not be written back afterward. Encode has
-		// checked that the keys recorded in ctx still exist. Check the keys that were passed separately, if any.
+		// The events may repeat personal data that we decrypted earlier and that has since been erased. Erasing deletes
+		// the data's encryption key, so check that the keys we decrypted with still exist.
 		err = unchecked.CheckEncoded(ctx, encoded.Expiry)
 	}
 	if err != nil {

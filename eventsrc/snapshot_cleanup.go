@@ -72,8 +72,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 		v.warn(ctx, "store", key, encodeErr)
 	}
 
-	// Check whether the application has saved any permanent snapshots, called epochs. If so, we replace those too, but
-	// we never create the first one.
+	// Besides automatic snapshots, a stream can have permanent ones, called epochs, which only the application may
+	// introduce. Find out whether there are any to replace, so that we do not create one unasked.
 	hasEpochs := false
 	for _, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 		hasEpochs = true
@@ -109,8 +109,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 // removeUnused cleans up a stream's snapshots once the events at which they were taken have all been deleted.
 func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
-	// If the stream was only truncated, a snapshot may be the last record of the deleted events. Keep the snapshots
-	// then, unless they may contain personal data.
+	// A stream that still has events has lost only its older ones. A snapshot may be the only remaining copy of their
+	// data, which we want to preserve unless it may be personal data.
 	mayBeOnlyRecord := len(page.Events) > 0 && !v.isPersonal
 	mustKeep := err != nil || mayBeOnlyRecord
 	if mustKeep && !errors.Is(err, eventstore.ErrStreamDeleted) {
@@ -216,6 +216,8 @@ func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bo
 		return false, err
 	}
 
+	// The stream's first events are gone, so a rebuild would have to start from a permanent snapshot, called an epoch.
+	// If there is none, lastEpoch returns -1 and the state cannot be rebuilt.
 	last, err := v.stream.lastEpoch(ctx, key, v)
-	return last < 0, err // a permanent snapshot could stand in for the deleted events
+	return last < 0, err
 }
