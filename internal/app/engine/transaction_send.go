@@ -13,7 +13,7 @@ import (
 )
 
 // check verifies that the transaction saw a consistent snapshot, by confirming that none of its streams has changed
-// since it was read.
+// since it was read. That is enough, because all the reads came before any of these checks.
 func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
 	// Read each stream again, unless the caller has another way to verify its version.
 	errs := inParallel(tx.parts, func(p *part) bool {

@@ -129,7 +129,7 @@ type entry struct {
 	} `json:"log"`
 }
 
-// group converts the stored JSON to a Group. It reports an invalid start position or filter in Group.Err.
+// group converts the stored JSON to a Group. It reports an unrecognized start position or filter in Group.Err.
 func (e *entry) group() Group {
 	g := Group{Settings: e.Settings}
 	if g.Strategy == "" {

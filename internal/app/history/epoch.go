@@ -12,6 +12,7 @@ import (
 
 // This file detects the reset of a projection, a server-side job that writes derived streams. After a reset, the job
 // writes its old output again under higher event numbers, and readers must not mistake that for new events.
+// Deleting a projection and creating it again counts as a reset too.
 
 // ErrStartedOver comes with eventstore.ErrHistoryChanged if a projection writes its stream again.
 var ErrStartedOver = errors.New("a projection was reset and writes its stream again")
@@ -46,7 +47,7 @@ func MayStartOver(m *Fingerprint, next *eventstore.ResolvedEvent) bool {
 	switch {
 	case projection == 0 || m.IsZero():
 		return false
-	case m.Projection == 0: // we do not know who wrote the previous event; older releases did not save that
+	case m.Projection == 0: // we do not know who wrote the previous event, as when an older release did not save that
 		// If the projection was ever reset, that may have happened between the previous event and this one.
 		return epoch != firstEpoch
 	default:
@@ -65,7 +66,8 @@ func (s Stream) CheckEpoch(ctx context.Context, m *Fingerprint, next *eventstore
 	if err != nil {
 		return err
 	}
-	// A reset deletes the old output of a projection. So if the last event that we saw is gone, assume a reset.
+	// The next event may come from another run of the projection. A reset deletes the old output, so assume a reset if
+	// the last event that we saw is gone.
 	if result != Same {
 		return fmt.Errorf("%w: %w: %q starts over at event %d",
 			eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)
