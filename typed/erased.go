@@ -84,22 +84,22 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 	k, found := e.byPerson[person]
 	if !found {
 		// Deleting a person's key must erase all their data, even what the caller has read and now writes again. So if
-		// we have decrypted this person's data before, fetch their existing key instead of creating one.
+		// this value may be a copy of their earlier data, fetch their existing key instead of creating one.
 		if isCopy || trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
 			}
 		}
-		// If we have no key by now, we create one below and encrypt the value with it. That would bring back erased
-		// data if the value was read with a key that has since been deleted, so check for that. Checking before the
-		// lookup above would miss a key that is deleted between the two steps.
+		// Fail if the caller has read data with a key that has since been deleted. Storing that data under another key
+		// would undo its erasure. Checking before the lookup above would miss a key that is deleted between the two
+		// steps.
 		if err := trace.Check(ctx, person, e.stored); err != nil {
 			return k, err
 		}
 	}
 
-	// The value was decrypted with a key that is now deleted, so storing it would undo the erasure.
 	if isCopy && (!found || k.id() != origin) {
+		// The value was decrypted with a key that is now deleted, so storing it would undo the erasure.
 		cached.forget(person)
 		return k, &erasure.Error{Person: person}
 	}

@@ -65,8 +65,8 @@ func (l lookup) base() context.Context {
 	return l.ctx
 }
 
-// logger returns the logger for problems with personal data. It borrows the logger of the key store's database client,
-// if there is one.
+// logger returns the logger for problems with personal data. If the keys are stored in event streams, it borrows the
+// logger of the client that reads them.
 func (l lookup) logger() *slog.Logger {
 	keys := l.keys
 	if cached, ok := keys.(*cachedKeys); ok {
@@ -103,8 +103,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		return k, false, nil
 	}
 
-	// The caller may decrypt personal data with this key and later copy it into a new event. Remember the key in the
-	// context, so that such a write can be refused if the key has been deleted by then to erase the data.
+	// The caller may decrypt personal data with this key and later copy it into a new event. If the context tracks
+	// keys, record this one. Such a write can then be refused once the key has been deleted to erase the data.
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
 		read := erasure.Key{
 			Person:   person,

@@ -24,12 +24,12 @@ const personalTag = "personal"
 type personalField struct {
 	name, key string // the encrypted field's name in Go and in JSON
 	person    string // the JSON key of the field with the person's ID
-	// ownPerson matters when the encrypted field is in an embedded struct, and the inner and outer structs both have an
-	// ID field such as UserID. It holds the inner ID's JSON key, while the field above holds the outer ID's.
+	// ownPerson lets us reject a tag that could mean two people. An embedded struct and its outer struct may both have
+	// the ID field that the tag names. Then ownPerson is the inner ID's JSON key, and person is the outer ID's.
 	ownPerson       string
 	index           []int        // the path to the field, for reflect.Value.FieldByIndex
 	personIndex     []int        // the path to the field with the person's ID
-	hasOwnKey       bool         // true if the field is sure to appear in the JSON under its own name
+	hasOwnKey       bool         // false if JSON may inline the field into its parent, or store it under another key
 	hasLoggedZeroID *atomic.Bool // set once an unset person ID has been logged for this field
 }
 

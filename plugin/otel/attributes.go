@@ -91,7 +91,7 @@ var errorTypes = []struct {
 	{eventstore.ErrNotLeader, "not_leader"},
 	{eventstore.ErrServerReadOnly, "server_read_only"},
 	{eventstore.ErrProtocol, "protocol"},
-	{eventstore.ErrDisconnected, "disconnected"}, // must come first, as it also matches ErrConnectionLost
+	{eventstore.ErrDisconnected, "disconnected"}, // must precede ErrConnectionLost, which it also matches
 	{eventstore.ErrConnectionLost, "connection_lost"},
 	{eventstore.ErrRetriesExhausted, "retries_exhausted"},
 }
