@@ -107,7 +107,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	return each(ctx, streams, func(ctx context.Context, s *Stream) error {
 		events, first := s.waiting, s.Stored+1-int64(len(s.waiting))
 		s.waiting = nil
-		if t.keepsOrder { // this mode buffers one stream at a time, so pipeAll never runs concurrently
+		if t.keepsOrder { // an ordered copy buffers one stream at a time, so pipeAll never runs concurrently
 			return t.pipeAll(ctx, p, s, first, events)
 		}
 		return p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, events))

@@ -19,7 +19,7 @@ import (
 type streamBounds struct {
 	known   bool  // we could read the stream; false if access was denied or it is permanently deleted
 	found   bool  // the server found the stream; false if it is soft-deleted or never existed
-	first   int64 // the number of the oldest event that still exists; past the end if there is none
+	first   int64 // the number of the oldest event that can be read; past the end if there is none
 	last    int64 // the number of the newest event, or -1 if the server did not report it
 	lastID  uuid.UUID
 	changed bool  // somebody wrote to the stream or its metadata after we read the server's global log
@@ -119,7 +119,7 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 		// We are not allowed to read this stream directly, but can still copy it. Our earlier scan of the server's
 		// global log saw its events and metadata, which is enough to work out where it starts and ends.
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		s.fail("%w", err) // if events expire by age, only a direct read of the stream can tell which ones are left
+		s.fail("%w", err) // a proxy denied the read, or we need the read to tell which events have expired by age
 	case errors.As(err, &rejected):
 		s.fail("the source cannot read the stream (check its metadata): %w", err)
 	default:

@@ -209,7 +209,7 @@ func Describe(t reflect.Type) string {
 		seen[t] = len(seen)
 
 		fmt.Fprintf(&text, "(%s", t.Kind())
-		// Checksums of this description are stored, so it must not change with the Go version. Count only the
+		// Checksums of this description are stored, so a Go upgrade must not change it needlessly. Count only the
 		// marshaling methods that every version supports.
 		if hasMethodsBeforeV2(t) {
 			fmt.Fprintf(&text, " %s", Name(t))

@@ -155,8 +155,8 @@ func isStringOrInteger(t reflect.Type) bool {
 	}
 }
 
-// checkEmbedded rejects a struct that inherits a marshaling method from an embedded field. That method would encode
-// only the embedded field, and drop all the others.
+// checkEmbedded rejects a struct with several fields if an embedded one has a marshaling method. If the struct inherits
+// that method, JSON stores only the embedded field.
 func checkEmbedded(t reflect.Type, path string) error {
 	if t.Kind() != reflect.Struct || t.NumField() < 2 {
 		return nil

@@ -10,8 +10,8 @@ var (
 	// afterKey captures what follows a key such as "password=". It takes the whole rest of the string, because a
 	// password can contain the character that separates keys.
 	afterKey = lazy.Regexp(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
-	// beforeLogin finds where a user:password may start: after a URL scheme, or at the built-in users admin and ops. It
-	// matches no other user names, because it would then match any text with a colon.
+	// beforeLogin finds where a user:password may start: after a URL scheme, even a mistyped one. Without a scheme it
+	// matches only the built-in users admin and ops, because it would otherwise match any text with a colon.
 	beforeLogin = lazy.Regexp(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
 	// address matches text that is clearly a host:port, so that it is not mistaken for a user with a numeric password.
 	address = lazy.Regexp(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)
