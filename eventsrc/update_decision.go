@@ -127,7 +127,7 @@ func (v *viewCore) indexIn(a *attempt) int {
 	return slices.IndexFunc(a.views, func(u *viewUse) bool { return u.view == v })
 }
 
-// maxUnread is how many events we append to a stream before we read them back. An append does not return their
+// maxUnread limits how many events we append to a stream before we read them back. An append does not return their
 // timestamps, so until that read the cached state has only estimates from the local clock.
 const maxUnread = engine.PageSize - 1
 

@@ -28,7 +28,7 @@ type viewCore struct {
 	cache     engine.Cache[*entry]
 	tail      int64 // how many of the last events determine the value; 0 means all
 	outage    outage
-	yielded   atomic.Int64 // counts the states handed to the application, to enforce maxCheckedStates
+	yielded   atomic.Int64 // counts the states that iterators gave the application, to enforce maxCheckedStates
 
 	// version identifies the format of saved values. It is ViewConfig.Version plus a checksum of their type definition.
 	version string

@@ -103,7 +103,7 @@ func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep
 	return v.writeSnapshot(ctx, v.names(kind, key)[0], s, keep)
 }
 
-// notPersonal is appended to a snapshot's version string to certify that the snapshot holds no personal data.
+// notPersonal is appended to a permanent snapshot's version to certify that the snapshot holds no personal data.
 const notPersonal = ".clear"
 
 // outage is a circuit breaker for the snapshot storage. For some seconds after a timeout, the view skips all optional
@@ -266,7 +266,7 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 			isUnverified := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
 			// Early releases of this library did not record which event struct definitions a snapshot was built from.
-			// If a more recent snapshot was built from outdated definitions, assume that the early snapshot was too.
+			// Assume the current ones, unless a more recent snapshot was built from different definitions.
 			isTrustedOld := isOld && !hasChanged
 
 			switch {
@@ -434,5 +434,6 @@ func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any,
 	return v.cfg.ConvertEpoch(old, data)
 }
 
-// errEpochVersion means that an epoch, a snapshot that stands in for deleted events, has an outdated format.
+// errEpochVersion means that an epoch, a snapshot that can stand in for old events, has an outdated format.
+// This matters only if those events were deleted.
 var errEpochVersion = errors.New("the epoch was stored before the view was changed")

@@ -35,7 +35,7 @@ func External(connectionString string) Option {
 	return option(func(c *config) { c.external = &connectionString })
 }
 
-// external describes a server that runs outside the test process, such as one in a container.
+// external describes a server that this package has not started, such as one in a container.
 type external struct {
 	source string   // the option or environment variable that specified the server; used in errors
 	shown  string   // the connection string without its password

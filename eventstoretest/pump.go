@@ -235,6 +235,7 @@ func (p *pump) decide(interceptors []*interceptor, f *messages.Frame) Fault {
 }
 
 // apply does to a frame what the test has asked for, such as dropping, delaying or replacing it.
+// Its second result is true if it has closed the source connection, so that no input is left to discard.
 func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComplete bool) {
 	switch fault.kind {
 	case drop:
@@ -271,7 +272,7 @@ func (p *pump) cut(last []byte) bool {
 		_, _ = p.to.Write(last)
 	}
 	// End with EOF rather than a TCP reset, which could destroy data that the receiver has not read yet.
-	closeWrite(p.to.Conn) // whatever the receiver still sends is discarded
+	closeWrite(p.to.Conn) // the goroutine for the other direction discards whatever the receiver still sends
 	<-p.to.writeLock
 	return true
 }

@@ -164,7 +164,7 @@ func maybeApplied(op, stream string, err error) error {
 
 // lock locks a stream until the transaction ends, and returns the number of its last event.
 func (s *Storage) lock(ctx context.Context, tx *sql.Tx, stream string) (last int64, err error) {
-	// This upsert must be the transaction's first statement. After a read, SQLite would not wait for its write lock.
+	// This upsert must precede the transaction's reads. After a read, SQLite would not wait for its write lock.
 	err = tx.QueryRowContext(ctx, s.sql.lock, stream).Scan(&last)
 	return last, err
 }
