@@ -171,7 +171,7 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 
 	finished, inOrder := m.maxFinished(), m.maxFinishedInOrder(s)
 	// The server advances the checkpoint after each batch of processed events, unless an earlier event is still
-	// pending. Nothing is pending here, so less than one batch can have been processed since the checkpoint.
+	// pending. So if nothing is pending, less than one batch can have been processed since the checkpoint.
 	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() {
 		finished = min(finished, inOrder)
 	}

@@ -114,8 +114,8 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 		return a.doProjection(ctx, r)
 	}
 
-	// The caller left Emit nil, so the projection's permission to write events must stay unchanged. A gRPC update that
-	// omits this permission revokes it, so read the current value first and send it along.
+	// The caller left Emit nil, so the projection's permission to write events must stay unchanged. Over HTTP, omitting
+	// the permission keeps it. Over gRPC that revokes it, so read the current value first and send it along.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
 			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+
@@ -125,7 +125,7 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 			Emit bool `json:"emitEnabled"`
 		}
 		err := leader.do(ctx, request{op: op, method: http.MethodGet, path: r.path + query("config", "yes"), into: &present})
-		// The protobuf field no_emit_options should mean "leave unchanged", but the server takes it as "off".
+		// Sending the field no_emit_options instead should mean "leave unchanged", but the server takes it as "off".
 		r.rpcOptions = wire.AppendBool(r.rpcOptions, 3, present.Emit)
 		return err
 	}

@@ -35,7 +35,7 @@ type projectionRequest struct {
 	hasMetadata, hasEngine2 bool
 }
 
-// named encodes a projection's name as protobuf field 1, which is where the gRPC requests expect it.
+// named encodes a projection's name as protobuf field 1, which is where a gRPC request's options expect it.
 func named(name string) []byte { return wire.AppendString(nil, 1, name) }
 
 // maxProjectionName keeps the HTTP request line below the servers' limit of 8 KiB, even if every byte is escaped.

@@ -186,7 +186,7 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 }
 
 // advance brings a state forward by reading and applying newer events. If a read fails after some progress, it returns
-// the state reached so far along with the error.
+// the state reached so far along with the error. If an event cannot be decoded, it returns only the error.
 func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, until int64) (*scopeState, error) {
 	p := from.copy()
 	registry, trace := engine.Traced(ctx, s.cfg.Events)
