@@ -59,9 +59,9 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 		b.refilledAt = now
 	}
 
-	// Ordinary updates wait on a token bucket of their own, so that a rebuild of the index cannot hold them up.
 	from := &p.all
 	if isLive {
+		// Ordinary updates wait on a token bucket of their own, so that a rebuild of the index cannot hold them up.
 		from = &p.live
 	}
 	if missing := min(n, capacity) - from.tokens; missing > 1e-6 { // the threshold allows for rounding errors

@@ -20,7 +20,7 @@ const DefaultLimit = 20_000
 // their stream, and events can be large.
 const firstPageSize = 64
 
-// lastPageTimeout is the grace period for a read that is still running when the time for counting events is up.
+// lastPageTimeout is how long a filtered read over gRPC may continue after the time for counting events is up.
 const lastPageTimeout = time.Second
 
 // Query selects the events to count.

@@ -61,8 +61,8 @@ const (
 	tagSeparator = ", "
 
 	epochTag = "epoch %d"
-	// layoutTag ends with a warning for anyone who runs an older release of this library. Such a release cannot parse
-	// the tag, and prints it in an error that wrongly advises clearing the checkpoint.
+	// layoutTag ends with a warning for anyone who runs a release of this library that predates partitions. Such a
+	// release cannot parse the tag, and prints it in an error that wrongly advises clearing the checkpoint.
 	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
 	// roundTag marks a checkpoint whose reset has begun but not finished. Its number is the Round field of State.
 	roundTag   = "reset %d"

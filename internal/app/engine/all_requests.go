@@ -37,8 +37,8 @@ func (r *Requests) IsCached(stream string) bool { return r.cache.Get(stream) != 
 // If it has read the stream and found the ID, it returns that request's events. Otherwise Turn.Repeated has the answer.
 func (r *Requests) Search(ctx context.Context, streams *Streams, stream, id string) (earlier *Earlier, err error) {
 	_, err = r.cache.Load(ctx, stream, func(known *index) (*index, error) {
-		// A stale cache of request IDs cannot let a duplicate through. An append succeeds only if we know the stream's
-		// latest event, and Turn.Repeated reads the IDs up to that event before we append.
+		// If the stream had events, a stale cache of request IDs cannot let a duplicate through. An append succeeds
+		// only if we know the latest event, and Turn.Repeated reads the IDs up to that event before we append.
 		if known != nil && known.Last >= 0 && !known.wasInterrupted {
 			return known, nil
 		}

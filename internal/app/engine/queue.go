@@ -60,7 +60,8 @@ type member[S any] struct {
 	took     time.Duration // how long the caller took to compute its events
 }
 
-// phase is how far one caller's write has progressed.
+// phase is how far one caller's write has progressed. A write goes back to waiting if it misses its batch or must be
+// retried. Its caller can give up in any phase.
 type phase int
 
 const (
@@ -254,8 +255,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	return &c.turn, nil
 }
 
-// accept adds a caller's new events to the current batch. It returns true if no other caller shares the batch, in which
-// case this caller must send it.
+// accept adds a caller's new events to the current batch. It returns true if this caller must send the batch itself,
+// which happens only if no other caller shares it.
 func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventData, outdated error) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -383,7 +384,7 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	case len(r.members) > 0:
 		if time.Since(r.startedAt) >= roundTimeout {
 			r.deciding.alone = true
-			// With no timeout configured, we promise never to run two callbacks for one stream at the same time. This
+			// If CallTimeout is zero, we promise never to run two callbacks for one stream at the same time. This
 			// slow caller's callback is still running, so make the next batch wait for it.
 			if e.CallTimeout == 0 {
 				q.straggler = r.deciding
