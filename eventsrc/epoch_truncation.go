@@ -57,7 +57,7 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 		return max(oldest, 0), err
 	}
 
-	// Every view has a snapshot that reaches at least this event number, so delete the events before it. The event
+	// Every view has a permanent snapshot that reaches this event number, so delete the events before it. The event
 	// itself must stay, because a view uses it to verify that its snapshot matches the stream.
 	if err := v.stream.storage.TruncateBefore(ctx, v.stream.name(streamKey), oldest); err != nil {
 		return fail(err)
@@ -88,7 +88,7 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 }
 
 // lastEpoch returns the event number before which a view no longer needs a stream's events. The number comes from the
-// view's newest epoch, which is a snapshot saved so that older events can be deleted.
+// view's newest usable epoch, which is a snapshot saved so that older events can be deleted.
 func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
 	for epoch, err := range view.epochs(ctx, key) {
 		if err != nil {
@@ -103,7 +103,7 @@ func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStrea
 			return epoch.Sequence, nil
 		}
 	}
-	return -1, nil // the view has no usable snapshot, so it needs every event
+	return -1, nil // the view has no usable epoch, so it needs every event
 }
 
 // hasEventOf reports whether the stream still contains the last event that a snapshot includes.

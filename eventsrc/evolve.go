@@ -50,7 +50,7 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 	}
 
 	// The cache or a caller may still be using this state, so copy it before the update. Equal generation numbers mean
-	// that we already have a private copy.
+	// that we already did. If the application has no Clone function, copying only removes spare capacity from slices.
 	if s.generation != en.generation {
 		s.Value = v.guard.Own(s.Value)
 	}
@@ -59,6 +59,7 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 
 	// A buggy application callback may modify the old state in place, but checking every call is slow. Ask for a check
 	// when the old state is still needed, either to retry a failed write or because a caller holds it.
+	// Checking only writes would miss a faulty slices.Insert. A write starts with full slices, so Insert allocates.
 	step := engine.Step{Stream: en.name, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: en.lastRead != nil || en.isShared}
 	v.guard.Apply(step, s.Value, func() any {
 		s = v.callEvolve(key, s, e)
@@ -87,8 +88,8 @@ func (v *viewCore) callEvolve(key string, s State[any], e typed.Event[any]) Stat
 	return s
 }
 
-// maxCheckedStates limits a slow safety check. After handing a state to the application, we verify that later events do
-// not alter it, but only for this many states in the life of a view.
+// maxCheckedStates limits a slow safety check. After History or Follow hands out a state, we verify that later events
+// do not alter it, but only for this many states in the life of a view.
 const maxCheckedStates = 1000 // one check can take as long as applying a hundred events
 
 // share protects a state that is about to be handed to the application, so that later events do not change it.
@@ -98,7 +99,7 @@ func (v *viewCore) share(en *entry) {
 	en.isShared = v.yielded.Add(1) <= maxCheckedStates
 
 	// Only an application that supplies a Clone function is allowed to overwrite data in a state. Other applications
-	// can at most append to a slice, which does no harm to a state that we have handed out.
+	// may at most append to a slice, which does no harm to a state that we have handed out.
 	if v.guard.Clones() {
 		en.generation++ // turns on copy-on-write, so that each state is cloned before its next update
 	}
@@ -107,5 +108,5 @@ func (v *viewCore) share(en *entry) {
 // setGuard sets how the view protects shared states from application callbacks that might modify them.
 func (v *viewCore) setGuard(guard *engine.Guard) {
 	v.guard = guard
-	v.cache.Purity = guard.Purity()
+	v.cache.Purity = guard.Purity() // the cache must stop caching once such a modification is detected
 }

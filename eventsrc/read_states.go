@@ -251,7 +251,7 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1)) // the state just before the first event to report
 
 	// If the earlier events were deleted, we cannot replay them. The application may have saved a snapshot exactly at
-	// the first requested event, so try to start from that.
+	// the first event to report, so try to start from that.
 	mayNeedEpoch := isTruncated || errors.Is(err, ErrTruncated)
 	if mayNeedEpoch && v.cfg.Keys == nil {
 		epoch, epochErr := v.entryAt(ctx, stream, v.spanUntil(first))
@@ -286,6 +286,7 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 
 		// The server can report an event's number before the event is readable. A state loaded at that moment lacks the
 		// event and has a nil event ID, so rebuild it from the start of the stream.
+		// The ID is also nil if the state is empty or its last events were really deleted.
 		if en.ID == uuid.Nil {
 			en = v.emptyEntry(stream)
 		}

@@ -116,7 +116,7 @@ type attempt struct {
 	result     Result
 
 	turn     *engine.Turn[round]
-	keysRead *erasure.Trace // the keys with which this call has decrypted personal data; nil without encryption
+	keysRead *erasure.Trace // the encryption keys of the personal data that was read; nil without encryption
 	// Concurrent Save calls on one stream are batched into a single append. round holds that batch so far.
 	round
 	data     typed.NewEvents // only this call's events, encoded
@@ -175,7 +175,7 @@ func (a *attempt) check() (err error) {
 		if err != nil {
 			return err
 		}
-		// A write that is retried with the same ID must return its original result, even if the stream has grown since.
+		// A write that is retried with the same RequestID must return its original result, even after later writes.
 		// This flag makes us cache past versions of a stream's state too, from which we can recompute that result.
 		if len(o.ids) > 0 && !o.isOnce {
 			a.stream.usesIDs.Store(true)
@@ -288,6 +288,7 @@ func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, 
 	if err == nil {
 		// The events may repeat personal data that we decrypted earlier and that has since been erased. Erasing deletes
 		// the data's encryption key, so check that the keys we decrypted with still exist.
+		// Encode has done that for the keys that ctx tracks. unchecked holds any others, and may be nil.
 		err = unchecked.CheckEncoded(ctx, encoded.Expiry)
 	}
 	if err != nil {

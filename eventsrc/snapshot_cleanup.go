@@ -106,7 +106,7 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 	return errors.Join(errs...)
 }
 
-// removeUnused cleans up a stream's snapshots once the events at which they were taken have all been deleted.
+// removeUnused removes a stream's snapshots, even permanent ones, once all the events they were taken at are gone.
 func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
 	// A stream that still has events has lost only its older ones. A snapshot may be the only remaining copy of their
@@ -206,6 +206,7 @@ func (v *viewCore) newest(ctx context.Context, name string) (Snapshot, error) {
 }
 
 // isOnlyRecord reports whether deleting a snapshot would lose data, because its state could not be rebuilt.
+// It always reports false for a view that tolerates deleted events.
 func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bool, error) {
 	if has, err := v.stream.hasEventOf(ctx, key, s); !has || v.cfg.AllowTruncated {
 		return false, err

@@ -8,8 +8,8 @@ import (
 type states struct {
 	base   map[string]State[any] // the bulk of the states; never modified
 	recent map[string]State[any] // the states that have changed since base was built
-	// shared makes the next write clone the map of recent changes. After copying this struct, set it on each copy that
-	// will be written to.
+	// shared makes the next write clone the map of recent changes. After copying this struct, set it on whichever of
+	// the two will be written to.
 	shared bool
 }
 
@@ -20,7 +20,7 @@ func (s *states) get(key string) State[any] {
 	return s.base[key]
 }
 
-// set stores the state of a key, or removes the key if its state is empty.
+// set stores the state of a key, or removes the key if its state has no value.
 func (s *states) set(key string, state State[any]) {
 	if s.shared || s.recent == nil {
 		// The map of recent changes is cloned below, so keep it small. Merge it into the large map once its size
