@@ -12,6 +12,7 @@ import (
 )
 
 // compare checks that the events that the target already has in each stream are a prefix of the source's events.
+// On a mismatch, it marks the stream as failed instead of returning an error.
 func (p *Plan) compare(ctx context.Context) error {
 	var lacks, skips bool // lacks: the sink is missing an event; skips: it also has a later event
 	if slices.ContainsFunc(p.Round, func(s *Stream) bool { return s.To.Last > s.verifiedUpTo }) {
@@ -43,8 +44,8 @@ func (p *Plan) compare(ctx context.Context) error {
 		}
 	}
 	for _, s := range p.Round {
-		// Even if the source's last event has been deleted, we may still know its ID. That is enough to tell whether
-		// the stream on the target is a copy of this one.
+		// Even if the source's last event has been deleted, we may still know its ID. That is enough to recognize
+		// an earlier copy on the target that ends with the same event.
 		if s.From.Last >= 0 && s.From.LastID != uuid.Nil {
 			s.compareLast(s.From.Last, s.From.LastID)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// This file checks that a copy preserves the global order of events, across all streams. Metadata changes are not
-// compared, because only the latest one is copied.
+// This file checks that a copy preserves the global order of events, across all streams. The target's events must be a
+// prefix of the source's. The order of metadata changes is ignored, because only a stream's latest one is copied.
 
 // ErrOrder means that the sink has events in a different order than the source.
 var ErrOrder = errors.New("the order of $all differs")
@@ -52,7 +52,7 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 
 // checkOrder verifies that the target has its events in the same order as the source.
 func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
-	// The full check rereads both databases. Skip it unless the quick check by hash failed or the caller has doubts.
+	// The full check rereads both sides. Skip it unless the quick check by hash failed or the caller has doubts.
 	suspect = suspect || p.inSource != p.inSink
 	p.sequences = sequences{}
 	if !suspect || !p.checksOrder() {

@@ -34,7 +34,7 @@ const noteNoPipeline = "the target can reorder pipelined appends, " +
 type pipeline struct {
 	probed, keepsOrder bool // whether the server was tested, and whether it keeps pipelined appends in order
 
-	chain     *transport.Chain // sends appends in order on one connection; nil until we start writing
+	chain     *transport.Chain // sends appends in order on one connection; nil at the start of each copy pass
 	inFlight  appendQueue
 	confirmed appendQueue      // recent successes, kept for resending because a failover can lose them
 	latest    *pipelinedAppend // the confirmed append with the highest position
@@ -253,8 +253,8 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) e
 		return err
 	}
 
-	// Tie the pipeline to the current connection now, because the write below may reconnect. We must notice any
-	// reconnect, since a new leader may have lost our recent appends.
+	// Tie the pipeline to the current connection now, because the write below may reconnect. The pipeline then fails
+	// after any reconnect. That tells us to resend our recent appends, which a new leader may have lost.
 	t.chain = t.Client.Transport(t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
@@ -288,9 +288,9 @@ func (t *ServerSink) storeAlone(ctx context.Context, a *pipelinedAppend) error {
 	// into the server's cache, so that the pipelined appends that follow stay in order.
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	a.position = written.Position.Commit
-	// We tried to delete the stream by writing its metadata, but another copy job changed that metadata first. Try
-	// again based on the current state.
 	if a.isDelete() && engine.IsConflict(err) {
+		// We tried to delete the stream by writing its metadata, but another copy job changed that metadata first. Try
+		// again based on the current state.
 		return t.delete(ctx, a.s)
 	}
 	return err

@@ -23,7 +23,7 @@ type Stream struct {
 	deletedAt  eventstore.Position // where the source's log has the stream's delete
 	truncation int64               // the sink's metadata must hide all events before this number
 	linkedBy   *Stream             // a stream that has a link to this stream, or nil
-	deletes    bool                // the stream is deleted in the source, but not yet on the target
+	deletes    bool                // we still have to repeat the source's delete of this stream on the target
 
 	Known      bool // the source has the stream
 	InRound    bool
@@ -164,7 +164,7 @@ func (p *Plan) recordLink(from, to *Stream) {
 		p.linked = append(p.linked, to)
 	}
 	// A link can expose a protected event to anyone who may read the stream that holds the link. We check only one such
-	// stream for this leak, so prefer the likeliest culprit: one without an ACL of its own.
+	// stream for this leak, so prefer the likeliest culprit: one with no metadata, and thus no ACL of its own.
 	if to.linkedBy == nil || from.From.Metadata == nil {
 		to.linkedBy = from
 	}

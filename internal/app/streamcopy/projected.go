@@ -30,11 +30,11 @@ func (p *Plan) protections() []Other {
 type protection struct {
 	Other
 
-	// Creating a stream resets its metadata, so we are done only once the stream exists and has the user's metadata.
+	// Creating this stream resets its metadata, so we are done only once it exists and has the user's metadata.
 	completed bool
 }
 
-// checkProtections stops the copy if we cannot carry over the ACLs that users have set on server-generated streams.
+// checkProtections stops the copy if we cannot carry over user-set metadata, such as ACLs, on server-generated streams.
 func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	before := t.protections
 	t.protections = make(map[string]*protection)
@@ -186,7 +186,7 @@ func (t *ServerSink) protect(ctx context.Context) error {
 			metadata := streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore)
 			_, err = t.setMetadata(ctx, o.Stream, to.Version, metadata)
 		}
-		o.completed = err == nil && link.Event != nil // the server never resets the metadata after the first event
+		o.completed = err == nil && link.Event != nil // the metadata reset comes just before the first event
 		if err != nil && !engine.IsConflict(err) {
 			return fmt.Errorf("copy the metadata of %q: %w", o.Stream, err)
 		}

@@ -34,8 +34,8 @@ func (t *ServerSink) RunsProjection(ctx context.Context, p *Plan, definition str
 		state = Running
 	case p.target[definition].Data != "":
 		state = Stopped
-	// A server can run projections without listing them, as this module's in-process server does. Projections write
-	// link events, so finding one shows that they are running.
+	// A server can run projections without listing them, as this module's in-process server does. A built-in
+	// projection fills the stream named $streams, so an event there shows that they are running.
 	case t.HasLinks(ctx):
 		state = Running
 	}

@@ -140,7 +140,7 @@ func (p *Progress) Begin(name string) *Step {
 	return s
 }
 
-// followInterval is how often a continuous copy polls the source for new events.
+// followInterval is how long a continuous copy pauses before it polls the source for new events again.
 const followInterval = 200 * time.Millisecond
 
 // NewPlan returns the plan for one run.

@@ -39,8 +39,8 @@ type ServerSink struct {
 	IsAdmin            bool   // the user is an administrator
 	cannotReadDefaults bool   // the user may not read the default access lists
 	checkedRules       string // the default ACLs of source and target when we last compared them
-	checkedLogins      bool   // we have already tested whether the target lets anybody log in
-	protected          string // a stream with restricted read access, to name as an example in warnings
+	checkedLogins      bool   // we have already tested whether the target runs without authentication
+	protected          string // a stream with restricted read access, to name as an example in errors and warnings
 	protections        map[string]*protection
 }
 
@@ -106,7 +106,7 @@ func (t *ServerSink) prepare(ctx context.Context, p *Plan, s *Stream) error {
 		return err
 	}
 
-	// Pad the stream with dummy events, so that the real ones get the same numbers as in the source.
+	// Pad the stream with dummy events, so that the real ones keep their numbers. The metadata hides the dummies.
 	for next := s.To.Last + 1; next < s.First; next += fillersAtOnce {
 		fillers := make([]eventstore.EventData, min(s.First-next, fillersAtOnce))
 		for i := range fillers {
@@ -149,8 +149,8 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 		written, err := t.setMetadata(ctx, s.Name, to.Version, metadata)
 		s.prepared = written.Last
 		switch {
-		// Our write has revived a soft-deleted stream. The server follows that with a metadata write of its own, so
-		// update our record to match.
+		// Our write has revived a soft-deleted stream. The server follows that with a metadata write of its own, to
+		// keep the old events hidden. Update our record to match.
 		case err == nil && to.Soft:
 			to.Soft = false
 			to.Copied = true

@@ -115,8 +115,8 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		return nil
 	}
 
-	// tooLarge sends a trial write of the given size. It ignores other errors, since a large trial can time out on a
-	// slow network where the real writes succeed.
+	// tooLarge reports whether the server rejects a trial write for its size. It ignores other errors, since a large
+	// trial can time out on a slow network where the real writes succeed. The real writes report any lasting problem.
 	tooLarge := func(s *Stream, of Size) bool { return errors.Is(t.Probe(ctx, s.Name, of), eventstore.ErrTooLarge) }
 	// If the server limits the size of a write, halve our batch size until it fits.
 	if !t.sized && t.Client.Transport().Protocol().LimitsAppends {
