@@ -68,7 +68,6 @@ func NewRenewable[T any](load func(ReadFunc) (T, error)) (*Renewable[T], error) 
 		}
 		return f.data, f.err
 	})
-
 	if err != nil {
 		return nil, err
 	}
