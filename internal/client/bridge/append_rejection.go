@@ -6,9 +6,8 @@ type appendFailure struct {
 	err  error
 	seen failureStage
 
-	// isDirect means that we seem to talk straight to a cluster member, with no sign of a proxy. Only then can
-	// "not leader" or "not ready" prove that nothing was stored. A proxy may have sent the same append before, perhaps
-	// to another node.
+	// isDirect means that we seem to talk straight to a cluster member, with no proxy. Only then can "not leader" or
+	// "not ready" prove that nothing was stored. A proxy may have sent the append before, perhaps to another node.
 	isDirect   bool
 	isOnlyOpen bool // this is the newest append on its gRPC call, and the only one still without a reply
 	isInChain  bool
@@ -47,8 +46,7 @@ func (f appendFailure) provesAbsence() bool {
 	return rejectsOne && f.isOnlyOpen
 }
 
-// talksToOneNode reports whether we seem to talk directly to one node, with no proxy that could reroute or repeat
-// calls.
+// talksToOneNode reports whether we seem to talk directly to one node, with no proxy to reroute or repeat calls.
 func (b *Bridge) talksToOneNode() bool { return b.cfg.IsMember && !b.hasProxy.Load() }
 
 // recordWebServer notes that we are behind a proxy if a reply's Server header reveals one. Real nodes send "Kestrel",

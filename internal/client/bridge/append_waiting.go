@@ -16,13 +16,11 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold adds an append to the backlog of unsent appends. There is no backpressure, so clients must limit how much they
-// have in flight.
+// hold adds an append to the backlog. There is no backpressure, so clients must limit how much they have in flight.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
-
 	w.ids[a.id] = struct{}{}
 	w.bytes += a.bytes
 	// Disconnect a client whose backlog is far beyond its limit on bytes in flight. Rejecting only this append would
@@ -47,8 +45,7 @@ func (c *batchCall) markStarted() {
 	}
 }
 
-// Holds reports whether a request waits in the bridge. Package conn then treats it as not written, and extends its
-// timeout.
+// Holds reports whether a request waits in the bridge. Package conn then treats it as unsent, and extends its timeout.
 func (p pipeEnd) Holds(id messages.ID) bool {
 	w := &p.b.waiting
 	w.mu.Lock()

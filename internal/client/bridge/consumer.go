@@ -20,8 +20,7 @@ type consumer struct {
 	acks  *queue                 // sends acks on the current gRPC call; nil while we reconnect
 	limit int                    // the maximum number of entries in held
 	held  map[uuid.UUID]delivery // the messages that the client has received but not acked or nacked
-	// copies lists the duplicates to expect: the messages that were unacknowledged when the last gRPC call stopped. The
-	// node sends them again on the next call, and we drop the first redelivery of each.
+	// copies lists the duplicates to expect: the messages that were unacknowledged when the last gRPC call stopped.
 	copies map[uuid.UUID]delivery
 }
 
@@ -66,13 +65,11 @@ func (c *consumer) requests() *queue {
 	return c.acks
 }
 
-// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. After a
-// reconnect, the server resends every unacknowledged message. The client already has those, so we drop the first repeat
-// of each. Other repeats, as after an ack timeout, do go through.
+// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. It drops the
+// first repeat after a reconnect. Other repeats, as after an ack timeout, do go through.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	if c.acks == nil { // we are closing this gRPC call, and the node will redeliver the message on the next one
 		return false
 	}
@@ -106,7 +103,6 @@ func (c *consumer) ack(ids ...uuid.UUID) {
 func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	for _, id := range ids {
 		delete(c.held, id)
 		if isNack {
@@ -120,7 +116,6 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 // proxies from closing the gRPC call as idle.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
-
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if busy && c.acks != nil {
@@ -152,7 +147,6 @@ func (c *consumer) finish(ctx context.Context) error {
 			return err
 		}
 	}
-
 	return waitForAcks(ctx, c.leave())
 }
 

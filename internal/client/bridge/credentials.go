@@ -29,9 +29,8 @@ func (b *Bridge) extractToken(f *messages.Frame) error {
 	return nil
 }
 
-// authorizationOf returns the Authorization header for a frame, or "" if there is none. An Authenticate command sets
-// the default credentials for all later frames that carry none. As on a real TCP server, even wrong credentials become
-// the default.
+// authorizationOf returns the Authorization header for a frame, or "". An Authenticate command sets the default
+// credentials for all later frames that carry none. As on a real TCP server, even wrong credentials become the default.
 func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 	l, isLogin := &b.loop, f.Command == messages.Authenticate
 	switch {

@@ -11,14 +11,12 @@ import (
 // that call's request. See docs/maintainers/grpc.md, "The exception after a refused append".
 type expectedExceptions struct{ count atomic.Int64 }
 
-// errAfterRejection means "outcome unknown". After rejecting an append as "not leader", a node fails the next gRPC call
-// with a spurious exception. It may still have carried out that call, so we report this error instead.
+// errAfterRejection replaces a spurious exception. It means "outcome unknown": the node may have carried out the call.
 var errAfterRejection = rpc.NewStatus(rpc.Aborted, "the node has failed the call after it had refused an append")
 
 func (e *expectedExceptions) add() { e.count.Add(1) }
 
-// take reports whether we are expecting a spurious "unhandled exception" error, and if so decrements the count. A node
-// sends one such error after each append call that it fails with "not leader".
+// take reports whether we are expecting a spurious exception, and if so decrements the count.
 func (e *expectedExceptions) take() bool {
 	for count := e.count.Load(); count > 0; count = e.count.Load() {
 		if e.count.CompareAndSwap(count, count-1) {

@@ -39,7 +39,6 @@ type pageStart struct {
 	from    Position // a position in the global log; when reading one stream, Commit holds the event number
 }
 
-// reset closes the call, if there is one, and clears its state.
 func (s *source) reset() {
 	if s.call != nil {
 		s.call.close()
@@ -50,9 +49,8 @@ func (s *source) reset() {
 	*s = source{}
 }
 
-// beginPage decides whether the requested page can reuse the gRPC call that the previous page left open. It can if it
-// continues the same read where that page ended, and the connection has received no GOAWAY. Otherwise beginPage closes
-// the call.
+// beginPage closes the gRPC call that the previous page left open, unless the requested page can reuse it. The page can
+// if it continues the same read where that page ended, and the connection has received no GOAWAY.
 func (r *request) beginPage(index string, from Position) {
 	c := r.cursor
 	isGone := c.call != nil && c.call.link.isGone()
@@ -79,8 +77,7 @@ type filler struct {
 	timeout sparseTimeout
 }
 
-// sparseTimeout limits how long a filtered read may take. After that we assume that the filter rarely matches, and
-// switch to a subscription, because a subscription reports its progress even without matches.
+// sparseTimeout limits how long a filtered read may take before we assume that matches are rare, and subscribe instead.
 type sparseTimeout struct {
 	usual time.Duration // 0 for no limit
 	// longest is the total time allowed if a large reply is still arriving when the usual limit expires. That reply may
@@ -102,7 +99,6 @@ func (b *Bridge) cancelWhenSparse(ctx context.Context, p sparseTimeout, cancelCa
 		}
 		cancelCall(errSparse)
 	})
-
 	return func() {
 		timer.Stop()
 		cancel()
@@ -151,14 +147,12 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 		life, c.cancelCall = context.WithCancelCause(c.ctx)
 	}
 
-	// Set up cancellation before opening the call. Opening can block, as a node may send no headers until it has an
-	// event.
+	// Set up cancellation first. Opening the call can block, as a node may send no headers until it has an event.
 	cancelCall := c.cancelCall
 	defer context.AfterFunc(ctx, func() { cancelCall(nil) })()
 	if f.timeout.usual > 0 {
 		defer r.cancelWhenSparse(ctx, f.timeout, cancelCall)()
 	}
-
 	if c.call == nil {
 		if err := r.openSource(life, f); err != nil { //nolint:contextcheck // the call outlives the request
 			return err
@@ -172,7 +166,6 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 		if r.got.Content == rpc.HasEvent {
 			c.left--
 		}
-
 		wantsMore := f.visit()
 		switch {
 		// We have all the events, but read on until the node ends the call. The stream's last event number comes only
@@ -187,8 +180,7 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	}
 }
 
-// openSource opens a new gRPC Read call for the cursor. It asks for the events of this page, plus as many as the client
-// allows us to read ahead.
+// openSource opens a Read call for the cursor, for this page's events plus the read-ahead that the client allows.
 func (r *request) openSource(ctx context.Context, f *filler) error {
 	o, count, err := f.options()
 	if err != nil {

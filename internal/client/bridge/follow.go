@@ -70,12 +70,10 @@ func (r *request) follow(ctx context.Context, f *feed) error {
 	for {
 		pushed := s.pushed.Load()
 		age, err := r.followCall(ctx, f)
-
 		failures++
 		if age >= minCallAge || s.pushed.Load() != pushed {
 			failures = 0
 		}
-
 		if ctx.Err() != nil || s.leaving.Load() || !s.confirmed || !r.resumes(ctx, f, err, failures) {
 			return err
 		}
@@ -104,8 +102,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	defer cancel(nil)
 
 	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(ErrSilent) })
-	// Apply the timeout only when we reopen an established subscription. While a subscription is first being opened,
-	// the client is waiting for our confirmation, and applies a timeout itself.
+	// Apply the timeout only when we reopen a subscription. Until it is confirmed, the client applies its own timeout.
 	if !r.subscription.confirmed {
 		late.Stop()
 	}
@@ -139,7 +136,6 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 	s, checkedAt := r.subscription, r.now()
 	pushed := s.pushed.Load()
 	var rest time.Duration // the minimum pause after the previous check
-
 	for {
 		if s.pushed.Load() != pushed {
 			f.silenceTimeout = silenceTime
@@ -181,7 +177,6 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	if !found || end == f.end.Load() || pause.For(ctx, deliveryTime) != nil || c.lastReceivedAt.Load() != lastReceivedAt {
 		return false
 	}
-
 	f.end.Store(end)
 	return true
 }
@@ -207,8 +202,7 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	return reader.got.Number, found
 }
 
-// leaveConnection waits until a subscription can move off a connection that got a GOAWAY, and then returns errMoved. It
-// returns nil if ctx is done first.
+// leaveConnection returns errMoved once a subscription can move off after a GOAWAY, or nil if ctx is done first.
 func (r *request) leaveConnection(ctx context.Context) error {
 	// Pause first. A proxy may send a GOAWAY for each gRPC call, and we would then reconnect in a tight loop.
 	if pause.For(ctx, probePause) != nil || r.subscription.consumer.finish(ctx) != nil {

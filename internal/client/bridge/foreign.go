@@ -37,7 +37,6 @@ func (b *Bridge) HasCapacityFor(c messages.Command, limit int) bool {
 
 	b.writeLock <- struct{}{}
 	<-b.writeLock
-
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.subscriptions) < limit
@@ -56,14 +55,12 @@ func (r *request) keepsSubscription() bool {
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]
-
 	// Read with a separate request struct, because r still holds the unsent event that follows the gap.
 	reader := &request{Bridge: r.Bridge, sender: r.sender, id: r.id, subscription: r.subscription}
 	return r.cfg.Foreign.CloseGap(ctx, Reader{reader}, stream, resolve, last, next)
 }
 
-// warn logs a subscription's error when we run as a gateway for third-party clients. When we run inside this library's
-// client, we leave the logging to that client.
+// warn logs a subscription's error for third-party clients. This library's client does its own logging.
 func (b *Bridge) warn(ctx context.Context, message, stream string, err error) {
 	if b.cfg.Foreign != nil {
 		b.cfg.Foreign.Warn(ctx, message, stream, slog.Any("err", err))

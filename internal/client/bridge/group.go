@@ -21,7 +21,6 @@ var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions
 // may use "$all" that way. Other clients expect the server's TCP protocol, in which it is an ordinary name.
 func (b *Bridge) isAll(stream string) bool { return b.cfg.OwnClient && stream == "$all" }
 
-// changeGroup creates or updates a persistent subscription (a group).
 func (r *request) changeGroup(ctx context.Context) error {
 	var m pb.CreatePersistentSubscription // an update has the same fields
 	if err := r.unmarshal(&m); err != nil {
@@ -78,7 +77,6 @@ func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, erro
 	if filter != nil {
 		all.Selection = &rpcpb.GroupChange_OnAll_Filter{Filter: b.filterOf(filter, serverPage)}
 	}
-
 	switch from {
 	case Position{}:
 		all.From = &rpcpb.GroupChange_OnAll_Start{}
@@ -92,14 +90,12 @@ func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, erro
 	return all, nil
 }
 
-// groupSettings converts the settings of a persistent subscription from the TCP protocol to gRPC.
 func groupSettings(m *pb.CreatePersistentSubscription) *rpcpb.GroupSettings {
 	strategy := rpcpb.GroupSettings_DispatchToSingle
 	if m.GetPreferRoundRobin() {
 		strategy = rpcpb.GroupSettings_RoundRobin
 	}
 	name := cmp.Or(m.GetNamedConsumerStrategy(), strategy.String())
-
 	return &rpcpb.GroupSettings{
 		ResolveLinks:    m.GetResolveLinkTos(),
 		OldNumber:       uint64(m.GetStartFrom()),
@@ -146,9 +142,8 @@ func (r *request) change(ctx context.Context, method, stream, group string, m pr
 	return r.answerChange(err)
 }
 
-// answerChange tells the client the result of creating, updating or deleting a persistent subscription. All three
-// replies have the same wire format, so one Go type serves for all. In the update and delete replies, the enum value of
-// AlreadyExists stands for DoesNotExist.
+// answerChange sends the result of creating, updating or deleting a group. The three replies have the same wire format,
+// so one Go type serves for all. In the update and delete replies, the value of AlreadyExists stands for DoesNotExist.
 func (r *request) answerChange(err error) error {
 	result, reason := pb.CreatePersistentSubscriptionCompleted_Success, ""
 	kind, status := kindOf(err)
@@ -177,7 +172,6 @@ func (r *request) getGroupInfo(ctx context.Context) error {
 	if err := r.unmarshal(&m); err != nil {
 		return err
 	}
-
 	info, err := r.groupInfo(ctx, m.GetEventStreamId(), m.GetSubscriptionGroupName())
 	kind, _ := kindOf(err)
 	if err != nil && kind != denied {
@@ -193,7 +187,6 @@ func (r *request) groupInfo(ctx context.Context, stream, group string) (*rpcpb.G
 	if r.isAll(stream) {
 		name.Source = &rpcpb.GroupName_All{}
 	}
-
 	var reply rpcpb.GroupGetInfoReply
 	err := r.unary(ctx, r.sender, serviceGroups+"GetInfo", &rpcpb.GroupGetInfo{Options: name}, &reply)
 	_, s := kindOf(err)

@@ -18,7 +18,6 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// joinGroup serves ConnectToPersistentSubscription. It joins the group and forwards its messages to the client.
 func (r *request) joinGroup(ctx context.Context) error {
 	var m pb.ConnectToPersistentSubscription
 	if err := r.unmarshal(&m); err != nil {
@@ -65,7 +64,6 @@ func (r *request) joinGroup(ctx context.Context) error {
 		if isAll {
 			end = at.Commit
 		}
-
 		event, link := r.records()
 		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
 			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // like a TCP server, omit a retry count of zero
@@ -118,7 +116,6 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 		acks.sending = first
 		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}
-
 	c, err := open()
 	if mayHideError(err, stream, group) {
 		c, err = r.explainJoin(ctx, stream, group, open)
@@ -137,7 +134,6 @@ func (b *Bridge) waitForUnsubscribed(ctx context.Context) error {
 	b.mu.Lock()
 	all := slices.Collect(maps.Keys(b.unsubscribed))
 	b.mu.Unlock()
-
 	for _, s := range all {
 		select {
 		case <-s.done:
@@ -151,7 +147,6 @@ func (b *Bridge) waitForUnsubscribed(ctx context.Context) error {
 // ackCount limits the event IDs in one ack or nack message, so that the message stays below the limits of servers.
 const ackCount = 2000
 
-// ack forwards the client's acks to the node, on the gRPC call of their persistent subscription.
 func (b *Bridge) ack(f *messages.Frame) error {
 	m := &b.loop.ack
 	if cap(m.IDs) > maxCount {
@@ -160,7 +155,6 @@ func (b *Bridge) ack(f *messages.Frame) error {
 	if err := m.Decode(f.Body, &b.loop.names); err != nil {
 		return err
 	}
-
 	b.sendToGroup(f, m.IDs, appendAck)
 	return nil
 }
@@ -169,16 +163,13 @@ func appendAck(out []byte, ids []uuid.UUID) []byte {
 	return rpc.EndMessage(rpc.AppendAck(rpc.BeginMessage(out), ids), len(out))
 }
 
-// maxReason is the length in bytes to which the reason of a nack is truncated.
 const maxReason = 8 << 10
 
-// nack forwards the client's nacks to the node, on the gRPC call of their persistent subscription.
 func (b *Bridge) nack(f *messages.Frame) error {
 	var m messages.PersistentNak
 	if err := m.Decode(f.Body, &b.loop.names); err != nil {
 		return err
 	}
-
 	reason := strings.ToValidUTF8(m.Message[:min(len(m.Message), maxReason)], "?")
 	b.sendToGroup(f, m.IDs, func(out []byte, ids []uuid.UUID) []byte {
 		nack := &rpcpb.GroupRead_Nack{Action: rpcpb.GroupRead_Nack_Action(m.Action), Reason: reason}
@@ -204,7 +195,6 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 	if s == nil {
 		return
 	}
-
 	acks := s.consumer.answer(ids, f.Command == messages.PersistentSubscriptionNakEvents)
 	if acks == nil {
 		return

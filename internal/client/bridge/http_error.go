@@ -24,7 +24,6 @@ type httpError struct {
 
 func (e *httpError) Error() string { return e.status.Message }
 
-// asHTTPError returns the httpError in err, or nil.
 func asHTTPError(err error) (e *httpError) {
 	_ = errors.As(err, &e)
 	return e
@@ -35,8 +34,7 @@ func interruption(code rpc.Code, text string) *httpError {
 	return &httpError{kind: undecided, status: rpc.Status{Code: code, Message: text}}
 }
 
-// notSent returns the error for a request that we did not send, because the node's health check (probe) failed with
-// err.
+// notSent returns the error for a request that we did not send, because the node's health check failed with err.
 func notSent(err error) error {
 	if isUntouched(err) {
 		return err
@@ -92,17 +90,14 @@ func errorOfStatus(reply *http.Response) *httpError {
 	case http.StatusNotImplemented, http.StatusHTTPVersionNotSupported:
 		e.untouched = true
 	}
-
 	name := strings.TrimSpace(fmt.Sprintf("%d %s", n, http.StatusText(n)))
 	e.status = rpc.Status{Code: code, Message: "the server or a proxy replied with HTTP status " + name + advice}
 	return e
 }
 
-// errorOfProxy returns an error if a proxy, rather than the database server, may have sent s. Proxies such as Envoy
-// send gRPC statuses for their own failures too.
-//
-// It returns nil if s clearly comes from the database, for example because it has an "exception" trailer. It also
-// returns nil for Unauthenticated, because it does not matter who rejected the credentials.
+// errorOfProxy returns an error if a proxy may have sent s, as Envoy does for its own failures. It returns nil if s
+// clearly comes from the database, for example because it has an "exception" trailer. It also returns nil for
+// Unauthenticated, because it does not matter who rejected the credentials.
 func errorOfProxy(s *rpc.Status) *httpError {
 	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
 	e.httpStatus = http.StatusOK
@@ -174,8 +169,7 @@ func IsInterrupted(err error) bool {
 	return e.kind == undecided || e.kind == busy || e.kind == notReady
 }
 
-// mayBeApplied reports whether err is a proxy failure, such as status 500, that may have come after the request reached
-// the node.
+// mayBeApplied reports whether err is a proxy failure, such as status 500, of a request that may have reached the node.
 func mayBeApplied(err error) bool {
 	e := asHTTPError(err)
 	return e != nil && e.kind == failed && !e.untouched

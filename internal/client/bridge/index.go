@@ -24,9 +24,8 @@ import (
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// checkIndex returns an error if the node is too old to read the named secondary index reliably; "" means no index. Old
-// nodes silently omit some or all events. Versions 25.1 and 26.0, for example, skip whatever they have on disk beyond
-// the first 2,000 entries of a read.
+// checkIndex returns an error if the node is too old to read the named index reliably; "" means no index. Old nodes
+// silently omit some or all events: 25.1 and 26.0 skip whatever they have on disk beyond a read's first 2,000 entries.
 func (b *Bridge) checkIndex(name string) error {
 	if name == "" || b.Since(26, 1, 0) {
 		return nil
@@ -43,7 +42,6 @@ func (b *Bridge) checkIndex(name string) error {
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
-// isNoIndex reports whether a status says that an index does not exist.
 func isNoIndex(s *rpc.Status) bool { return s != nil && s.Trailer("exception") == "index-not-found" }
 
 // indexStart returns the position to send to the node in order to read an index from p. The node cannot always start
@@ -68,7 +66,6 @@ func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, e
 	if filter != nil {
 		return r.edgeOf(ctx, filter, true)
 	}
-
 	last, err := r.firstEvent(ctx, inAll(endOfAll, readFlags{backward: true}), 1)
 	if err != nil {
 		return last, err
@@ -83,7 +80,6 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 	if last {
 		from = endOfAll
 	}
-
 	edge, err = r.firstEvent(ctx, filtered(inAll(from, readFlags{backward: last}), filter), 1)
 	if edge != endOfAll || err != nil {
 		return edge, err
@@ -92,13 +88,11 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 }
 
 // readIndex fills a page from a secondary index. Where compaction has removed events, the node can report the end too
-// early. So when it reports the end, we look up the final event in the direction of reading, and check that we have
-// reached it.
+// early. So at the end, we look up the final event in the direction of reading, and check that we have reached it.
 func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
 		return err
 	}
-
 	edge, err := r.edgeOf(ctx, p.filter, !p.Backward)
 	rest := allPage{AllRead: p.AllRead, from: p.from}
 	if p.events > 0 {

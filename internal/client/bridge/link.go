@@ -38,10 +38,8 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets limits the size of each of the two maps in which we remember canceled HTTP/2 streams.
-//
-// Some servers hang up if they get a WINDOW_UPDATE frame for a canceled stream, so we drop those frames. net/http sends
-// one only if it was reading the response body just as we canceled. So only recent cancellations matter.
+// maxResets limits each of the two maps of canceled HTTP/2 streams. Only recent cancellations matter, because net/http
+// sends a WINDOW_UPDATE for a canceled stream only if it was reading the response body just as we canceled.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {
@@ -99,7 +97,6 @@ func (l *link) Write(b []byte) (int, error) {
 		n, err := l.Conn.Write(b)
 		return n, l.failed(err)
 	}
-
 	kept = append(kept, b[done:]...)
 	if len(kept) > 0 {
 		if _, err := l.Conn.Write(kept); err != nil {

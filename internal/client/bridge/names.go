@@ -16,8 +16,7 @@ import (
 // like "café", the server sends a bare HTTP 500 instead. This file reconstructs the lost error. A failing proxy can
 // send a 500 too, so we always query the server again before we blame the name.
 
-// mayHideError reports whether err may be the HTTP status 500 that a node sends in place of the real error when one of
-// the names is not printable ASCII.
+// mayHideError reports whether err may be the HTTP 500 that replaces the real error if a name is not printable ASCII.
 func mayHideError(err error, names ...string) bool {
 	e := asHTTPError(err)
 	if e == nil || e.httpStatus != http.StatusInternalServerError {
@@ -43,7 +42,6 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
 	}
-
 	c, err := open()
 	if mayHideError(err, name) {
 		// The server works, yet the 500 repeats. It must be failing to encode an error that mentions a non-ASCII name,
@@ -53,9 +51,7 @@ func (r *request) openAgain(ctx context.Context, open func() (*call, error), nam
 	return c, err
 }
 
-// errDeleted reports a hard-deleted stream.
-//
-// The node puts the stream's name into this error's gRPC trailer, and sends a bare HTTP 500 if the name is not ASCII.
+// errDeleted reports a hard-deleted stream. The node sends a bare HTTP 500 instead if the stream's name is not ASCII.
 // No other read error has this problem, so on a read we can translate such a 500 back to errDeleted.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
@@ -82,8 +78,7 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 	return err
 }
 
-// groupExists reports whether a consumer group exists, to help explain an HTTP 500 from a request about that group. The
-// 500 may also be due to an outage, so groupExists first tries an ordinary read, and fails if that does.
+// groupExists reports whether a group exists, to explain an HTTP 500. To rule out an outage, it first tries a read.
 func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return false, err
@@ -104,8 +99,7 @@ var (
 		"exception", exceptionGroupFull)
 )
 
-// explainChange works out why a consumer group could not be created, updated or deleted. If a name is not ASCII, the
-// server sends only HTTP 500, so we infer the reason from whether the group exists.
+// explainChange infers from whether a group exists why its creation, update or deletion failed with HTTP 500.
 func (r *request) explainChange(ctx context.Context, stream, group string, err error) error {
 	exists, infoErr := r.groupExists(ctx, stream, group)
 	switch creating := r.command == messages.CreatePersistentSubscription; {
@@ -128,8 +122,7 @@ func (r *request) explainJoin(ctx context.Context, stream, group string, open fu
 		return nil, err
 	}
 
-	// The server cannot send an error that mentions a non-ASCII name, so we have to guess why it refused the join. The
-	// group is either missing or full, so if it exists, it must be full.
+	// The group is either missing or full, so if it exists, it must be full.
 	hidden := errNoGroup // also the likelier cause if we were not allowed to look up the group
 	if exists {
 		hidden = errGroupFull

@@ -24,11 +24,9 @@ type pool struct {
 func (p *pool) take() *http.Transport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-
 	if len(p.free) == 0 {
 		p.free = slices.Repeat([]*http.Transport{p.model.Clone()}, callsPerConnection)
 	}
-
 	t := p.free[len(p.free)-1]
 	p.free = p.free[:len(p.free)-1]
 	return t

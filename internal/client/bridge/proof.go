@@ -13,8 +13,7 @@ import (
 // A long read is fetched in pages, and a proxy may switch to another database between two of them. This file detects
 // such a switch, so that one read does not mix events from both databases.
 
-// pageProof holds the facts from which we decide whether a page comes from the same event log as the previous page. A
-// proxy may have switched to another server in between.
+// pageProof holds the facts from which we decide whether a page comes from the same event log as the previous page.
 type pageProof struct {
 	hasNewCall bool // we opened a gRPC Read call for this page, which may have reached another server
 	overlaps   bool // the most recently opened call first delivered the event that ended the previous page
@@ -24,8 +23,7 @@ type pageProof struct {
 // isEnough reports whether we may assume, without waiting for a health check, that a page came from the same database
 // as the previous page. Keep all rules for that decision here.
 func (p pageProof) isEnough(part tcpext.Part) bool {
-	// Reads through Client.Pager get a stricter rule below. We recognize them because no other multi-page read asks for
-	// the stream's last event number.
+	// Client.Pager gets a stricter rule below. No other multi-page read asks for the stream's last event number.
 	isOfPager := !part.OmitLast
 	switch {
 	case !part.Continues:
@@ -59,9 +57,8 @@ func (r *request) recordOverlap() {
 	r.proof.overlaps = r.part.PreviousID != uuid.Nil && r.part.PreviousID == historyID(&r.got.Event)
 }
 
-// recordPageEvent remembers the ID of the event just added to the page. If the next page needs a new gRPC call, we read
-// this event again. Getting the same ID shows that the server has the same log up to there. size is the event's encoded
-// size, including any link to it.
+// recordPageEvent remembers the ID of the event just added to the page, which the next page rereads if it needs a new
+// gRPC call. size is the event's encoded size, including any link to it.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
 	// Forget a large event, or the next page might download it again just to confirm that the server has the same log.

@@ -29,8 +29,7 @@ type queue struct {
 
 func newQueue() *queue { return &queue{more: make(chan struct{}, 1)} }
 
-// add calls encode to append requests to the queue, and returns how many bytes are waiting. The caller must call
-// announce later.
+// add calls encode to append requests, and returns how many bytes are waiting. The caller must call announce later.
 func (q *queue) add(encode func([]byte) []byte) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -79,7 +78,6 @@ func (q *queue) Read(b []byte) (int, error) {
 	q.mu.Lock()
 	q.readAt = time.Now()
 	q.mu.Unlock()
-
 	n := copy(b, q.sending[q.sent:])
 	q.sent += n
 	return n, nil
@@ -121,8 +119,7 @@ func (q *queue) notify() {
 	}
 }
 
-// flush waits until all requests are written to the connection, and returns the time at which that happened. q may be
-// nil.
+// flush waits until all requests are written to the connection, and returns when that happened. q may be nil.
 func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
 	for q != nil {
 		q.mu.Lock()
@@ -133,7 +130,6 @@ func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
 		idleAt := q.idleAt
 		changed := q.changed
 		q.mu.Unlock()
-
 		if !busy {
 			return idleAt, nil
 		}

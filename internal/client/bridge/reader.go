@@ -31,9 +31,7 @@ func (r Reader) Attempt(ctx context.Context, m Meter, isLarge bool, serve func()
 	q.wide = isLarge
 	q.temporary = cursor{ctx: ctx}
 	q.cursor = &q.temporary
-
 	err := serve()
-
 	q.returnCursor()
 	q.out = nil
 	q.event = nil
@@ -148,7 +146,6 @@ func (r Reader) BeginPage() { r.r.beginReply(r.r.pageReply()) }
 // AddEvent adds the event in Got to the page of a stream.
 func (r Reader) AddEvent() { r.r.out = r.r.appendEvent(r.r.out, 1) }
 
-// lengthSize is the size of the length prefix of a TCP frame.
 const lengthSize = 4
 
 // ExceedsFrame reports whether the page is too large for a frame.
@@ -159,7 +156,6 @@ func (r Reader) SendPage(head, tail []byte) {
 	q := r.r
 	eventsAt := len(messages.AppendFrameStart(nil, q.pageReply(), q.id, nil))
 	q.out = append(slices.Insert(q.out, eventsAt, head...), tail...)
-
 	binary.LittleEndian.PutUint32(q.out, uint32(len(q.out)-lengthSize))
 	q.send(q.out)
 }

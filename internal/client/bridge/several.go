@@ -20,19 +20,16 @@ import (
 
 // leadership caches the node's role and features for AppendStreams, the atomic append to several streams.
 type leadership struct {
-	checked   atomic.Bool                // the node was the leader when it was last asked
-	rejection atomic.Pointer[rpc.Status] // why the node rejected the last append, if the client has not been told yet
-
-	features atomic.Pointer[severalFeatures] // never nil after connect
+	checked   atomic.Bool                     // the node was the leader when it was last asked
+	rejection atomic.Pointer[rpc.Status]      // why the node rejected the last append, if the client has not been told yet
+	features  atomic.Pointer[severalFeatures] // never nil after connect
 }
 
 // AppendsToStreams reports whether the node has a method for AppendStreams.
 func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method != "" }
 
-// appendStreams serves an atomic append to several streams.
-//
-// Our list of the node's features may be stale, because a proxy can switch to a newer server. So if a needed feature is
-// missing, we refresh the list and retry once.
+// appendStreams serves an atomic append to several streams. Our list of the node's features may be stale, because a
+// proxy can switch to a newer server. So if a needed feature is missing, we refresh the list and retry once.
 func (r *request) appendStreams(ctx context.Context) error {
 	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
 		return err
@@ -42,13 +39,11 @@ func (r *request) appendStreams(ctx context.Context) error {
 	if err := r.unary(ctx, sender{isProbe: true}, methodFeatures, &rpcpb.Empty{}, &features); err != nil {
 		return err
 	}
-
 	r.leads.features.Store(severalFeaturesOf(&features))
 	r.leads.checked.Store(false) // recheck who leads: during an upgrade, another node may lead and have the feature
 	return r.sendSeveral(ctx)
 }
 
-// sendSeveral makes one attempt at an append to several streams.
 func (r *request) sendSeveral(ctx context.Context) error {
 	r.needsLeader = true
 	// Ask whether the node is the leader before we send any events. If it refuses now, the client can safely retry.
@@ -69,7 +64,6 @@ func (r *request) sendSeveral(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-
 	c, err := r.openWith(ctx, r.sender, features.method, bytes.NewReader(body))
 	if err != nil {
 		return r.answerFailed(err)

@@ -33,15 +33,13 @@ type severalFeatures struct {
 	unicodeTypes bool
 }
 
-// severalFeaturesOf chooses the gRPC method for appends to several streams, based on the node's version and the API
-// that it advertises.
+// severalFeaturesOf chooses the gRPC method for appends to several streams by the node's version and advertised API.
 func severalFeaturesOf(features *rpcpb.Features) *severalFeatures {
 	has := func(method string) bool {
 		return slices.ContainsFunc(features.GetMethods(), func(m *rpcpb.Features_Method) bool {
 			return strings.EqualFold("/"+m.GetService()+"/"+m.GetName(), method)
 		})
 	}
-
 	v := parseVersion(features.GetVersion())
 	hasUnlistedRecords := !has(methodSession) && v.since(26, 1, 0)
 	switch {
@@ -60,7 +58,6 @@ type featureError string
 
 func (e featureError) Error() string { return tcpext.Unsupported.Text(string(e)) }
 
-// lacks returns a featureError with a formatted text.
 func lacks(format string, args ...any) error { return featureError(fmt.Sprintf(format, args...)) }
 
 // encode converts the body of an AppendStreams frame into the request body for the node's gRPC method. It returns a

@@ -142,7 +142,6 @@ func leaderInfo(s *rpc.Status) []byte {
 	if host == "" || err != nil {
 		return nil
 	}
-
 	port := int32(number)
 	info, _ := proto.Marshal(&pb.LeaderInfo{ // cannot fail: no field of this message can be invalid
 		ExternalTcpAddress:       &host,

@@ -111,7 +111,6 @@ func isAboutRequest(err error) bool {
 // to read any acks that the client has just sent.
 func (b *Bridge) unsubscribe(f *messages.Frame) error {
 	b.announce(nil)
-
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if s := b.subscriptions[f.ID]; s != nil && !s.leaving.Load() {
@@ -148,7 +147,6 @@ func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
 	if err == nil && r.got.Content == rpc.HasConfirmation {
 		return c, nil
 	}
-
 	c.close()
 	if kind, _ := kindOf(err); kind != noStatus || errors.Is(err, ErrNoReply) {
 		return nil, err
@@ -156,7 +154,6 @@ func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
 	return nil, ErrEndedEarly
 }
 
-// confirm sends the client the confirmation of its subscription.
 func (r *request) confirm(c messages.Command, m proto.Message) {
 	r.subscription.confirmed = true
 	_ = r.answer(c, m)
@@ -191,14 +188,12 @@ func (r *request) forward(c *call, push func() bool) error {
 	}
 }
 
-// pushFrame adds a frame to r.out. appendBody appends its body.
 func (r *request) pushFrame(c messages.Command, appendBody func([]byte) []byte) {
 	// EndFrame cannot fail, because maxReply keeps a reply small enough for a frame.
 	r.out, _ = messages.EndFrame(appendBody(messages.AppendFrameStart(r.out, c, r.id, nil)), len(r.out))
 	r.subscription.pushed.Add(1)
 }
 
-// pushEvent adds a StreamEventAppeared frame for the event in r.got to r.out.
 func (r *request) pushEvent() {
 	at := r.position()
 	event, link := r.records()
@@ -210,7 +205,6 @@ func (r *request) pushEvent() {
 // errNoIndex says that the node has rejected a subscription to an index.
 var errNoIndex = errors.New("the index cannot be read")
 
-// subscribe serves a subscription to a stream or to $all, with or without a filter.
 func (r *request) subscribe(ctx context.Context) error {
 	var m pb.FilteredSubscribeToStream // also decodes a plain SubscribeToStream, whose two fields it shares
 	if err := r.unmarshal(&m); err != nil {
@@ -245,7 +239,6 @@ func (r *request) subscribe(ctx context.Context) error {
 func (r *request) subscribeToStream(ctx context.Context, stream string, resolve bool) error {
 	var last int64
 	f := &feed{stream: stream}
-
 	f.open = func(ctx context.Context) (c *call, err error) {
 		if !r.subscription.confirmed {
 			c, last, err = r.subscribeToEnd(ctx, stream, resolve)
@@ -296,9 +289,8 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	return err
 }
 
-// subscribeToEnd subscribes to a stream's new events, and sends the client a confirmation with the stream's last event
-// number. It subscribes before it looks up that number, or an event written in between would be missed. The caller must
-// close the call.
+// subscribeToEnd subscribes to a stream's new events, and confirms that to the client with the last event number. It
+// subscribes before it looks up that number, or an event written in between would be missed. The caller must close c.
 func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve bool) (c *call, last int64, err error) {
 	c, err = r.awaitConfirmation(r.openRead(ctx, inStream(stream, -1, readFlags{resolveLinks: resolve}), subscribing))
 	switch kind, _ := kindOf(err); {
@@ -334,7 +326,6 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	if indexName != "" {
 		f.index = filter
 	}
-
 	f.open = func(ctx context.Context) (*call, error) {
 		start, logEnd, err := r.startOfSubscription(ctx, f, next)
 		if err != nil {
@@ -366,10 +357,8 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			if !ok || !next.Before(after) {
 				break
 			}
-
 			next = after
-			// The server has reported how far it has scanned, as a log position. A position is a pair of offsets, and
-			// an ordinary event has the same value in both.
+			// A checkpoint is a pair of log offsets, and an ordinary event has the same value in both.
 			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
