@@ -265,17 +265,22 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 			isFormer := strings.HasPrefix(s.Version, v.formerVersion+strings.TrimPrefix(v.oldVersion, v.version)+".")
 			isUnverified := isOld || isOther || isFormer
 			hasChanged = hasChanged || isOther
-			// Early releases of this library did not record which event struct definitions a snapshot was built from.
-			// Assume the current ones, unless a more recent snapshot was built from different definitions.
-			isTrustedOld := isOld && !hasChanged
 
-			switch {
-			case err != nil: // report an unreadable snapshot, but go on to the next
+			if err != nil { // report an unreadable snapshot, but go on to the next
 				if !yield(nil, err) {
 					return
 				}
-			case s.Sequence > until: // skip a snapshot that includes later events than the caller asked for
-			case s.Version == v.snapshotVersion || isTrustedOld && v.wasExact(s):
+				continue
+			}
+			if s.Sequence > until { // it includes later events than the caller asked for
+				continue
+			}
+
+			// Early releases of this library did not record which event struct definitions a snapshot was built from.
+			// Assume the current ones, unless a more recent snapshot was built from different definitions.
+			isTrustedOld := isOld && !hasChanged && v.wasExact(s)
+			switch {
+			case s.Version == v.snapshotVersion || isTrustedOld:
 				if !yield(v.restore(key, s)) {
 					return
 				}
