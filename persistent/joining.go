@@ -76,7 +76,7 @@ func (s *Subscription) sendJoin(ctx context.Context) (*transport.Exchange, error
 	// The server sends no more than the window, but sends messages again when their timeout has passed. The exchange
 	// can hold one repeat of the whole window. When more arrive, they are dropped, and the subscription joins again.
 	capacity := transport.Window{
-		Frames: 2*s.sizing.size + 16,
+		Frames: int(min(2*int64(s.sizing.size)+16, math.MaxInt)),
 		Bytes:  math.MaxInt, // the number of frames limits the bytes
 	}
 

@@ -31,9 +31,6 @@ func TestTheLongestMessageTimeoutDoesNotEndADelayAtOnce(t *testing.T) {
 }
 
 func TestTheLargestWindowShrinksForASlowWorker(t *testing.T) {
-	if math.MaxInt == math.MaxInt32 {
-		t.Skip("NOT RUN on 32 bits: twice the largest Window overflows an int, which is a known fault")
-	}
 	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
 		w.fill(10, 1)
 		cfg := persistent.Config{Stream: stream, Group: group, Window: math.MaxInt32}

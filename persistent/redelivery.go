@@ -88,7 +88,7 @@ func (r *redeliveries) recordResize() { r.failedBeforeResize = maps.Clone(r.fail
 // pruneFailures forgets the failures whose delay has ended, if there are far more failures than fit in a window. Most
 // of these messages are parked, or went to other workers.
 func (r *redeliveries) pruneFailures(now time.Duration, windowSize int) {
-	if len(r.failed) > 2*max(largestWindow, windowSize) {
+	if int64(len(r.failed)) > 2*int64(max(largestWindow, windowSize)) {
 		maps.DeleteFunc(r.failed, func(_ uuid.UUID, f failure) bool { return f.due < now })
 	}
 }
