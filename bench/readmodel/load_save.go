@@ -10,7 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// This file has the handlers that load, change and save rows, as docs/how-to/scale-a-read-model.md teaches. No order is deleted here.
+// This file has the handlers that load, change and save rows, as docs/how-to/scale-a-read-model.md teaches.
+// No order is deleted here.
 
 type (
 	placed    orders.Data
