@@ -52,7 +52,6 @@ func (r *Readiness) StartCheck(ctx context.Context) {
 	}()
 }
 
-// run performs one readiness check: it waits a limited time for the read model to catch up, and stores the result.
 func (r *Readiness) run(ctx context.Context) {
 	cfg := r.view.cfg
 	limited, cancel := context.WithTimeout(ctx, readinessTimeout)
@@ -78,17 +77,14 @@ func (r *Readiness) run(ctx context.Context) {
 		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready",
 			slog.String("listener", cfg.Name), slog.Any("err", r.view.wrapError("catch up", err)))
 	}
-
 	r.isReady.Store(err == nil)
 }
 
-// Await waits until the check has finished or ctx is done, and reports whether the read model is ready. Call StartCheck
-// first.
+// Await waits until the check is over or ctx is done, and reports whether the model is ready. Call StartCheck first.
 func (r *Readiness) Await(ctx context.Context) bool {
 	r.mu.Lock()
 	check := r.check
 	r.mu.Unlock()
-
 	_ = timing.Await(ctx, check.Done())
 	return r.isReady.Load()
 }

@@ -43,10 +43,8 @@ var (
 	errNotLoaded    = errors.New("the store was not asked")
 )
 
-// Status implements Listener.Status.
-//
-// A health page calls it for one listener after the other, and is needed most during an outage. So it does not wait for
-// a refresh that would probably time out. That runs in the background, and the next call gets its result.
+// Status implements Listener.Status. A health page calls it for one listener after the other, and is needed most during
+// an outage. So a refresh that would probably time out runs in the background, and the next call gets its result.
 //
 //nolint:contextcheck,nolintlint // it has a time limit instead of a context; contextcheck reads this line itself
 func (v *View) Status() progress.Status {
@@ -65,12 +63,10 @@ func (v *View) activity(ctx context.Context, limit time.Duration, mustNotWait fu
 		v.refresh(ctx, limit, mustNotWait)
 		return v.OwnActivity()
 	}
-
 	own := v.OwnActivity()
 	if own.IsSubscribed {
 		return own
 	}
-
 	v.refresh(ctx, limit, mustNotWait)
 	return own.WithModelOf(v.head.Tracker)
 }
@@ -80,7 +76,6 @@ func (v *View) OwnActivity() progress.Activity {
 	if len(v.parts) == 0 {
 		return v.head.Tracker.Activity()
 	}
-
 	trackers := make([]*progress.Tracker, len(v.parts))
 	for i, part := range v.parts {
 		trackers[i] = part.Tracker
@@ -88,15 +83,13 @@ func (v *View) OwnActivity() progress.Activity {
 	return progress.Sum(v.head.Tracker, trackers)
 }
 
-// refresh measures how far the read model is behind, unless a recent result is cached or a measurement is under way. A
-// listener that is receiving events tracks its own lag, and needs no refresh. The mustNotWait callback can ask for the
-// measurement to run in the background, so that refresh returns almost at once.
+// refresh measures how far the read model is behind, unless a recent result is cached, a measurement is under way, or
+// the listener is receiving events and so tracks its own lag. mustNotWait can move the measurement to the background.
 func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
 		return
 	}
-
 	isFree := v.refreshing.TryLock()
 	if !isFree {
 		return
@@ -120,7 +113,6 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 	go func() {
 		defer cancel()
 		defer v.refreshing.Unlock()
-
 		// The checkpoint store may be down while the event server still works. So first estimate the lag from the
 		// checkpoint that we have in memory. Then load the current checkpoint from the store, for an exact result.
 		_ = timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
@@ -142,13 +134,11 @@ func (v *View) knowsOfOutage() bool {
 
 func (v *View) isReconnecting() bool { return v.cfg.Client.State().Phase == eventstore.Reconnecting }
 
-// refreshNow measures how far the read model is behind, and caches the result for Status. It also notes whether the
-// measurement timed out, which suggests an outage. v.refreshing must be locked.
+// refreshNow measures how far the read model is behind, and caches the result for Status. v.refreshing must be locked.
 func (v *View) refreshNow(ctx context.Context, limit time.Duration, now *progress.Snapshot) {
 	start := time.Now()
 	err := v.publish(ctx, limit, now, v.loadModel)
 	took := time.Since(start)
-
 	v.hasTimedOut = err != nil && took >= refreshTimeout/2
 	v.refreshedAt = time.Now()
 	v.state = now.Changed
@@ -164,7 +154,6 @@ func (v *View) storeShare(limit time.Duration) time.Duration {
 }
 
 // longTimeout returns the time limit for measuring the listener's lag in the background, or for a monitoring report.
-// With partitions, these may take longer than a call of Status.
 func (v *View) longTimeout() time.Duration {
 	if len(v.parts) == 0 {
 		return refreshTimeout
@@ -185,12 +174,10 @@ func (v *View) publish(
 	m, err := v.measure(ctx, func(ctx context.Context) (model *progress.Model, _ error) {
 		ctx, cancel := context.WithTimeout(ctx, v.storeShare(limit))
 		defer cancel()
-
 		model, loadErr = load(ctx)
 		if loadErr != nil {
 			model = cmp.Or(now.Model(), &progress.Model{At: history.Point{Checkpoint: v.cfg.From}, Held: held.None})
 		}
-
 		if v.isReconnecting() {
 			return model, errReconnecting
 		}
@@ -201,7 +188,6 @@ func (v *View) publish(
 	return cmp.Or(loadErr, err)
 }
 
-// summarize converts a measurement, or the error of a failed one, to the figures that the tracker stores.
 func (v *View) summarize(m *measurement, start time.Time, err error) *progress.Measurement {
 	if err != nil {
 		return &progress.Measurement{Model: m.model, Oldest: start, Failed: true}
@@ -215,6 +201,5 @@ func (v *View) summarize(m *measurement, start time.Time, err error) *progress.M
 	if m.next != nil && !m.isUnderived {
 		first = eventinfo.CheckpointAt(m.next)
 	}
-
 	return &progress.Measurement{Model: m.model, End: m.end, First: first, Oldest: oldest, IsEmpty: m.next == nil}
 }

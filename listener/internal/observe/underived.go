@@ -14,15 +14,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// underived returns the range of the global log, $all, whose events may still be on their way to the listener.
-//
-// A listener may read a user-defined index, or a stream of all events of one category ($ce-) or type ($et-). The server
-// builds these from the log in the background, so they lag behind it. For any other source, the range is empty.
+// underived returns the range of the global log, $all, whose events may still be on their way to the listener. The
+// server builds user-defined indexes and the streams of a category ($ce-) or type ($et-) from the log in the
+// background, so these lag behind it. For any other source, the range is empty.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	if f.cfg.Index().IsUserDefined() {
 		return f.unindexed(ctx, at)
 	}
-
 	isProjected := strings.HasPrefix(f.cfg.Stream, "$ce-") || strings.HasPrefix(f.cfg.Stream, "$et-")
 	if !isProjected || f.isLogDenied.Load() {
 		return scan{}, nil
@@ -64,12 +62,10 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	call := f.cfg.Call()
 	inIndex := eventstore.StreamPrefix(index.All)
-
 	newest, err := f.cfg.Client.LastEvent(ctx, eventstore.AllStreams, call, eventstore.ExcludeSystemEvents())
 	if err != nil {
 		return newest, err
 	}
-
 	indexed, err := f.cfg.Client.ReadEvent(ctx, eventstore.AllStreams, eventstore.AtPosition(newest.Position), call, inIndex)
 	if errors.Is(err, eventstore.ErrEventNotFound) {
 		return f.cfg.Client.LastEvent(ctx, eventstore.AllStreams, call, inIndex)
@@ -95,13 +91,11 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		return s, err
 	}
 
-	// The server builds the listener's stream from events in the global log. Look for the ones that it will add.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil
 		}
-		// Do not call the user's own filter function, Config.Pick. It may inspect the event's entry in the listener's
-		// stream, and the server has not written that entry yet.
+		// Do not call Config.Pick. It may inspect the event's entry in the listener's stream, which is not written yet.
 		return f.cfg.Filter == nil || f.cfg.Filter.Match(e.Event), nil
 	}
 
@@ -123,8 +117,7 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	// If the last entry was not generated from the global log, assume that an application writes the stream directly.
-	// Such a stream cannot lag behind the log, so there is nothing to search for.
+	// If the last entry did not come from $all, assume that an application writes the stream, so it cannot lag.
 	if !hasCause {
 		return scan{}, nil
 	}
@@ -164,7 +157,6 @@ func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
 		Commit  int64 `json:"$c"`
 		Prepare int64 `json:"$p"` // -1 before the first event
 	}{Prepare: -1}
-
 	err := json.Unmarshal(e.Metadata, &tag)
 	if err != nil || tag.Prepare < 0 {
 		return eventstore.Start, false

@@ -28,7 +28,6 @@ type streamEvents struct {
 
 func (s *streamEvents) count() int64 { return int64(len(s.events)) }
 
-// readAll reads the events that the stream has now.
 func (s *streamEvents) readAll(ctx context.Context) error {
 	err := s.read(ctx, math.MaxInt64)
 	if err != nil {
@@ -82,7 +81,6 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 	return nil
 }
 
-// lostEventError returns the error that rejects a stream because it no longer has the event with this number.
 func lostEventError(number int64) error {
 	return rejection{fmt.Errorf("%w: the stream has lost its event %d, so the rebuilt rows would lack that",
 		eventstore.ErrEventNotFound, number)}

@@ -80,13 +80,11 @@ func isRejection(err error) bool { return errors.As(err, new(rejection)) && !err
 func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 	j := &job[T]{Model: m, commits: true, streams: newStreamList(streams)}
 	var errs []error
-
 	for i, stream := range streams {
 		_, err := j.rebuild(ctx, stream)
 		if err == nil {
 			continue
 		}
-
 		if !isRejection(err) {
 			stop := fmt.Errorf("listener %q: repair: stopped at %q, which is stream %d of %d: %w",
 				m.Settings.Name, stream, i+1, len(streams), err)
@@ -94,7 +92,6 @@ func Repair[T any](ctx context.Context, m Model[T], streams []string) error {
 		}
 		errs = append(errs, fmt.Errorf("listener %q: repair %q: %w", m.Settings.Name, stream, err))
 	}
-
 	return errors.Join(errs...)
 }
 
@@ -115,7 +112,6 @@ func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error 
 		if err == nil || isRejection(err) {
 			return err
 		}
-
 		j.scan = nil
 		if giveUpAt.IsZero() {
 			giveUpAt = time.Now().Add(timing.FollowerLag)
@@ -124,7 +120,6 @@ func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error 
 		if isPermanent || time.Now().After(giveUpAt) {
 			return err
 		}
-
 		waitErr := pause.For(ctx, backoff.NextBackOff())
 		if waitErr != nil {
 			return pause.ContextError(ctx, err)

@@ -18,9 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// maxUnread is how stale our view of the event log may be when we lock the listener's checkpoint. Under the lock we
-// must catch up with the log, to learn which events the listener has applied. The listener is blocked meanwhile, so if
-// our view is older than this, we do most of that reading beforehand.
+// maxUnread is how stale our view of the log may be when we lock the listener's checkpoint. The listener is blocked
+// while we catch up with the log under that lock, so if our view is older, we do most of that reading beforehand.
 const maxUnread = 20 * time.Millisecond
 
 var (
@@ -31,9 +30,8 @@ var (
 
 // scan works out which events the listener has applied to the read model, so that a repair can reapply exactly those.
 // An event is not applied if it comes after the listener's checkpoint, or was skipped or postponed after a failure.
-// Finding these takes many reads, so one scan serves all the streams that we repair.
-//
-// It is valid for one connection only, because the next connection may lead to another node or a restored backup.
+// Finding these takes many reads, so one scan serves all the streams that we repair. It is valid for one connection
+// only, because the next connection may lead to another node or a restored backup.
 type scan struct {
 	cfg        *settings.Settings
 	stateStore *states.StateStore
@@ -42,7 +40,6 @@ type scan struct {
 	parts      []part // one for each partition, or a single one if the listener has no partitions
 	tail       *tail
 	skipped    *skippedStreams
-
 	endOptions []eventstore.ReadOption
 
 	// end is how far we have read the global log. The tail and skipped fields are up to date as of this position.
@@ -55,7 +52,6 @@ type scan struct {
 // recompute a stream's rows in the read model, we lock that part's checkpoint to keep the listener from changing them.
 type part struct {
 	name string
-
 	// expected is the checkpoint as we first loaded it. It lets us notice if the listener is rewound while we work.
 	expected states.Expected
 	held     *held.Log
@@ -97,7 +93,6 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 	case whole.Missing != nil: // perhaps a mistyped name; we would rebuild from zero events, deleting all rows
 		return nil, fmt.Errorf("%w; check Config.Name, or run the listener first", whole.Missing)
 	}
-
 	s.layout = whole.Layout
 	if s.layout.IsSplit() {
 		err = s.addPartitions(ctx, &whole)
@@ -116,7 +111,6 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 	return s, s.checkConnection()
 }
 
-// addPartitions adds the checkpoint of each partition to s.parts. It fails if a partition has not started yet.
 func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 	for number := range s.cfg.Partitions {
 		own, err := s.stateStore.LoadPartition(ctx, number, whole)
@@ -130,7 +124,6 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
-
 		err = s.addPart(ctx, s.cfg.ForPartition(number), &own)
 		if err != nil {
 			return err
@@ -139,7 +132,6 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 	return nil
 }
 
-// addPart adds a partition to s.parts, after checking that the server has replicated the log up to its checkpoint.
 func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.Own) error {
 	err := s.checkReached(ctx, own.At)
 	if err != nil {
@@ -148,7 +140,6 @@ func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.
 
 	p := part{name: cfg.CheckpointName(), expected: own.Expected(), held: held.NewLog(cfg)}
 	s.parts = append(s.parts, p)
-
 	// This call only warms a cache. We need the result again while we block the listener, which must be brief.
 	_, err = p.heldEvents(ctx, own.Held)
 	return err
@@ -187,7 +178,6 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	return nil
 }
 
-// checkConnection returns errReconnected if the client has reconnected since the scan was created.
 func (s *scan) checkConnection() error {
 	if s.cfg.Client.Transport().Connection() != s.connection {
 		return errReconnected
@@ -195,8 +185,7 @@ func (s *scan) checkConnection() error {
 	return nil
 }
 
-// partOf returns the element of s.parts for the partition that handles a stream, or the only element if the listener
-// has no partitions.
+// partOf returns the part to which a stream belongs.
 func (s *scan) partOf(stream string) *part {
 	if !s.layout.IsSplit() {
 		return &s.parts[0]
@@ -204,8 +193,7 @@ func (s *scan) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// readNew catches up on what has happened since the last call. It notes which events have been written, and in which
-// streams the listener has skipped an event because the handler failed on it.
+// readNew records which events were written since the last call, and in which streams the listener has skipped any.
 func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
 	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)
@@ -215,7 +203,6 @@ func (s *scan) readNew(ctx context.Context) error {
 	case err != nil || last.Checkpoint() == s.end:
 		return err
 	}
-
 	err = s.tail.extend(ctx, last.Checkpoint())
 	if err != nil {
 		return err
@@ -224,13 +211,11 @@ func (s *scan) readNew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-
 	s.end = last.Checkpoint()
 	return nil
 }
 
-// prepareLock is called just before we lock the checkpoint, which blocks the listener. To keep that short, it reads the
-// log's new events in advance. It also checks that the partitions have not changed since the scan was created.
+// prepareLock reads the log's new events before we lock the checkpoint, so that we block the listener only briefly.
 func (s *scan) prepareLock(ctx context.Context) error {
 	if time.Since(s.endReadAt) > maxUnread {
 		err := s.readNew(ctx)
@@ -271,7 +256,6 @@ func (s *scan) appliedEvents(
 	if err != nil {
 		return nil, err
 	}
-
 	heldEvents, err := p.heldEvents(ctx, stored.Held)
 	if err != nil {
 		return nil, err

@@ -9,7 +9,6 @@ import (
 // streamList holds the streams to verify or repair. For each stream, it remembers the newest event seen in $all.
 type streamList struct {
 	names []string
-
 	// The values are pointers so that an update need not assign to the map. In Go, m[k] = v also overwrites the stored
 	// key with k. Here k would be a string inside a page of events, and would keep that whole page in memory.
 	newest map[string]*seenEvent

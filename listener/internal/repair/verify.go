@@ -10,10 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// logEvery is the interval at which Verify logs its progress.
 const logEvery = 10 * time.Second
 
-// verification is the state of one call of Verify: its job, and the counts for the log messages.
 type verification[T any] struct {
 	job[T]
 	checked, different, rejected int
@@ -41,7 +39,6 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 			stop(err)
 			return
 		}
-
 		v.checked++
 		shouldContinue := true
 		switch {
@@ -61,7 +58,6 @@ func Verify[T any](ctx context.Context, m Model[T], named []string, yield func(D
 			v.logger().InfoContext(ctx, "a listener is verifying its rows", slog.Int("percent", 100*v.checked/len(v.streams.names)))
 		}
 	}
-
 	v.logger().InfoContext(ctx, "a listener has verified its rows")
 }
 
@@ -87,14 +83,12 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			if err != nil || ordering.After(e.Checkpoint(), end) {
 				return err
 			}
-
 			listedTo = e.Checkpoint()
 			if !v.streams.has(e.Original().Stream) {
 				v.streams.add(e.Original().Stream)
 			}
 			// Remember that this event is in the log, which saves searching for it when we verify its stream.
 			v.streams.record(&e)
-
 			if v.isLogDue() {
 				v.loggedAt = time.Now()
 				cfg.Logger.InfoContext(ctx, "a listener is listing the streams to verify", slog.String("listener", cfg.Name),
@@ -102,8 +96,7 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			}
 		}
 
-		// We are done unless the client has reconnected. If it has, a lagging node may have ended the read early, so we
-		// loop and read on.
+		// If the client has reconnected, a lagging node may have ended the read early, so we loop and read on.
 		if first.checkConnection() == nil {
 			return nil
 		}
@@ -118,7 +111,6 @@ func percentOfLog(at, end eventstore.Checkpoint) int {
 	return int(100 * part.Commit / max(whole.Commit, 1))
 }
 
-// logger returns a logger whose messages say how many streams were checked, found different and refused so far.
 func (v *verification[T]) logger() *slog.Logger {
 	return v.Settings.Logger.With(slog.String("listener", v.Settings.Name),
 		slog.Int("streams", v.checked), slog.Int("different", v.different), slog.Int("refused", v.rejected))

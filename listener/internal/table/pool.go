@@ -58,7 +58,6 @@ var (
 func (s *Store[T]) takeSlot(ctx context.Context) (release func(), err error) {
 	pool := s.db.Pool()
 	shared := joinSlots(pool, s.slotCount())
-
 	select {
 	case shared.taken <- struct{}{}:
 		return func() {
@@ -71,18 +70,15 @@ func (s *Store[T]) takeSlot(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// slotCount returns how many transactions the lease holders may run on the pool at a time.
 func (s *Store[T]) slotCount() int {
 	if s.db.IsSQLite() {
 		return 1 // SQLite allows only one writer
 	}
-
 	_, limit := s.db.Connections()
 	return max(cmp.Or(limit, math.MaxInt32)-1, 1)
 }
 
-// joinSlots registers a user of the pool's semaphore and returns the semaphore. The first user creates it, with count
-// slots.
+// joinSlots returns the pool's semaphore and registers a user. The first user creates the semaphore, with count slots.
 func joinSlots(pool any, count int) *slots {
 	slotsMu.Lock()
 	defer slotsMu.Unlock()
@@ -96,7 +92,6 @@ func joinSlots(pool any, count int) *slots {
 	return shared
 }
 
-// leaveSlots unregisters a user of the pool's semaphore, and deletes the semaphore after the last user.
 func leaveSlots(pool any) {
 	slotsMu.Lock()
 	defer slotsMu.Unlock()

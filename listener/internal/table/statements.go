@@ -39,7 +39,6 @@ type statements struct {
 // PostgreSQL quotes this text when the checkpoint save then fails, which is how we recognize that error.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
-// These lists pair each placeholder in the statements with its SQL in one dialect.
 var (
 	postgresWords = []string{
 		"{now}", `(extract(epoch FROM clock_timestamp()) * 1000)::bigint`,
@@ -55,7 +54,6 @@ var (
 	}
 )
 
-// newStatements returns the statements for a quoted table name, in the dialect of SQLite or PostgreSQL.
 func newStatements(quoted string, isSQLite bool) statements {
 	words := postgresWords
 	if isSQLite {
@@ -95,8 +93,7 @@ func newStatements(quoted string, isSQLite bool) statements {
 		readRow: in(columns + named),
 		insert:  in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
 		lock:    in(columns + `, {transaction}, {idle limit}` + named + `{lock}`),
-		// The result changes whenever the server may have lost commits. A restart or a failover changes the start time.
-		// Recovery from the crash of a single backend process does not, but it resets the statistics.
+		// A restart or failover changes the start time. Recovery from a backend's crash only resets the statistics.
 		server: in(`SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ',
 			extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()))`),
 		startTime:   in(`SELECT extract(epoch FROM pg_postmaster_start_time())::text`),

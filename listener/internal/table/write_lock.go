@@ -27,9 +27,8 @@ type writeLock struct {
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock acquires the mutex. If we have been writing with too few pauses, it then sleeps before returning. That holds up
-// all our writers, and gives the application a turn to write to SQLite. If ctx is done first, it returns an error and
-// the mutex is not held.
+// lock acquires the mutex. If we have been writing with too few pauses, it then sleeps, which holds up all our writers.
+// If ctx is done first, it returns an error and the mutex is not held.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
 	case w.isLocked <- struct{}{}:
@@ -37,8 +36,6 @@ func (w *writeLock) lock(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// SQLite allows one writer at a time, so we owe the application pauses in which it can write. The time since our
-	// last write pays off part of that debt. If the rest amounts to a full pause, take one now.
 	w.owed = max(0, w.owed-time.Since(w.since))
 	if w.owed >= pauseTime {
 		if err := pause.For(ctx, pauseTime); err != nil {
@@ -47,13 +44,11 @@ func (w *writeLock) lock(ctx context.Context) error {
 		}
 		w.owed = 0
 	}
-
 	w.since = time.Now()
 	return nil
 }
 
-// unlock releases the mutex, and keeps count of the time that we spend writing. When that gets too high, the lock
-// method sleeps for a moment, so that the application gets a turn to write to SQLite.
+// unlock releases the mutex, and adds to the pause that we owe.
 func (w *writeLock) unlock() {
 	w.owed += time.Since(w.since) / workPerPause
 	w.since = time.Now()

@@ -38,8 +38,7 @@ func (g *waitScope) recordPassed(list []*waiter, fingerprint history.Fingerprint
 			w.end = w.at
 		}
 		if !w.isOver() || !w.fingerprint.IsZero() {
-			// The checkpoint may be invalid, if the server has since been restored from a backup. Clearing w.end keeps
-			// WaitFor from returning until we have checked with the server.
+			// Clearing w.end keeps WaitFor from returning until we have checked the checkpoint with the server.
 			w.end = eventstore.Start
 			unchecked = append(unchecked, w)
 		}
@@ -47,8 +46,7 @@ func (g *waitScope) recordPassed(list []*waiter, fingerprint history.Fingerprint
 	return unchecked
 }
 
-// checkWithinStream keeps WaitFor from trusting a checkpoint that a restore from a backup has made invalid. For each
-// call in the list, it makes sure that the server still has the last event before the listener's checkpoint.
+// checkWithinStream makes sure, for each call in the list, that the server has the last event before the checkpoint.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFingerprintRead map[history.Fingerprint]bool) error {
 	byMark := make(map[history.Fingerprint][]*waiter)
 	for _, w := range list {
@@ -71,15 +69,13 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFin
 }
 
 // checkWaiters verifies that the listener's checkpoint is still valid, so that the given WaitFor calls can rely on it.
-// A restore from a backup may have erased events that the listener had already read. To find out, we ask the server for
-// the last event before the checkpoint, which the fingerprint argument identifies.
+// It asks the server for the last event before the checkpoint, which fingerprint identifies.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, fingerprint history.Fingerprint) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
 	for _, w := range list {
 		at = ordering.Later(at, w.at)
 	}
-
 	stream := g.cfg.History(g.cfg.Stream)
 	end := eventstore.Start
 	result, err := stream.Check(ctx, fingerprint)

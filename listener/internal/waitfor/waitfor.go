@@ -88,12 +88,10 @@ func (w *Waits) WaitFor(ctx context.Context, stream string, number int64) error 
 		if err != nil {
 			return err
 		}
-
 		g := w.all
 		if w.cfg.Partitions > 0 && w.cfg.HasDefaultKey && !template.isLink {
 			g = w.partitions[w.cfg.PartitionOf(settings.StoredKey(stream))]
 		}
-
 		err = g.waitForEvent(ctx, template)
 		if !errors.Is(err, errRemoved) {
 			return err
@@ -101,7 +99,6 @@ func (w *Waits) WaitFor(ctx context.Context, stream string, number int64) error 
 	}
 }
 
-// checkArguments returns an error if WaitFor cannot wait for this event number of this stream.
 func (w *Waits) checkArguments(stream string, number int64) error {
 	switch {
 	case stream == "" || stream == eventstore.AllStreams:
@@ -109,7 +106,6 @@ func (w *Waits) checkArguments(stream string, number int64) error {
 	case number < -1:
 		return fmt.Errorf("%w: the number must be at least -1", eventstore.ErrArgument)
 	}
-
 	err := filters.CheckPattern(w.cfg.Filter)
 	if err != nil {
 		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
@@ -143,8 +139,7 @@ func (w *Waits) checkFollows(stream string) error {
 	return err
 }
 
-// waitForEvent waits until the listener has handled an event. First we wait for the checkpoint to pass the event, in
-// each relevant partition. Then we make sure that the event was really handled, and not skipped or deleted unread.
+// waitForEvent waits for each runner's checkpoint to pass an event, and then confirms that it was really handled.
 func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
@@ -218,17 +213,14 @@ func (g *waitScope) confirm(ctx context.Context, w *waiter) error {
 	if isKnown && w.created.IsZero() {
 		w.created = e.Created
 	}
-
 	isHandled := isKnown && !e.IsGivenUp
 	err := g.checkNotGivenUp(ctx, w, isHandled)
 	if err != nil || isHandled {
 		return err
 	}
-
 	return g.checkNotRemoved(ctx, w)
 }
 
-// lookUpRecent looks up an event among those that the runners have recently received.
 func (g *waitScope) lookUpRecent(name eventinfo.Name, created time.Time) (_ recent.Event, isKnown bool) {
 	for _, r := range g.runners {
 		e, isKnown := r.Tracker.Recent().Lookup(name, created)
@@ -244,7 +236,6 @@ func (g *waitScope) lookUpRecent(name eventinfo.Name, created time.Time) (_ rece
 func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*eventstore.ResolvedEvent, error) {
 	opts := []eventstore.ReadOption{g.cfg.Call(), eventstore.RawLinks(), eventstore.Backward()}
 	backoff := pause.Doubling(timing.FirstPoll, timing.LastPoll)
-
 	for start := time.Now(); ; {
 		page, err := g.cfg.Client.ReadPage(ctx, name.Stream, eventstore.At(name.Number), 1, opts...)
 		switch {
