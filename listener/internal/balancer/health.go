@@ -16,7 +16,6 @@ import (
 // Rolling deployments need the handover. Suppose the old pods are too slow, and the new version is faster. A new pod
 // is not ready until every partition has caught up. If the old pods kept their partitions, that might never happen.
 
-// condition is how well this instance is doing.
 type condition struct {
 	isDisconnected bool      // this instance cannot reach the event store
 	isOverloaded   bool      // this instance is falling behind overall, not just on one hot partition
@@ -24,8 +23,7 @@ type condition struct {
 	hasCaughtUp    bool      // all our partitions have been caught up at once; reset whenever we are unhealthy
 }
 
-// update reassesses this instance's health from its progress trackers. The slice named all covers the listener and
-// every partition, while share covers only the partitions assigned to this instance.
+// update reassesses this instance's health. all covers the listener and every partition, and share only our partitions.
 func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
@@ -39,8 +37,7 @@ func (c *condition) update(all, share []*progress.Tracker) {
 		}
 	}
 	// Blame this machine if two of its partitions lag, or its only one does. That is a compromise, since both may just
-	// be unusually busy. Requiring all to lag would miss real overload, because a nearly idle partition always keeps
-	// up.
+	// be unusually busy. Requiring all to lag would miss real overload, as a nearly idle partition always keeps up.
 	c.isOverloaded = isUnhealthy && lagging >= min(2, len(share))
 
 	switch {
@@ -74,7 +71,6 @@ func (b *balancer) updateCondition() {
 	for _, part := range b.Partitions {
 		all = append(all, part.Tracker())
 	}
-
 	var share []*progress.Tracker
 	for _, number := range b.share {
 		share = append(share, b.Partitions[number].Tracker())
@@ -92,7 +88,6 @@ func (b *balancer) shedsPartitions() bool {
 	if !needsTakeover || !b.canOthersTakeOver() {
 		return false
 	}
-
 	b.cfg.Logger.Info("a listener leaves its partitions to the other instances", slog.String("listener", b.cfg.Name),
 		slog.String("reason", "it cannot keep up, or cannot reach the event store"))
 	return true

@@ -46,7 +46,6 @@ type membership struct {
 	all     []seenMember
 }
 
-// seenMember is a membership record as this instance has read it.
 type seenMember struct {
 	member
 	stored eventstore.Checkpoint
@@ -65,8 +64,7 @@ func newMembership(cfg *settings.Settings) *membership {
 
 func (m *membership) name(index int) string { return fmt.Sprintf("%s/instance-%d", m.cfg.Name, index) }
 
-// read loads all membership records, clears those of dead instances, and looks for our own. If ours is not among them,
-// this instance takes the first free slot.
+// read loads all membership records and clears those of dead instances. If ours is missing, we take a free slot.
 func (m *membership) read(ctx context.Context) error {
 	var all []seenMember
 	for index := 0; m.cfg.HasLeases(); index++ {
@@ -98,7 +96,6 @@ func (m *membership) read(ctx context.Context) error {
 	return nil
 }
 
-// decode parses a membership record that was just loaded, and tracks since when it has been unchanged.
 func (m *membership) decode(index int, stored eventstore.Checkpoint) seenMember {
 	seen := seenMember{stored: stored, since: time.Now()}
 	if index < len(m.all) && m.all[index].stored == stored {
@@ -145,7 +142,6 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 	if !hasChanged && time.Since(m.written) < 2*m.cfg.LeaseTTL/5 {
 		return false, nil
 	}
-
 	start := time.Now()
 	err := m.save(ctx, m.index, m.all[m.index].stored, next)
 	if err != nil {
@@ -169,8 +165,7 @@ func (m *membership) leave(ctx context.Context) {
 	}
 }
 
-// active returns the membership records of the instances that can run partitions, and the index of this instance among
-// them, or -1.
+// active returns the membership records of the instances that can run partitions, and our index among them, or -1.
 func (m *membership) active() (list []member, own int) {
 	for i := range m.all {
 		if m.all[i].ID != "" && !m.all[i].IsStarting {
@@ -180,7 +175,6 @@ func (m *membership) active() (list []member, own int) {
 	return list, slices.IndexFunc(list, func(other member) bool { return other.ID == m.own.ID })
 }
 
-// anyOther reports whether match is true for the membership record of any other instance.
 func (m *membership) anyOther(match func(*member) bool) bool {
 	return slices.ContainsFunc(m.all, func(other seenMember) bool {
 		return other.ID != "" && other.ID != m.own.ID && match(&other.member)
@@ -192,7 +186,6 @@ func (m *membership) isElsewhere(partition int) bool {
 	return m.anyOther(func(other *member) bool { return slices.Contains(other.Partitions, partition) })
 }
 
-// share returns the partitions that this instance should have.
 func (m *membership) share() []int {
 	list, own := m.active()
 	if own < 0 {

@@ -16,9 +16,8 @@ import (
 // other instances poll just that one, and compare the checksum with that of their cached records. They reload
 // everything if the two differ, or if the observer's heartbeat stops.
 
-// observer returns the number of the instance that polls all membership records on our behalf, or -1 if we must do that
-// ourselves. Instances are numbered from 0. We pick the first live one with a lower number than ours that publishes a
-// checksum of the records in its View field.
+// observer returns the index of the instance that polls all membership records on our behalf, or -1 if we must do that
+// ourselves. We pick the first live instance with a lower index than ours that publishes a checksum in its View field.
 func (m *membership) observer() int {
 	return slices.IndexFunc(m.all[:m.index], func(other seenMember) bool { return other.ID != "" && other.View != "" })
 }
@@ -43,9 +42,8 @@ func (m *membership) view(in checkpoints.Layout) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }
 
-// isConfirmed reports whether our cached partition layout and membership records still seem current. To avoid reloading
-// them all, it reads only a checksum of them, which another instance keeps up to date. It returns false if no other
-// live instance provides that checksum.
+// isConfirmed reports whether our cached partition layout and membership records still seem current. It reads only the
+// observer's checksum of them, and returns false if there is no live observer.
 func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
 	index := m.observer()
 	if index < 0 {
@@ -59,7 +57,6 @@ func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bo
 	if err != nil {
 		return false, fmt.Errorf("look for other instances: %w", err)
 	}
-
 	m.all[index] = m.decode(index, stored)
 	seen := &m.all[index]
 	return seen.View == m.view(in) && !seen.hasExpired(seen.since), nil

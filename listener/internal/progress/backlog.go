@@ -56,8 +56,7 @@ type Measurement struct {
 }
 
 // RecordMeasurement stores a measurement, unless the runner is subscribed or its state has changed since before, the
-// snapshot from the start of the measurement. After a failed measurement, Status.Behind keeps growing from what was
-// last measured.
+// snapshot from the measurement's start. If m.Failed is set, Status.Behind keeps growing from the last measurement.
 func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,14 +64,12 @@ func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 	if t.now.Changed != before.Changed || t.sub != nil {
 		return
 	}
-
 	t.now.measured = cmp.Or(m.Model, t.now.measured)
 	if m.Failed {
 		t.backlog.oldest = cmp.Or(t.backlog.oldest, m.Oldest)
 		t.backlog.isEmpty = false
 		return
 	}
-
 	t.backlog = backlog{oldest: m.Oldest, first: m.First, end: m.End, isEmpty: m.IsEmpty}
 	t.speed.addSample(m.Model.At.Checkpoint, m.End)
 }
@@ -120,7 +117,6 @@ func (t *Tracker) describeBacklog(s *Status) {
 	if !isCaughtUp && !t.hasLagGrown() {
 		s.Remaining = t.speed.remaining(at, end)
 	}
-
 	if !isCaughtUp && !b.oldest.IsZero() {
 		s.Behind = max(0, time.Since(b.oldest))
 	}
@@ -134,7 +130,6 @@ func (t *Tracker) describeBacklog(s *Status) {
 func (t *Tracker) RecordTaken(events int, oldest *eventstore.ResolvedEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
 	t.backlog.taken = events
 	t.backlog.isBusy = oldest != nil
 	if oldest != nil {
@@ -147,7 +142,6 @@ func (t *Tracker) RecordTaken(events int, oldest *eventstore.ResolvedEvent) {
 func (t *Tracker) AddTaken(e *eventstore.ResolvedEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
 	b := &t.backlog
 	b.taken++
 	if !b.isBusy {
@@ -162,7 +156,6 @@ func (t *Tracker) passed() eventstore.Checkpoint {
 	if t.sub == nil {
 		return cmp.Or(t.backlog.first, t.now.At.Checkpoint)
 	}
-
 	at := t.sub.Checkpoint()
 	if t.backlog.taken > 0 {
 		p, isPosition := t.backlog.first.Position()
@@ -173,7 +166,6 @@ func (t *Tracker) passed() eventstore.Checkpoint {
 			at = eventstore.At(n)
 		}
 	}
-
 	return ordering.Later(t.now.At.Checkpoint, at)
 }
 
@@ -181,15 +173,13 @@ func (t *Tracker) passed() eventstore.Checkpoint {
 func (t *Tracker) RecordNoBacklog() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
 	if t.backlog.taken == 0 {
 		t.backlog = backlog{oldest: time.Now()}
 	}
 }
 
-// useSource switches the tracker to a new subscription, or to none if sub is nil. It discards what we knew about
-// pending events, except for two things that Status needs to keep showing the lag. One is the last known end of the
-// stream. The other is the time of the oldest unhandled event, if there was one. t.mu must be locked.
+// useSource switches the tracker to a new subscription, or to none if sub is nil. Of the backlog it keeps only what
+// Status needs for the lag: the stream's last known end and the oldest unhandled event's time. t.mu must be locked.
 func (t *Tracker) useSource(sub settings.Source) {
 	next := backlog{oldest: t.backlog.oldest}
 	hasCaughtUp := t.backlog.isEmpty
@@ -215,9 +205,8 @@ func (t *Tracker) useSource(sub settings.Source) {
 // endInterval is how often WatchEnd samples the listener's lag.
 const endInterval = 5 * time.Second
 
-// WatchEnd periodically reads the end of the stream while the listener is behind, until ctx is done. The subscription
-// learns of new events only when the listener takes some, so without this the lag would not grow while a handler fails
-// or hangs.
+// WatchEnd periodically reads the end of the stream while the listener is behind, until ctx is done. Otherwise the lag
+// would not grow while a handler fails or hangs, as the subscription learns of new events only when some are taken.
 func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {

@@ -12,15 +12,13 @@ import (
 // unhealthy. An unhealthy instance may offer its work to the others.
 const unhealthyAfter = 2 * time.Minute
 
-// lagSample is one periodic measurement of how far a listener, or one of its partitions, is behind.
 type lagSample struct {
 	at, left float64       // distance covered and distance to go, in events, or in bytes if reading the global log
 	age      time.Duration // age of the oldest unhandled event
 }
 
-// recordTrend samples the listener's lag and speed, so that we can tell whether it keeps falling behind. It is called
-// every few seconds, and appends the lag to t.trend. If no unhandled event is as old as that interval, the listener is
-// keeping up, and t.trend is cleared instead. t.mu must be locked.
+// recordTrend samples the listener's speed and appends its lag to t.trend, every few seconds. If no unhandled event is
+// as old as that interval, the listener is keeping up, and t.trend is cleared instead. t.mu must be locked.
 func (t *Tracker) recordTrend() {
 	if t.sub == nil {
 		return
@@ -28,13 +26,11 @@ func (t *Tracker) recordTrend() {
 
 	stats := t.sub.Stats()
 	t.speed.addSample(t.now.At.Checkpoint, ordering.Later(t.backlog.end, stats.End))
-
 	now := lagSample{at: t.speed.last.offset, left: t.speed.last.left, age: time.Since(t.backlog.oldest)}
 	if !t.hasOldEvents(&stats) {
 		t.trend = nil
 		return
 	}
-
 	t.trend = append(t.trend, now)
 	t.trend = t.trend[max(0, len(t.trend)-trendLength):]
 }
@@ -42,9 +38,8 @@ func (t *Tracker) recordTrend() {
 // trendLength is how many lag samples we keep: enough to see whether the lag has grown for as long as unhealthyAfter.
 const trendLength = int(unhealthyAfter/endInterval) + 1
 
-// hasLagGrown reports whether the lag has grown over the whole sampled period, which is up to two minutes. A shorter
-// view would mislead: the lag shrinks between bursts of events even if the listener never catches up. t.mu must be
-// locked.
+// hasLagGrown reports whether the lag has grown over the whole sampled period, of up to two minutes. A shorter view
+// would mislead: the lag shrinks between bursts of events even if the listener never catches up. t.mu must be locked.
 func (t *Tracker) hasLagGrown() bool {
 	return len(t.trend) > 0 && t.trend[len(t.trend)-1].left > t.trend[0].left
 }
@@ -61,7 +56,6 @@ func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {
 func (t *Tracker) IsBehind() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
 	if t.sub == nil {
 		return true
 	}
@@ -73,7 +67,6 @@ func (t *Tracker) IsBehind() bool {
 func (t *Tracker) KeepsUp() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
 	return len(t.trend) < trendLength
 }
 
@@ -95,7 +88,6 @@ func (t *Tracker) IsUnhealthy() bool {
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
 	if len(t.trend) < trendLength {
 		return false
 	}

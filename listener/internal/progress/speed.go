@@ -14,7 +14,6 @@ type rate struct {
 	seconds   [10]struct{ number, events int64 }
 }
 
-// add counts events for the current second.
 func (r *rate) add(events int) {
 	number := int64(time.Since(r.startedAt) / time.Second)
 	s := &r.seconds[number%int64(len(r.seconds))]
@@ -29,14 +28,12 @@ func (r *rate) add(events int) {
 func (r *rate) perSecond() float64 {
 	now := time.Since(r.startedAt)
 	first := max(0, int64(now/time.Second)+1-int64(len(r.seconds)))
-
 	var events int64
 	for _, s := range r.seconds {
 		if s.number >= first {
 			events += s.events
 		}
 	}
-
 	if events == 0 || now == 0 {
 		return 0
 	}
@@ -50,7 +47,6 @@ const speedWindow = 10 * time.Second
 // listener that handles 100 events a second never catches up if 200 a second are written.
 type speed struct{ older, newer, last sample }
 
-// sample is one measurement of a listener's position in its stream, and of how much it has left to read.
 type sample struct {
 	offset, left float64
 	time         time.Time
@@ -89,7 +85,6 @@ func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
 	if gained <= 0 || left <= 0 || time.Since(v.last.time) > speedWindow {
 		return 0
 	}
-
 	return time.Duration(min(float64(v.last.time.Sub(v.older.time))*left/gained, math.MaxInt64/2))
 }
 

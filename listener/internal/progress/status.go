@@ -67,7 +67,6 @@ type Activity struct {
 func (t *Tracker) Status() Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
 	return t.status()
 }
 
@@ -75,7 +74,6 @@ func (t *Tracker) Status() Status {
 func (t *Tracker) Activity() Activity {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
 	return Activity{
 		Status:        t.status(),
 		Passed:        t.passed(),
@@ -99,7 +97,6 @@ func (t *Tracker) status() Status {
 		Failures:   t.failures,
 		Rate:       t.rate.perSecond(),
 	}
-
 	if t.now.IsRunning {
 		first := t.problems.First()
 		s.Problem = first.What
@@ -107,7 +104,6 @@ func (t *Tracker) status() Status {
 		s.Next = first.Next
 		s.Stuck = first.Stuck
 	}
-
 	t.describeBacklog(&s)
 	s.Behind = max(s.Behind, s.disconnectedFor())
 	return s
@@ -156,7 +152,6 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 		if !a.IsSubscribed { // it may run elsewhere now, so the lag that we see here would grow forever
 			a.Status.Behind = 0
 		}
-
 		sum.Status.add(&a.Status)
 		sum.Passed = ordering.Earlier(sum.Passed, a.Passed)
 		sum.IsSubscribed = sum.IsSubscribed && a.IsSubscribed
@@ -175,8 +170,7 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 	return sum
 }
 
-// WithModelOf returns a with the read model's progress and held events taken from head, which has the measurement of
-// all partitions.
+// WithModelOf returns a with the read model's progress and held events taken from head, which measures all partitions.
 func (a Activity) WithModelOf(head *Tracker) Activity {
 	measured := head.Activity()
 	a.Passed = measured.Passed
@@ -188,7 +182,6 @@ func (a Activity) WithModelOf(head *Tracker) Activity {
 	return a
 }
 
-// add merges one partition's status into s, which covers the whole listener.
 func (s *Status) add(p *Status) {
 	s.Handled += p.Handled
 	s.GivenUp += p.GivenUp

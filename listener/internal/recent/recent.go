@@ -62,7 +62,6 @@ func (r *Events) Add(events []eventstore.ResolvedEvent, areGivenUp bool) {
 		if areGivenUp {
 			next.givenUpAt = time.Now().UnixNano()
 		}
-
 		if len(r.ring) < limit {
 			r.ring = append(r.ring, next)
 			continue
@@ -98,8 +97,7 @@ func (r *Events) ForgetFrom(at eventstore.Checkpoint) {
 	r.oldest = 0
 }
 
-// RecordReplayed records that ReplayFailed has passed an event to the handler with success. The two names differ for a
-// link.
+// RecordReplayed records that ReplayFailed has successfully handled an event. The two names differ for a link.
 func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,7 +106,6 @@ func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 	if e == nil {
 		return
 	}
-
 	// Check that this entry really is the event that was replayed. The lookup above may have matched only an event
 	// number, and events can be renumbered when they are migrated to a new server.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
@@ -146,7 +143,6 @@ func (r *Events) LookupGivenUp(name eventinfo.Name, created time.Time) (number i
 		}
 		return isEvent(e) || mayBeSameWrite(e)
 	})
-
 	switch {
 	case found == nil:
 		return 0, false

@@ -18,8 +18,7 @@ type gaps struct {
 	reminder throttle.Reminder // limits warnings: on a size-capped stream, a slow reader loses events constantly
 }
 
-// check logs a warning if events are missing between the previous event and e. It must be called with each event of the
-// subscription.
+// check logs a warning if events are missing just before e. It must be called with each event of the subscription.
 func (g *gaps) check(ctx context.Context, e *eventstore.ResolvedEvent) {
 	if e.All || g.cfg.Filter != nil || g.cfg.IsPartition() {
 		return

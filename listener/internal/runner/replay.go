@@ -29,7 +29,6 @@ func (r *Runner) Replay(ctx context.Context) (handled int, err error) {
 	return replay.handled, err
 }
 
-// replay is the state of one call of ReplayFailed.
 type replay struct {
 	*Runner
 	sink           sink
@@ -108,7 +107,6 @@ func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
 	return r.checkStored(ctx, r.failures.Stream(), r.cfg.ReplayName(), r.point)
 }
 
-// records returns an iterator over the stream that lists skipped events, from its start.
 func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 	return skipped.Records(ctx, r.cfg.Client, r.failures.Stream(), eventstore.Start, r.cfg.ReadOptions())
 }
@@ -148,7 +146,6 @@ func (r *replay) passedByListener(ctx context.Context) (func(partition string) e
 	if r.cfg.IsTx {
 		stored, err = r.stateStore.Positions(ctx)
 	}
-
 	return func(partition string) eventstore.Checkpoint {
 		for number, at := range stored {
 			if partition == settings.PartitionName(number) {
@@ -220,7 +217,6 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 			}
 			r.warnOfOrder(ctx, f)
 		}
-
 		r.point = s.result.point
 		r.handled += s.result.handled
 		r.unsaved++
@@ -246,9 +242,8 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// We normally delete the failure records that we are done with by truncating their stream. If another listener
-		// has a record in that stream, we cannot truncate past it. In that case, mark ours as obsolete instead, so that
-		// they are ignored from now on.
+		// We cannot truncate the stream past another listener's record. So mark the failure records that we are done
+		// with as obsolete instead, and they are ignored from now on.
 		if r.hasForeign {
 			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {

@@ -19,8 +19,7 @@ type Ahead struct {
 	End   int64 // the number after the last record that must be invalidated; 0 if there is none
 }
 
-// FindAhead finds the records whose events a run from the checkpoint gets again. Call it before the run handles
-// anything.
+// FindAhead finds the records whose events a run from the checkpoint gets again. Call it before handling any event.
 //
 // A record has the position of its event, but a copy to another server keeps the positions of the old server. So a
 // record that seems to be ahead counts only if its event really follows the checkpoint. Otherwise it is stored again
@@ -54,7 +53,6 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 		if record.Event.Link.Number < ordering.NextNumber(replayed) {
 			continue
 		}
-
 		m := record.stored
 		m.At = from
 		id := uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "%q again %d %v", l.stream, record.Event.Link.Number, from))

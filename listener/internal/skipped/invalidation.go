@@ -22,8 +22,7 @@ import (
 // invalidationsKey is the stream metadata key that says which records of skipped events must not be replayed.
 const invalidationsKey = "voidFailures"
 
-// invalidation crosses entries off the list of skipped events that await a replay. A listener that restarts from an
-// earlier checkpoint receives some of those events again anyway. Replaying them too would apply them twice.
+// invalidation crosses entries off the list of skipped events that await a replay, so that they are not applied twice.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`             // only entries numbered below this, not newer ones
@@ -38,15 +37,13 @@ func (v *invalidation) concerns(listener, partition string) bool {
 
 type invalidationList []invalidation
 
-// invalidationsOf decodes the list that says which skipped events must no longer be replayed. m is the metadata of the
-// stream in which those events are recorded. The result is empty if m has no such list.
+// invalidationsOf decodes the invalidations in the metadata of a stream of skipped events. The result may be empty.
 func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
 	_ = json.Unmarshal(m.Custom[invalidationsKey], &list) // ignore the error, because the key is usually missing
 	return list
 }
 
-// readInvalidations returns the list that says which skipped events must no longer be replayed. That list is kept in
-// the metadata of the stream where the listener records the events that it skips.
+// readInvalidations reads the invalidations from the metadata of a stream of skipped events.
 func readInvalidations(
 	ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption,
 ) (invalidationList, error) {
@@ -59,14 +56,12 @@ func readInvalidations(
 	if err != nil {
 		return nil, fmt.Errorf("read which failures are void: %w", err)
 	}
-
 	var m eventstore.StreamMetadata
 	_ = m.UnmarshalJSON(e.Original().Data) // malformed metadata just yields an empty list
 	return invalidationsOf(&m), nil
 }
 
-// covers reports whether r, an entry in the log of failed events, has been marked obsolete and must not be retried. The
-// second argument is the entry's number in that log.
+// covers reports whether r, the failure record with the given number, is marked obsolete and must not be retried.
 func (list invalidationList) covers(r *metadata, number int64) bool {
 	return slices.ContainsFunc(list, func(v invalidation) bool {
 		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
@@ -102,8 +97,7 @@ func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 }
 
 // Invalidate invalidates the records of this listener or partition whose number is below before and whose event is
-// after the checkpoint. It drops the entries of the stored list that are no longer needed, and returns the previous
-// list as JSON.
+// after the checkpoint. It drops unneeded entries from the stored list, and returns the previous list as JSON.
 func (l *Log) Invalidate(ctx context.Context, before int64, after eventstore.Checkpoint) (previous string, err error) {
 	err = l.setCustom(ctx, invalidationsKey, func(m *eventstore.StreamMetadata) any {
 		previous = cmp.Or(string(m.Custom[invalidationsKey]), "[]")

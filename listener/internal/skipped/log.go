@@ -43,7 +43,6 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	if err != nil {
 		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
-
 	invalidatedEnd := invalidationsOf(&current).end(l.cfg.Name, l.cfg.PartitionName())
 	id, err := l.idOf(ctx, e.Original(), current.TruncateBefore, invalidatedEnd)
 	if err != nil {
@@ -130,7 +129,6 @@ func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, inv
 	case !errors.Is(err, errkind.ErrNoCheckpoint):
 		return uuid.Nil, fmt.Errorf("load the checkpoint of ReplayFailed: %w", err)
 	}
-
 	if invalidatedEnd > 0 {
 		name = fmt.Appendf(name, " void %d", invalidatedEnd)
 	}
@@ -149,13 +147,11 @@ func (l *Log) Replayed(ctx context.Context) (eventstore.Checkpoint, error) {
 	return at, nil
 }
 
-// setCustom sets one custom key in the stream's metadata. The callback computes the value from the current metadata.
 func (l *Log) setCustom(ctx context.Context, key string, value func(*eventstore.StreamMetadata) any) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err != nil {
 		return err
 	}
-
 	if m.Custom == nil {
 		m.Custom = make(map[string]json.RawMessage)
 	}
@@ -163,7 +159,6 @@ func (l *Log) setCustom(ctx context.Context, key string, value func(*eventstore.
 	if err != nil {
 		return err
 	}
-
 	_, err = l.cfg.Client.SetMetadata(ctx, l.stream, m.Version, m, l.cfg.CallOptions...)
 	return err
 }
