@@ -25,8 +25,6 @@ func (c *Consumer) hasUsedItsShare() bool {
 	if !c.feedsListener || c.stats.Buffered < slots {
 		return false
 	}
-
-	// Split the budget equally among the consumers, but allow each at least the default size.
 	share := max(defaultConsumerBuffer, fanoutSlots/c.fanout.attached)
 	return 2*slots > share
 }

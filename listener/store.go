@@ -64,7 +64,6 @@ func ReportCheckpointID(ctx context.Context, id string) { states.ReportID(ctx, i
 // MemoryStore returns a store that keeps checkpoints in memory, so that they are lost when the process exits.
 func MemoryStore() Store { return &memoryStore{at: make(map[string]storedCheckpoint)} }
 
-// memoryStore keeps checkpoints in a map, keyed by name.
 type memoryStore struct {
 	mu sync.Mutex
 	at map[string]storedCheckpoint
@@ -79,12 +78,10 @@ type storedCheckpoint struct {
 func (s *memoryStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
 	stored, ok := s.at[name]
 	if !ok {
 		return eventstore.Checkpoint{}, fmt.Errorf("%w in memory", ErrNoCheckpoint)
 	}
-
 	ReportCheckpointID(ctx, stored.id)
 	return stored.at, nil
 }

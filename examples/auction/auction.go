@@ -59,7 +59,6 @@ const (
 	maxForm = 4096
 )
 
-// isName reports whether s is valid as the name of a bidder or a lot.
 func isName(s string) bool { return s != "" && len(s) <= maxName && utf8.ValidString(s) }
 
 // bid stores a bid if it is higher than all earlier ones, even when many people bid at the same moment.
@@ -118,12 +117,10 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 
 	w.Header().Set("Content-Type", "text/event-stream")
 	_ = out.Flush()
-
 	for e, err := range typed.Events(lotEvents, sub.Events(ctx)) {
 		if err != nil {
 			return // the browser will reconnect
 		}
-
 		data, err := json.Marshal(e.Value)
 		if err != nil {
 			return

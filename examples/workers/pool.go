@@ -113,7 +113,6 @@ func start(ctx context.Context, name int, args ...string) (*worker, error) {
 	if w.output, err = w.cmd.StdoutPipe(); err != nil {
 		return nil, err
 	}
-
 	return w, w.cmd.Start()
 }
 

@@ -53,7 +53,6 @@ func New(db *bbolt.DB, bucket string) (*Store, error) {
 	if db == nil {
 		return nil, fmt.Errorf("boltstore: %w: the database is nil", eventstore.ErrArgument)
 	}
-
 	s := &Store{location: checkpoints.At([2]any{db, bucket}), db: db, bucket: []byte(bucket)}
 	err := db.Update(func(tx *bbolt.Tx) error {
 		_, err := tx.CreateBucketIfNotExists(s.bucket)
@@ -70,7 +69,6 @@ func (s *Store) Load(ctx context.Context, name string) (at eventstore.Checkpoint
 	if err := ctx.Err(); err != nil {
 		return at, err
 	}
-
 	err = s.db.View(func(tx *bbolt.Tx) error {
 		at, err = s.read(tx, name)
 		if err != nil {
@@ -87,7 +85,6 @@ func (s *Store) Save(ctx context.Context, name string, at eventstore.Checkpoint)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		if err := s.write(tx, name, at); err != nil {
 			return err
@@ -101,7 +98,6 @@ func (s *Store) Remove(ctx context.Context, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		if bucket := tx.Bucket(s.bucket); bucket != nil {
 			return errors.Join(bucket.Delete([]byte(name)), bucket.Delete(idKey(name)))
@@ -117,7 +113,6 @@ func (s *Store) InTx(
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		if err := ctx.Err(); err != nil {
 			return err // ctx was done before bbolt granted the write lock
@@ -127,7 +122,6 @@ func (s *Store) InTx(
 		if err != nil && !errors.Is(err, listener.ErrNoCheckpoint) {
 			return err
 		}
-
 		next, err := do(tx, at)
 		if err != nil {
 			return err
@@ -143,7 +137,6 @@ func (s *Store) InTx(
 	})
 }
 
-// read returns the named checkpoint, or ErrNoCheckpoint if its key or the bucket is missing.
 func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err error) {
 	var value []byte
 	if bucket := tx.Bucket(s.bucket); bucket != nil {
@@ -152,7 +145,6 @@ func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err e
 	if value == nil {
 		return at, fmt.Errorf("%w %q in bucket %q", listener.ErrNoCheckpoint, name, s.bucket)
 	}
-
 	if err := at.UnmarshalText(value); err != nil {
 		return at, fmt.Errorf("key %q in bucket %q is not a valid checkpoint; "+
 			"remove the key to start over, which gives the handler each event again: %w", name, s.bucket, err)
@@ -160,7 +152,6 @@ func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err e
 	return at, nil
 }
 
-// write stores the position of the named checkpoint, creating the bucket if necessary.
 func (s *Store) write(tx *bbolt.Tx, name string, at eventstore.Checkpoint) error {
 	bucket, err := tx.CreateBucketIfNotExists(s.bucket) // somebody may have deleted the bucket since New
 	if err != nil {

@@ -93,8 +93,7 @@ type checker struct {
 	finishedAt time.Time
 }
 
-// run builds the read model once without faults, as a reference. It then rebuilds it under each test scenario, such as
-// a crash or a rollback, and checks that the rows come out the same.
+// run builds the read model once without faults, and then checks that each test scenario gives the same rows.
 func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) error {
 	err := c.runPlainly(ctx)
 	if err != nil {
@@ -170,7 +169,6 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-
 	lines := difference(c.want[0], rows)
 	if lines != "" {
 		return fmt.Errorf("%w: Model.Empty must delete everything that the handler writes, "+
@@ -179,14 +177,12 @@ func (c *checker) checkEmpty(ctx context.Context) error {
 	return nil
 }
 
-// try runs one test scenario, such as a crash or a rollback, starting from an empty read model. If the scenario fails,
-// the error says which one it was. If the handler is at fault, the error also tells the user how to fix it.
+// try runs one test scenario on an empty read model. Its error names the scenario, with advice for a faulty handler.
 func (c *checker) try(ctx context.Context, s schedule) error {
 	err := c.startOver(ctx)
 	if err != nil {
 		return err
 	}
-
 	err = s.run(ctx)
 	switch {
 	case errors.As(err, new(*finding)):
@@ -197,8 +193,7 @@ func (c *checker) try(ctx context.Context, s schedule) error {
 	return nil
 }
 
-// startOver simulates the very first start of the application. It empties the read model, creates a new listener with
-// its checkpoint at the start, and calls the listener's OnInit.
+// startOver simulates the application's first start: it resets the read model and the listener, and calls OnInit.
 func (c *checker) startOver(ctx context.Context) error {
 	err := c.reset(ctx, eventstore.Start)
 	if err != nil {
@@ -214,7 +209,6 @@ func (c *checker) cleanUp(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("clean up: %w", err)
 	}
-
 	remover, canRemove := c.current.cfg.Store.(listener.Remover)
 	if canRemove && c.overlaps() {
 		return remover.Remove(ctx, c.otherPartition())
@@ -228,12 +222,10 @@ func (c *checker) reset(ctx context.Context, to eventstore.Checkpoint) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-
 	err := c.model.Empty(ctx)
 	if err != nil {
 		return fmt.Errorf("call Model.Empty: %w", err)
 	}
-
 	c.current, err = newProcess(c.model)
 	if err != nil {
 		return err
@@ -271,7 +263,6 @@ func (c *checker) expect(ctx context.Context, n int, moment string) error {
 	if err != nil {
 		return err
 	}
-
 	lines := difference(c.want[n], rows)
 	if lines != "" {
 		return &finding{text: fmt.Sprintf("the rows differ from a plain run %s:%s", moment, lines)}

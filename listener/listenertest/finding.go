@@ -14,8 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// finding is an error that reports a mistake in the handler under test, as opposed to a failure of the test's own
-// functions.
+// finding is an error that reports a mistake in the handler under test, and not a failure of the test's own functions.
 type finding struct {
 	text  string
 	cause error // what the code under test returned; nil if it succeeded but left the wrong rows
@@ -56,7 +55,6 @@ func difference(want, got []string) string {
 	if maps.Equal(wanted, found) {
 		return ""
 	}
-
 	equal := 0
 	for row, n := range wanted {
 		equal += min(n, found[row])

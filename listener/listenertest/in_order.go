@@ -25,7 +25,6 @@ func (c *checker) inSteps(size int, take step) func(context.Context) error {
 			if err != nil {
 				return err
 			}
-
 			err = c.expect(ctx, to, "after "+describe(c.events[from:to]))
 			if err != nil {
 				return err
@@ -71,7 +70,6 @@ func (c *checker) resume(ctx context.Context, to int) error {
 	if err != nil {
 		return err
 	}
-
 	from := 0
 	for from < to && eventinfo.IsPassed(&c.sample[from].resolved, at) {
 		from++
@@ -124,7 +122,6 @@ func (c *checker) alternateInstances(instanceOf func(i int) int) func(context.Co
 		if err != nil {
 			return err
 		}
-
 		instances := [2]*process{first, c.current}
 		return c.inSteps(1, func(ctx context.Context, from, to int) error {
 			next := instances[instanceOf(from)]
@@ -137,7 +134,6 @@ func (c *checker) alternateInstances(instanceOf func(i int) int) func(context.Co
 					return err
 				}
 			}
-
 			return c.resume(ctx, to)
 		})(ctx)
 	}

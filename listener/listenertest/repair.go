@@ -13,7 +13,6 @@ func (c *checker) repairSchedules() []schedule {
 	if c.model.Repair == nil {
 		return nil
 	}
-
 	return []schedule{{
 		kind: repairs,
 		when: "a stream is repaired",
@@ -25,8 +24,7 @@ func (c *checker) repairSchedules() []schedule {
 	}}
 }
 
-// repairEachStream tests listener.Repair, which deletes one stream's rows and handles its events again. We build the
-// read model once, and then repair each stream in turn. A correct repair leaves the rows as they were.
+// repairEachStream builds the read model and repairs each stream in turn. A correct repair leaves the rows unchanged.
 func (c *checker) repairEachStream(ctx context.Context) error {
 	err := c.advance(ctx, 0, len(c.events))
 	if err != nil {
@@ -43,7 +41,6 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 		case err != nil && !isRemoved(err):
 			return failure(repair+" fails", err)
 		}
-
 		err = c.expect(ctx, len(c.events), "after "+repair)
 		if err != nil {
 			return err
@@ -52,8 +49,7 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 	return nil
 }
 
-// isRemoved reports whether Repair has refused a stream that was deleted or truncated. That is expected, and no fault
-// of the handler under test.
+// isRemoved reports whether Repair has refused a deleted or truncated stream, which is no fault of the handler.
 func isRemoved(err error) bool {
 	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) ||
 		errors.Is(err, eventstore.ErrEventNotFound)

@@ -33,8 +33,7 @@ func release(pool *pgxpool.Pool, conn *pgxpool.Conn) {
 	// Without Hijack, the connection would occupy a slot of the pool while pgx waits for the server to close it.
 	closed := conn.Hijack()
 	hook := pool.Config().BeforeClose
-	// Call BeforeClose ourselves. The pool skips it for a hijacked connection, but the application may need to clean
-	// up.
+	// The pool skips BeforeClose for a hijacked connection, but the application may need it to clean up.
 	if hook != nil {
 		hook(closed)
 	}
@@ -97,7 +96,6 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 		}
 	})
 	limit := time.AfterFunc(holdTime, releaseIdle)
-
 	return func() {
 		limit.Stop()
 		releaseIdle()
@@ -113,13 +111,11 @@ func (f fresh) holdIdle(ctx context.Context) (stop func()) {
 func isFresh(ctx context.Context, conn *pgx.Conn, since time.Time) bool {
 	const query = `SELECT pg_backend_pid(),
 		EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < now() - $1::float8 * interval '1 s')`
-
 	var session uint32
 	var hasOlder bool
 	err := conn.QueryRow(ctx, query, pgx.QueryExecModeExec, time.Since(since).Seconds()).Scan(&session, &hasOlder)
 	if err != nil {
 		return false
 	}
-
 	return !hasOlder || session != conn.PgConn().PID()
 }

@@ -30,8 +30,7 @@ func snapshot(args []any) (copies []any, ok bool) {
 	return copies, true
 }
 
-// isPlain reports whether assigning a value of type t makes an independent copy, because it refers to no memory that
-// can change.
+// isPlain reports whether a value of type t refers to no memory that can change, so that assignment copies all of it.
 func isPlain(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface, reflect.Func, reflect.Chan, reflect.UnsafePointer:

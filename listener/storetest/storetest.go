@@ -51,7 +51,6 @@ type check struct {
 	isTimed bool // depends on timing, so a correct store can fail it on a slow machine
 }
 
-// suite holds the stores and clients that all checks use.
 type suite struct {
 	store, other     listener.Store     // two stores with the same data, as in two processes
 	client, restored *eventstore.Client // clients of two servers with different events, to simulate a restore
@@ -71,8 +70,7 @@ func (s *suite) run(t *testing.T, checks func(listener.Store) []check) {
 	}
 }
 
-// verify runs one conformance test, and returns its first failure. A test of lease expiry can fail merely because the
-// machine is slow, so a test that depends on timing is repeated with longer leases.
+// verify runs one check, and returns its first failure. A check that depends on timing is repeated with longer leases.
 func (s *suite) verify(ctx context.Context, c check) (err error) {
 	for _, ttl := range []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second} {
 		err = s.try(ctx, c, ttl)
@@ -148,7 +146,6 @@ func (f *trial) together(n int, work func(i int, s listener.Store)) {
 	all.Wait()
 }
 
-// is reports whether s implements the interface I.
 func is[I any](s listener.Store) bool {
 	_, ok := s.(I)
 	return ok

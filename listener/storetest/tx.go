@@ -19,7 +19,6 @@ type Effects[T any] struct {
 
 var errHandler = errors.New("the handler has failed")
 
-// checks returns all checks that apply to s, with and without transactions.
 func (e Effects[T]) checks(s listener.Store) []check {
 	checks := append(storeChecks(s),
 		check{name: "transactions", run: func(f *trial) { e.atomicity(f, s) }},
@@ -64,9 +63,8 @@ func (e Effects[T]) suffixes(f *trial, s listener.Store) {
 func commit[T any](T) error           { return nil }
 func errOf(_ string, err error) error { return err }
 
-// has checks that a transaction was committed in full or not at all. Our test transactions save a checkpoint, and also
-// write a copy of it to a row, so both must have the wanted value. We read them through a second instance of the store,
-// as another process would, and change nothing.
+// has checks that a transaction was committed in full or not at all: the checkpoint and its copy in the test row must
+// both equal want. It reads them through a second instance of the store, like another process, and changes nothing.
 func (e Effects[T]) has(f *trial, want eventstore.Checkpoint) {
 	f.loads(f.store, want, nil)
 	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -115,7 +113,6 @@ func (e Effects[T]) atomicity(f *trial, s listener.Store) {
 		return at, nil
 	}))
 	f.True(err != nil || last == eventstore.After(7), "InTx has returned nil, but the checkpoint is %q", last)
-
 	f.ErrorIs(e.put(ctx, f, s, eventstore.After(8), commit), context.Canceled)
 	e.has(f, last)
 }
@@ -138,7 +135,6 @@ func (e Effects[T]) isolation(f *trial) {
 func (e Effects[T]) listen(f *trial, s listener.Store, before func(T) error) builder {
 	return func(c *eventstore.Client, cfg listener.Config) (*listener.Listener, error) {
 		return listener.NewTx(c, cfg, s.(listener.TxStore[T]), func(ctx context.Context, tx T, event eventstore.ResolvedEvent) error {
-			// Copy the checkpoint into a row, so that a test can check that both were committed together.
 			return errors.Join(before(tx), e.Put(ctx, tx, f.name, event.Checkpoint().String()))
 		})
 	}
@@ -165,8 +161,6 @@ func (s retrying) Acquire(ctx context.Context, name, owner string, ttl time.Dura
 	}, backoff.WithContext(retries, ctx))
 }
 
-// outlast checks that no other instance can acquire a lease while the lease's holder has a transaction open, even if
-// the transaction lasts longer than the lease's TTL.
 func (e Effects[T]) outlast(f *trial) {
 	f.rule("Renew extends the lease again once a transaction has been rolled back.")
 	l := f.acquire(f.store, f.ttl)
@@ -199,7 +193,6 @@ func (e Effects[T]) outlast(f *trial) {
 	e.has(f, eventstore.After(1))
 }
 
-// blocked checks that the methods of a lease respect their context while another transaction has the lock.
 func (e Effects[T]) blocked(f *trial) {
 	f.rule("The methods of a lease return when their context ends, with its error, even while they wait for another transaction.")
 	l := f.acquire(f.store, long)
@@ -227,7 +220,6 @@ func (e Effects[T]) slowHandlers(f *trial) {
 			if calls > 1 {
 				f.Errorf("a handler that takes %d tenths of a LeaseTTL of %v was called again", tenths, f.ttl)
 			}
-
 			for range tenths {
 				time.Sleep(f.ttl / 10)
 				_, err = e.Get(f.ctx, tx, f.name) // keeps the transaction from timing out as idle
