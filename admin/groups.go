@@ -103,7 +103,6 @@ func (s GroupSettings) ForCreate() persistent.Settings {
 	if checkpointAfter == 0 {
 		checkpointAfter = persistent.Never
 	}
-
 	return persistent.Settings{
 		From:            from,
 		RawLinks:        !s.ResolveLinks,
@@ -176,8 +175,7 @@ type settings struct {
 
 // eventNumber returns an event number from the server's statistics, or -1 if there is no such event.
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
-	// Newer servers send each event number both as an integer and as a string. If there is no such event, the integer
-	// is a misleading 0, and only a null in place of the string tells us so.
+	// If there is no such event, newer servers send a misleading 0 as the number, and null as its text.
 	for _, text := range texts {
 		if string(text) == "null" && g.Stream != eventstore.AllStreams { // $all has no event numbers, so keep the 0
 			return -1
@@ -248,7 +246,6 @@ func settingsOf(c *groupconfig.Group) GroupSettings {
 		MaxSubscribers:  c.MaxSubscribers,
 		Strategy:        c.Strategy,
 	}
-
 	s.StartFrom, _ = c.From.Number()
 	s.StartPosition, _ = c.From.Position()
 	if c.From.IsEnd() && c.Stream == eventstore.AllStreams {

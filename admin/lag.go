@@ -64,7 +64,6 @@ func (g *Group) after(number int64, p eventstore.Position) (eventstore.Checkpoin
 // measurement holds the working state for computing the lag of one group.
 type measurement struct {
 	*Group
-
 	reader       *reader
 	where        eventstore.Filter     // the server-side filter of a group on $all
 	origin       eventstore.Checkpoint // where to start counting the backlog; eventstore.End if unknown
@@ -240,7 +239,6 @@ func (m *measurement) maxFinishedInOrder(s span) int64 {
 	return int64(max(limit-1, 0))
 }
 
-// mayHaveReplayed reports whether parked messages may have been replayed.
 func (m *measurement) mayHaveReplayed(ctx context.Context) bool {
 	e, err := m.lastReplay(ctx)
 	isUnknown := err != nil && !errors.Is(err, ErrNotFound)

@@ -78,7 +78,6 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 	if err != nil {
 		return span{}
 	}
-
 	var times []time.Time
 	b, err := backlog.Count(ctx, c, backlog.Query{
 		Stream:  m.Stream,
@@ -99,8 +98,7 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 	return span{count: int64(len(times)), complete: err == nil && !b.IsLowerBound, read: func(i int64) time.Time { return times[i] }}
 }
 
-// newest returns the position from which to read the last n events before the given end. It returns eventstore.End if
-// that position cannot be determined.
+// newest returns the position from which to read the last n events before end, or eventstore.End if that is unknown.
 func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n int64) eventstore.Checkpoint {
 	if n <= 0 || end.IsEnd() {
 		return eventstore.End

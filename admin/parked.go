@@ -137,7 +137,6 @@ func (m *ParkedMessage) setReason(metadata []byte) {
 	}
 }
 
-// maxParked is how many messages Parked returns at most.
 const maxParked = 1000
 
 // Parked returns up to count of a group's most recently parked messages, newest first. count is capped at 1,000.
@@ -149,7 +148,6 @@ func (a *Admin) Parked(ctx context.Context, stream, name string, count int) ([]P
 		return a.parkedOverHTTP(ctx, stream, name, count)
 	}
 	defer r.close()
-
 	var found []ParkedMessage
 	for m, err := range r.parked(ctx, stream, name, count) {
 		if err != nil {
@@ -165,7 +163,6 @@ func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count i
 	if err := a.checkPath(ctx, op, stream, name); err != nil {
 		return nil, err
 	}
-
 	page, err := a.newestPage(ctx, op, stream, name, count, "?embed=body")
 	if errors.Is(err, ErrNotFound) {
 		// Since 20.6, servers serve streams over HTTP only if EnableAtomPubOverHttp is set. Try the other endpoint.
@@ -220,7 +217,6 @@ type parkedPage struct {
 	} `json:"entries"`
 }
 
-// atomJSON is the media type of a page of a stream.
 const atomJSON = "application/vnd.eventstore.atom+json"
 
 // newestPage reads the newest entries of a consumer group's dead-letter stream over HTTP. It returns ErrNotFound if
@@ -271,7 +267,6 @@ func (a *Admin) parkedRangeOverHTTP(ctx context.Context, op, stream, name string
 	if err := a.checkPath(ctx, op, stream, name); err != nil {
 		return 0, 0, err
 	}
-
 	page, err := a.newestPage(ctx, op, stream, name, 1, "")
 	if errors.Is(err, ErrNotFound) {
 		return a.viewParkedRange(ctx, op, stream, name)

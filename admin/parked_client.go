@@ -20,7 +20,6 @@ type ParkedReason struct {
 	Oldest, Newest ParkedMessage
 }
 
-// maxByReason is how many messages ParkedByReason reads at most.
 const maxByReason = 10_000
 
 // ParkedByReason groups the newest 10,000 parked messages by reason, most frequent first. If it cannot connect a client
@@ -29,7 +28,6 @@ const maxByReason = 10_000
 func (a *Admin) ParkedByReason(ctx context.Context, stream, name string) ([]ParkedReason, error) {
 	r := a.newReader(ctx)
 	defer r.close()
-
 	var found []ParkedReason
 	index := map[string]int{}
 	for m, err := range r.parked(ctx, stream, name, maxByReason) {
@@ -73,7 +71,6 @@ func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stop
 		return a.failed(op, stream, fmt.Errorf("this requires a TCP or gRPC connection; "+
 			"use a tcp:// or kurrentdb:// connection string: %w", err))
 	}
-
 	return a.withTimeout(ctx, op, stream, func(ctx context.Context) error {
 		oldest, next, err := r.parkedRange(ctx, stream, name)
 		stopAt = min(stopAt, next)
@@ -116,7 +113,6 @@ func (r *reader) parkedRange(ctx context.Context, stream, name string) (oldest, 
 	if _, err := r.client(); err != nil {
 		return r.admin.parkedRangeOverHTTP(ctx, "count parked messages of group "+name, stream, name)
 	}
-
 	first, err := r.event(ctx, ParkedStream(stream, name), 0)
 	if first == nil {
 		return 0, 0, err

@@ -65,7 +65,6 @@ func (a *Admin) Projections(ctx context.Context) ([]Projection, error) {
 	if err != nil {
 		return nil, err
 	}
-
 	found := make([]Projection, len(reply.Projections))
 	for i := range reply.Projections {
 		found[i] = reply.Projections[i].toProjection()
@@ -119,7 +118,6 @@ func (a *Admin) projectionValue(ctx context.Context, name, method, partition str
 	if partition != "" {
 		path += query("partition", partition)
 	}
-
 	var reply []byte
 	err := a.doProjection(ctx, &projectionRequest{
 		name:       name,

@@ -191,8 +191,7 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 	if errors.Is(err, ErrNotFound) { // let the caller go on; its own request will report the missing projection
 		return nil
 	}
-	// The server has two engines for running projections, and does not say which one a projection uses. Only engine 1
-	// reports how far it has read, so a projection with a Position cannot be on engine 2.
+	// The server does not say which engine a projection uses, but only engine 1 reports a Position.
 	if err != nil || p.Position != "" {
 		return err
 	}
@@ -200,8 +199,7 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 	// A "Faulted" projection either crashed while running or has a query that did not compile. Version 2 of the
 	// projection engine reports Epoch 0 after a crash. A compile error gives -1, and only version 1 goes above 0.
 	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
-	// In these states, the server has loaded the projection. Version 1 of its projection engine would have set Position
-	// by now. We found that field empty, so the projection must run on version 2.
+	// In these states, the server has loaded the projection, so engine 1 would have set Position by now.
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
 		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, "+
 			"which keeps its state after a reset and after a delete; create it under a new name instead", ErrUnsupported))
@@ -242,7 +240,6 @@ func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProje
 		rpcMethod:  "Delete",
 		rpcOptions: wire.AppendBool(options, 4, o.CheckpointStream),
 	})
-
 	if failure := (*StatusError)(nil); errors.As(err, &failure) && servertext.RefusesProjectionDelete(failure.Reason) {
 		failure.Reason += " (disable the projection first, even after an abort; system projections cannot be deleted)"
 	}
@@ -261,7 +258,6 @@ func (a *Admin) RestartProjections(ctx context.Context) error {
 	})
 }
 
-// invalid returns the error for a bad argument to the named operation. It matches eventstore.ErrArgument.
 func invalid(op string, err error) error {
 	return &eventstore.OpError{Op: op, Err: fmt.Errorf("%w: %w", eventstore.ErrArgument, err)}
 }

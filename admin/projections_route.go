@@ -25,9 +25,8 @@ import (
 
 // projectionRequest holds both the HTTP and the gRPC form of a request about one projection.
 type projectionRequest struct {
-	request // for HTTP
-	name    string
-
+	request    // for HTTP
+	name       string
 	rpcMethod  string
 	rpcOptions []byte                    // the "options" field of the gRPC message, encoded
 	beforeRPC  func(leader *Admin) error // if set, runs before the gRPC call and may add to rpcOptions
@@ -53,8 +52,7 @@ func checkProjectionName(name string) error {
 	return nil
 }
 
-// misread matches names that every server mistakes for another name, because servers normalize a URL path and unescape
-// it twice.
+// misread matches names that all servers mistake for other names, as they normalize a URL path and unescape it twice.
 var misread = lazy.Regexp(`%[[:xdigit:]]{2}|(^|/)\.\.?(/|$)`)
 
 // isPlain reports whether a projection name is safe in a URL path on every server version.
@@ -72,8 +70,7 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return a.do(ctx, r.request)
 	}
 
-	// What we can do with newer options, or with special characters in the projection's name, depends on the server's
-	// version. Ask for it first.
+	// Support for newer options, and for special characters in the projection's name, depends on the server's version.
 	var info Info
 	if err := a.do(ctx, request{op: r.op, method: http.MethodGet, path: "/info", into: &info}); err != nil {
 		return err
@@ -103,8 +100,7 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 	return a.do(ctx, r.request)
 }
 
-// callLeader sends a projection request to the cluster's leader over gRPC. The info parameter describes the node that
-// the Admin currently talks to.
+// callLeader sends a projection request to the cluster's leader over gRPC. info describes the Admin's current node.
 func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info) error {
 	leader := a
 	if !gossipdoc.IsLeader(info.State) { // a node that is not the leader would never reply
@@ -113,7 +109,6 @@ func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info)
 			return err
 		}
 	}
-
 	if r.beforeRPC != nil {
 		if err := r.beforeRPC(leader); err != nil {
 			return err
@@ -162,7 +157,6 @@ func encodeMetadata(field protowire.Number, metadata map[string]any) (b []byte, 
 		if err != nil {
 			return nil, fmt.Errorf("metadata key %q: %w", key, err)
 		}
-
 		b = wire.AppendBytes(b, field, wire.AppendBytes(wire.AppendString(nil, 1, key), 2, encoded))
 		if len(b) > MaxQuerySize {
 			return nil, fmt.Errorf("the metadata is larger than %d bytes", MaxQuerySize)
@@ -177,7 +171,6 @@ func encodeValue(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-
 	var value structpb.Value
 	if err := value.UnmarshalJSON(text); err != nil {
 		return nil, err

@@ -35,7 +35,6 @@ func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) 
 // connectTimeout is the timeout for opening a temporary client, when the program has not supplied a client.
 const connectTimeout = 2 * time.Second
 
-// connector returns a function that opens a client for the connection string in text.
 func connector(
 	text string, side target.HTTPSide, opts []eventstore.Option,
 ) func(context.Context, ...eventstore.Option) (*eventstore.Client, error) {
@@ -103,7 +102,6 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 		}
 		return given, nil
 	})
-
 	r.configs = once(func() ([]groupconfig.Group, error) {
 		c, err := r.client()
 		if err != nil {
@@ -160,12 +158,10 @@ func (r *reader) config(g *Group) *groupconfig.Group {
 // lastEvent is passed in place of an event number to ask for the last event of a stream.
 const lastEvent = -1
 
-// event reads the first event at or after the given event number, or returns nil if there is none. Pass lastEvent to
-// read the last event of the stream.
+// event returns the first event at or after the given event number, or nil if there is none. from may be lastEvent.
 func (r *reader) event(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
 	c, err := r.client()
 	if err != nil {
-		// No client connection is available, so read the event through the server's HTTP API.
 		return r.admin.eventOverHTTP(ctx, stream, from)
 	}
 
@@ -219,7 +215,6 @@ func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*
 	case len(page.Entries) == 0: // over HTTP, the server does not skip ahead to the first event that still exists
 		return nil, errEventGone
 	}
-
 	e := page.Entries[0]
 	return &eventstore.Event{Number: e.Number, Created: e.Updated, Data: e.Data}, nil
 }

@@ -49,8 +49,7 @@ func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConf
 	return s, nil
 }
 
-// readEarlier rebuilds the result of a repeated request: the events that it stored the first time, and the state right
-// after them.
+// readEarlier rebuilds a repeated request's result: the events that it first stored, and the state right after them.
 func (r *request) readEarlier(ctx context.Context) (err error) {
 	r.stored = nil
 	span := engine.Span{First: r.earlier.First, Until: r.earlier.Last}
@@ -64,7 +63,6 @@ func (r *request) readEarlier(ctx context.Context) (err error) {
 			}
 			return nil
 		})
-
 	if err != nil || r.after.Last == r.earlier.Last {
 		return err
 	}

@@ -80,7 +80,6 @@ func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	} else {
 		s.foldGuarded(p, e, isNew)
 	}
-
 	p.isDeleted = false
 	p.Include(e.Original())
 }
@@ -90,7 +89,6 @@ func (s *scopes) foldGuarded(p *scopeState, e typed.Event[any], isNew bool) {
 		p.state = s.guard.Own(p.state)
 		p.ownsState = true
 	}
-
 	step := engine.Step{Stream: e.Original().Stream, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: isNew}
 	s.guard.Apply(step, p.state, func() any {
 		p.state = s.fold(p.state, e)
@@ -254,7 +252,6 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	if !isFirst {
 		return nil, fmt.Errorf("%w: set Config.AllowTruncated if validations do not need them", engine.Truncated(stream, p.Last+1))
 	}
-
 	p.progress.Store(p.Last)
 	return p, nil
 }

@@ -127,8 +127,7 @@ func (s clientStorage) Streams(ctx context.Context, prefix string) iter.Seq2[str
 	return s.names(ctx, eventstore.StreamPrefix(prefix), "")
 }
 
-// streamsAndMetadata yields the names of the streams with a prefix, including streams that have metadata but no events
-// yet.
+// streamsAndMetadata yields the names of the streams with a prefix, including streams that have only metadata so far.
 func (s clientStorage) streamsAndMetadata(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	const metadata = "$$"
 	return s.names(ctx, eventstore.StreamPrefix(prefix, metadata+prefix), metadata)

@@ -18,7 +18,6 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 	if err != nil {
 		return fmt.Errorf("read the ACL and retention settings from the old storage: %w", err)
 	}
-
 	hasRules := old.ACL != nil || old.MaxAge > 0 || old.MaxCount > 0
 	if !hasRules && old.CacheControl == 0 && len(old.Custom) == 0 {
 		return nil
@@ -93,7 +92,6 @@ func (s clientStorage) addMetadata(ctx context.Context, stream string, old event
 		if reflect.DeepEqual(m, own) {
 			return nil
 		}
-
 		if _, err := s.Client.SetMetadata(ctx, stream, own.Version, m, s.Calls); !engine.IsConflict(err) {
 			return err
 		}

@@ -87,8 +87,7 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	return oldest, nil
 }
 
-// lastEpoch returns the event number before which a view no longer needs a stream's events. The number comes from the
-// view's newest usable epoch, which is a snapshot saved so that older events can be deleted.
+// lastEpoch returns the event number of a view's newest usable epoch. The view does not need the events before it.
 func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
 	for epoch, err := range view.epochs(ctx, key) {
 		if err != nil {
@@ -120,7 +119,6 @@ func (v *viewCore) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, e
 		if v.cfg.Snapshots == nil {
 			return
 		}
-
 		for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 			if err == nil {
 				// Skip a snapshot that we cannot decode, for example because the state's Go type has changed.

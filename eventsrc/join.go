@@ -117,7 +117,6 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 	return nil
 }
 
-// checkSame returns an error if the two storages have different events at the same number.
 func checkSame(to, from *eventstore.Event) error {
 	if to.ID != from.ID {
 		return fmt.Errorf("event %d of %q differs between the two storages: stop the program that still writes only to the old one",
@@ -135,7 +134,6 @@ func readEvent(ctx context.Context, storage Storage, stream string, number int64
 	return findEvent(page, number), err
 }
 
-// findEvent returns the event with the given number from a page, or nil.
 func findEvent(page eventstore.Page, number int64) *eventstore.Event {
 	for _, e := range page.Events {
 		if e.Original().Number == number {

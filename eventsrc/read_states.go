@@ -35,14 +35,12 @@ func (v *viewCore) Get(ctx context.Context, key string, opts ...GetOption) (Stat
 			erasure.From(ctx).AddValue(en.Expiry)
 		}
 	}
-
 	if err != nil {
 		err = v.wrapError("read", key, err)
 	}
 	return s, err
 }
 
-// wrapError wraps an error with the operation, the view and the stream that it concerns.
 func (v *viewCore) wrapError(what, key string, err error) error {
 	return fmt.Errorf("%s view %q for %.200q: %w", what, v.cfg.Name, v.stream.name(v.streamKey(key)), err)
 }
@@ -131,14 +129,12 @@ func (v *viewCore) entryAt(ctx context.Context, key string, s span) (*entry, err
 	if en != nil && en.Last > s.Until {
 		en = en.earlierStates.UpTo(s.Until)
 	}
-
 	if en != nil {
 		next, err := v.advance(ctx, key, en, s)
 		if err == nil && !v.changesInPlace() {
 			return next, nil
 		}
 	}
-
 	return v.load(ctx, key, s)
 }
 
@@ -146,7 +142,6 @@ func (v *viewCore) AtTime(ctx context.Context, key string, t time.Time) (State[a
 	if err := checkKey(v.streamKey(key)); err != nil {
 		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
 	}
-
 	sequence, err := v.lastAt(ctx, v.streamKey(key), t)
 	if err != nil {
 		return State[any]{Sequence: -1}, v.wrapError("read", key, err)
@@ -279,7 +274,6 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			yield(State[any]{Sequence: -1}, v.wrapError("follow", key, err))
 			return
 		}
-
 		if en.Last == first && !yield(v.state(en, key), nil) {
 			return
 		}

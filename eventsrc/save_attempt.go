@@ -94,7 +94,6 @@ func commit(_ string, r round) func(context.Context) {
 			due = append(due, v)
 		}
 	}
-
 	if len(due) == 0 {
 		return nil
 	}
@@ -194,7 +193,6 @@ func onlyID(id string, o operation) (string, error) {
 	if o.isOnce {
 		what = "ID of Once"
 	}
-
 	for _, next := range o.ids {
 		err := engine.CheckRequestID(what, next)
 		if err != nil {
@@ -208,8 +206,7 @@ func onlyID(id string, o operation) (string, error) {
 	return id, nil
 }
 
-// decide works out which events one Save call should append. It returns none if any of its operations has a
-// precondition that fails.
+// decide returns the events that one Save call should append, or none if the precondition of any operation fails.
 func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eventstore.EventData, err error) {
 	ctx, read := engine.Attempt(t.ShareReads(caller), a.stream.events)
 	a.keysRead = read
@@ -269,7 +266,6 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 	if len(a.reasons) > 0 {
 		return nil, nil
 	}
-
 	return a.finish(), nil
 }
 

@@ -121,8 +121,7 @@ func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	return errors.Join(v.remove(ctx, v.names(kindSnapshot, key)[0], isUsed), v.remove(ctx, v.names(kindEpoch, key)[0], isUsed))
 }
 
-// remove deletes all snapshots stored under a name. If isNeeded is not nil and returns true for any of them, it deletes
-// nothing.
+// remove deletes all snapshots stored under a name, unless isNeeded is not nil and returns true for any of them.
 func (v *viewCore) remove(ctx context.Context, name string, isNeeded func(Snapshot) (bool, error)) error {
 	found := false
 	for s, err := range v.readSnapshots(ctx, name) {
@@ -151,8 +150,7 @@ func (v *viewCore) remove(ctx context.Context, name string, isNeeded func(Snapsh
 	return v.writeSnapshot(ctx, name, Snapshot{}, 1)
 }
 
-// tryRemoveLegacy tries to delete snapshots from earlier releases that may contain personal data. A failure is only
-// logged.
+// tryRemoveLegacy deletes snapshots from earlier releases that may contain personal data. A failure is only logged.
 func (v *viewCore) tryRemoveLegacy(ctx context.Context, key string) {
 	if !v.isPersonal || v.outage.isActive() {
 		return

@@ -81,7 +81,6 @@ func checkKey(key string) error {
 	if err := engine.CheckLength("key", key); err != nil {
 		return err
 	}
-
 	switch {
 	case key == "":
 		return fmt.Errorf("%w: the key is empty", engine.ErrInvalidKey)
@@ -123,7 +122,6 @@ func firstNumber(key string, from eventstore.Checkpoint) (int64, error) {
 	return n, checkKey(key)
 }
 
-// errorSeq returns a sequence that yields only an error.
 func errorSeq[T any](err error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var none T

@@ -24,7 +24,6 @@ func (v *viewCore) UpdateState(
 	return u.after, u.reason
 }
 
-// updateResult is the outcome of an Update call.
 type updateResult struct {
 	before, after State[any]
 	reason        error // the error that the application's function returned; if set, nothing was stored
@@ -38,7 +37,6 @@ func (v *viewCore) update(
 	a, err := v.stream.save(ctx, v.streamKey(key), []operation{v.decide(key, decide, &u.before).With(opts...)})
 	u.retries = a.result.Retries
 	u.earlier = a.earlier
-
 	switch {
 	case err != nil:
 		u.after = State[any]{Sequence: -1}
@@ -85,7 +83,6 @@ func (v *viewCore) repeated(ctx context.Context, key string, sequence int64) (St
 	if err == nil && (en.Last != sequence || en.ID == uuid.Nil) {
 		err = engine.Truncated(en.name, sequence+1)
 	}
-
 	if err != nil {
 		return State[any]{Sequence: -1}, engine.NoResult(v.stream.name(stream), err)
 	}
@@ -173,7 +170,6 @@ func (v *viewCore) knownEntry(a *attempt) *entry {
 	if en != nil || !isNewStream {
 		return en
 	}
-
 	en = v.emptyEntry(a.key)
 	en.Connection = v.stream.engine.Streams.Connection()
 	return en

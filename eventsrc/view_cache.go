@@ -113,7 +113,6 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 			invalid("another view is also named %q: set ViewConfig.Name on one of them", cfg.Name)
 		}
 	}
-
 	stream.views = append(stream.views, v)
 	stream.engine.AllRequests.RaiseLimit(cfg.CacheBytes)
 	return v
@@ -241,8 +240,7 @@ func (v *viewCore) loadStored(ctx context.Context, key string, s span, why purpo
 
 // warn logs a snapshot failure that is not returned to the caller.
 func (v *viewCore) warn(ctx context.Context, operation, key string, err error) {
-	// A cancellation only means that the caller gave up. An expired deadline is logged, because the storage may be at
-	// fault.
+	// A cancellation only means that the caller gave up. Log an expired deadline, because the storage may be at fault.
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return
 	}

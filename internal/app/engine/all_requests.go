@@ -24,7 +24,6 @@ var errMayBeRepeat = errors.New("so Once cannot tell whether this call is a repe
 func (r *Requests) RaiseLimit(cacheBytes int) {
 	r.cache.mu.Lock()
 	defer r.cache.mu.Unlock()
-
 	r.cache.MaxBytes = max(r.cache.MaxBytes, cacheBytes)
 }
 
@@ -49,7 +48,6 @@ func (r *Requests) Search(ctx context.Context, streams *Streams, stream, id stri
 		if err != nil {
 			return nil, err
 		}
-
 		events, isFound := in.find(id)
 		if isFound {
 			earlier = &events

@@ -80,7 +80,6 @@ type size struct{ measured, at int }
 func (c *Cache[S]) Get(key string) (state S) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	if element := c.find(key); element != nil {
 		c.used.MoveToFront(element)
 		state = element.Value.(*item[S]).state
@@ -168,13 +167,11 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 		}
 		delete(c.loading, key)
 	}()
-
 	return read(none)
 }
 
 // Replace stores next, which was computed from old, and reports whether it did. If another goroutine has stored a state
-// in the meantime, the newer one wins, and an invalidated one always does. If next has expired, the key is left without
-// a state.
+// in the meantime, the newer one wins, and an invalidated one always does. If next has expired, the key is removed.
 func (c *Cache[S]) Replace(key string, old, next S) bool {
 	var now size
 	en := next.entry()
@@ -208,8 +205,7 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		if !isWhole {
 			bytes += min(en.bytes, c.MaxBytes/4) // capped, because a long stream can have a small state
 		}
-		// Also record the total size of the events applied so far, so that a later call can tell how much is new.
-		now = size{bytes, en.bytes}
+		now = size{bytes, en.bytes} // en.bytes lets a later call tell how many bytes of events are new
 		c.mu.Lock()
 		element = c.find(key)
 	}
@@ -222,7 +218,6 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		}
 		c.items[key] = element
 	}
-
 	it := element.Value.(*item[S])
 	if it.state != old {
 		m := it.state.entry()
@@ -269,7 +264,6 @@ func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 	if element == nil {
 		return
 	}
-
 	it := element.Value.(*item[S])
 	if it.state.entry().Connection != noConnection {
 		it.state = clone(it.state)

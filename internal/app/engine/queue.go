@@ -12,14 +12,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// These limit a round, which is a batch of callers that share one append. A round accepts no more callers once it has
-// reached the limit on callers, bytes or time.
+// A round accepts no more callers once it has reached the limit on callers, bytes or time.
 const (
 	maxCallers    = 256
 	maxRoundBytes = 256 << 10
 	maxRoundTime  = 10 * time.Millisecond
-	// roundTimeout is the deadline for a round, which is a batch of writes. If a caller is still computing its events
-	// by then, the other writes are sent without it.
+	// roundTimeout is a round's deadline. If a caller is still computing its events then, the round is sent without it.
 	roundTimeout = 100 * time.Millisecond
 )
 
@@ -83,8 +81,7 @@ type callerState[S any] struct {
 	conflict  *conflict     // set if its append was rejected and it must back off before it retries
 	// If this caller was too slow to join a batch, its events are kept here for its next attempt.
 	late *late[S]
-	// wasUnseen means that no other caller saw the in-memory changes from this caller's last, failed attempt. That
-	// makes them safe to undo.
+	// wasUnseen means that no other caller saw the in-memory changes of the last failed attempt, so they can be undone.
 	wasUnseen bool
 	isUnused  bool          // this caller may return to the sync.Pool, because no other caller points into it
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
@@ -135,7 +132,6 @@ func (e *Engine[S]) putBack(c *caller[S]) {
 	if q == nil {
 		q = e.addQueue(new(queue[S]), c.Stream)
 	}
-
 	c.phase = waiting
 	c.element = q.waiting.PushFront(c)
 	if c.letsOthersPass() { // a slow caller that keeps getting conflicts must not block the others
@@ -176,7 +172,6 @@ func (e *Engine[S]) serve(q *queue[S]) {
 		q.round = nil
 		return
 	}
-
 	if first := q.waiting.Front(); first != nil {
 		e.startRound(q, new(round[S]), q.waiting.Remove(first).(*caller[S]))
 		return
@@ -199,8 +194,7 @@ func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	}
 }
 
-// await blocks until the caller may compute the events to write, and returns what it needs for that. It returns nil if
-// the write has finished instead.
+// await blocks until the caller may compute its events, and returns its turn. It returns nil if the write has finished.
 func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -229,7 +223,6 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	if c.phase != deciding {
 		return nil, nil //nolint:nilnil // see above
 	}
-
 	r := c.round
 	// A caller that misses a batch keeps the events that it computed, to save work on its retry. They are valid only
 	// directly after that batch, so discard them if it failed or if another caller now gets to write first.
@@ -338,7 +331,6 @@ func (e *Engine[S]) proceed(r *round[S]) {
 		e.release(r)
 		return
 	}
-
 	if c := e.next(r); c != nil {
 		r.queue.waiting.Remove(c.element)
 		r.isSeen = true
@@ -402,7 +394,6 @@ func (e *Engine[S]) watch(q *queue[S]) {
 func (e *Engine[S]) complete(r *round[S], o outcome) {
 	isConflict := errors.Is(o.err, errOutdated) || IsConflict(o.err)
 	r.end = o.end
-
 	for i, m := range slices.Backward(r.members) {
 		isUnknown := m.from < m.to && (m.from < o.stored || o.stored == 0 && eventstore.MaybeApplied(o.err))
 		isConfirmed := o.err == nil || o.stored > 0 && m.to <= o.stored
@@ -452,7 +443,6 @@ func (e *Engine[S]) complete(r *round[S], o outcome) {
 func (e *Engine[S]) leave(c *caller[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-
 	e.remove(c)
 	c.isUnused = c.own.queue.watch == nil
 }

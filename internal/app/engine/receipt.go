@@ -40,8 +40,7 @@ func (tx *Transaction) receiptPart() *part {
 		}
 	}
 
-	// Store the result in its own stream, named after the request ID, so that a retry can always find it. The
-	// transaction's other streams would not do, because a retry may use different ones.
+	// The result needs its own stream so that a retry can always find it, even if the retry uses different streams.
 	return &part{
 		stream:  receiptPrefix + tx.id,
 		streams: NewStreams(tx.storage),
@@ -60,7 +59,6 @@ func (tx *Transaction) newCategories() (categories []string) {
 		category, _, _ := strings.Cut(p.stream, "-")
 		categories = append(categories, category)
 	}
-
 	slices.Sort(categories)
 	return slices.Compact(categories)
 }
@@ -94,7 +92,6 @@ func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	if e := page.Events[0].Original(); e.Type != receiptType || json.Unmarshal(e.Data, &r) != nil || len(r.Stored) == 0 {
 		return nil, fmt.Errorf("the first event of %q is not a transaction receipt: use another RequestID", stream)
 	}
-
 	wasUsed := func(p *part) bool {
 		return slices.Contains(r.Checked, p.stream) ||
 			slices.ContainsFunc(r.Stored, func(s Stored) bool { return s.Stream == p.stream })

@@ -79,7 +79,6 @@ func (m *measurement) addWhole(v reflect.Value, depth int) {
 	m.add(v, depth)
 }
 
-// addBoxed adds the size of the value inside an interface to the total.
 func (m *measurement) addBoxed(v reflect.Value, depth int) {
 	switch {
 	case !v.IsValid():
@@ -99,7 +98,6 @@ func (m *measurement) isNew(v reflect.Value) bool {
 	if m.bytes < 4096 {
 		return true
 	}
-
 	if m.seen == nil {
 		m.seen = make(map[uintptr]bool)
 	}
@@ -145,7 +143,6 @@ func shapeOf(t reflect.Type) *shape {
 			s.fields = nil
 		}
 	}
-
 	shapes.Store(t, s)
 	return s
 }

@@ -20,7 +20,6 @@ func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated erro
 		// Always reread after a reconnect: a server restored from a backup may have other events at the same version.
 		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown means that the read failed
 	}, func(p *part) error { return p.streams.confirm(ctx, p.stream, p.base, isChecked, nil).err })
-
 	for i, err := range errs {
 		if errors.Is(err, errOutdated) {
 			tx.markChanged(tx.parts[i].stream, byAnother)
@@ -53,7 +52,6 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 	if err != nil {
 		return nil, err
 	}
-
 	checkHistory := func(p *part) error { return p.streams.checkHistory(ctx, p.stream, *p.base) }
 	if err := cmp.Or(inParallel(tx.parts, (*part).hasReconnected, checkHistory)...); err != nil {
 		return nil, err
@@ -78,7 +76,6 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 			cleanUp = append(cleanUp, f)
 		}
 	}
-
 	for _, f := range cleanUp {
 		f(ctx)
 	}
@@ -91,7 +88,6 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	for i, p := range parts {
 		appends[i] = eventstore.StreamAppend{Stream: p.stream, Expected: eventstore.ExpectedVersion(p.base.Last), Events: p.events}
 	}
-
 	results, err := tx.storage.AppendStreams(ctx, appends)
 	switch {
 	case eventstore.MaybeApplied(err) && ctx.Err() == nil:
@@ -134,7 +130,6 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 		if len(p.events) == 0 {
 			continue
 		}
-
 		o := p.streams.find(ctx, p.stream, p.base.Last, p.events, cause)
 		// Another writer has taken the event number that our append needs. Even if our request is still in flight, the
 		// server will reject it, so treat this as an ordinary conflict.
@@ -149,7 +144,6 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 	return results, nil
 }
 
-// maxParallelReads is how many streams a transaction reads concurrently when it checks them for changes.
 const maxParallelReads = 128
 
 // inParallel reads the selected streams of a transaction concurrently. The error at index i belongs to parts[i].
@@ -172,7 +166,6 @@ func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) [
 		})
 	}
 	reads.Wait()
-
 	for _, relay := range relays {
 		relay.Raise() // if a read panicked, panic again in the calling goroutine
 	}

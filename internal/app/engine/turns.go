@@ -32,7 +32,6 @@ func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, erro
 	if _, err := e.await(ctx, c); err != nil {
 		return heldTurn{}, err
 	}
-
 	isLost := func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()

@@ -20,7 +20,6 @@ func CheckVersions(appends []eventstore.StreamAppend, last func(stream string) i
 		end := a.Expected + eventstore.ExpectedVersion(len(a.Events))
 		results[i] = eventstore.WriteResult{First: min(a.Expected+1, end), Last: end}
 	}
-
 	if len(conflicts) > 0 {
 		return nil, errors.Join(conflicts...)
 	}

@@ -15,9 +15,8 @@ import (
 type Bound struct {
 	Client  *eventstore.Client
 	Options []eventstore.ReadOption // such as a login, but no filter
-
-	pages int                   // how often IsReached has been called
-	end   eventstore.Checkpoint // the end of the log, at which the loop stops; zero until we have looked it up
+	pages   int                     // how often IsReached has been called
+	end     eventstore.Checkpoint   // the end of the log, at which the loop stops; zero until we have looked it up
 }
 
 // quietPages is how many pages we read before asking the server where the log ends. A loop that is nearly caught up on

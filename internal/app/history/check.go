@@ -39,8 +39,7 @@ func (s Stream) options(more ...eventstore.ReadOption) []eventstore.ReadOption {
 }
 
 // Check compares a fingerprint with the server. That takes one request if the record is there, and none for a zero
-// fingerprint. With Changed, the error matches eventstore.ErrHistoryChanged. With any other error the result is
-// Unknown.
+// fingerprint. With Changed, the error matches eventstore.ErrHistoryChanged. With other errors the result is Unknown.
 func (s Stream) Check(ctx context.Context, m Fingerprint) (CheckResult, error) {
 	if m.IsZero() {
 		return Gone, nil

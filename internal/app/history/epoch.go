@@ -72,7 +72,6 @@ func (s Stream) CheckEpoch(ctx context.Context, m *Fingerprint, next *eventstore
 		return fmt.Errorf("%w: %w: %q starts over at event %d",
 			eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)
 	}
-
 	m.Projection, m.Epoch = epochOf(next)
 	return nil
 }

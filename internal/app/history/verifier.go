@@ -17,8 +17,7 @@ type Verifier struct {
 	Point
 
 	connection int64 // identifies the connection on which the reader last subscribed
-	// result says whether the server still had the reader's last event when we last checked. It may not, for example
-	// after a restore from backup.
+	// result says whether the last check found the reader's last event on the server. A restored backup may lack it.
 	result CheckResult
 }
 
@@ -40,8 +39,7 @@ func (t *Verifier) Resume() (isNew bool) {
 	return isNew
 }
 
-// Reconnected reports whether the client has lost its connection since Resume. Replies may come from another history
-// then.
+// Reconnected reports whether the client has lost its connection since Resume, so replies may be from another history.
 func (t *Verifier) Reconnected() bool { return t.Client.Transport().Connection() != t.connection }
 
 // Invalidate records that the fingerprint must be checked before the reader continues.

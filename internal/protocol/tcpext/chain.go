@@ -11,7 +11,6 @@ import (
 // a chain in order, even across streams, and sends no more of them after a failure.
 type Chained struct {
 	*messages.Append
-
 	Chain uint64 // identifies the chain on its connection; not 0
 }
 

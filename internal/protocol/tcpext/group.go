@@ -33,7 +33,6 @@ func AddStartAndFilter(m proto.Message, from Position, filter *pb.Filter) {
 		encoded, _ := proto.Marshal(filter) // fails only if a required field is missing, and we set them all
 		fields = wire.AppendBytes(fields, fieldFilter, encoded)
 	}
-
 	m.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, fieldStartAndFilter, protowire.BytesType), fields))
 }
 
@@ -88,7 +87,6 @@ func ParseGroupInfo(body []byte) (info *rpcpb.GroupInfo, denied bool, err error)
 	if len(body) == 0 || string(body) == groupInfoDenied {
 		return nil, len(body) > 0, nil
 	}
-
 	info = new(rpcpb.GroupInfo)
 	return info, false, proto.Unmarshal(body, info)
 }

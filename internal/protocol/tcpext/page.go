@@ -24,8 +24,7 @@ const (
 	fieldPreviousID = 1006
 )
 
-// fieldLastID is the number of the protobuf field in which the reply to a PageRequest may carry the ID of the page's
-// last event.
+// fieldLastID is the protobuf field in which the reply to a PageRequest may carry the ID of the page's last event.
 const fieldLastID = 1007
 
 // PageRequest is a request for a page that is part of a longer read.
@@ -41,7 +40,6 @@ type Part struct {
 	AnySize   bool  // the count of the request is only an upper limit, because the caller has not chosen it
 	Continues bool  // the read has had earlier pages, so this one must come from the same node
 	OmitLast  bool  // the caller does not need the last number of a stream that is not found, which costs another call
-
 	// PreviousID is the ID of the last event of the previous page, as LastID returned it, or zero. If a node has this
 	// event, it has the same history as the node that served that page.
 	PreviousID uuid.UUID
@@ -90,9 +88,8 @@ func ParsePart(body []byte) (p Part, ok bool) {
 	return p, ok
 }
 
-// AppendLastID adds the ID of a page's last event to the reply to a PageRequest. The client needs it separately,
-// because it asks for the next page before it decodes the events. id is zero if the next call should not read that
-// event again.
+// AppendLastID adds the ID of a page's last event to the reply to a PageRequest. The client needs it separately, as
+// it asks for the next page before it decodes the events. id is zero if the next call should not reread that event.
 func AppendLastID(b []byte, id uuid.UUID) []byte { return appendID(b, fieldLastID, id) }
 
 // LastID returns the ID that AppendLastID has added to a reply, or zero.
@@ -105,7 +102,6 @@ func LastID(reply []byte) (id uuid.UUID) {
 	return id
 }
 
-// appendID appends a UUID as a protobuf field. It omits the field if the UUID is zero.
 func appendID(b []byte, field protowire.Number, id uuid.UUID) []byte {
 	if id == uuid.Nil {
 		return b
@@ -113,13 +109,11 @@ func appendID(b []byte, field protowire.Number, id uuid.UUID) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, field, wire.Text), id[:])
 }
 
-// AppendFilteredTail appends the fields that follow the events of a filtered page. An unfiltered page uses different
-// field numbers for them.
+// AppendFilteredTail appends the fields that follow a filtered page's events. Unfiltered pages number them differently.
 func AppendFilteredTail(b []byte, page *messages.AllPage) []byte {
 	b = wire.AppendInt(b, 4, page.NextCommit)
 	b = wire.AppendInt(b, 5, page.NextPrepare)
 	b = wire.AppendBool(b, 6, page.EndOfStream)
-
 	if page.Result != messages.ReadAllSuccess {
 		b = wire.AppendInt(b, 7, int64(page.Result))
 	}

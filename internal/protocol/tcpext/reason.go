@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// Reason classifies a failure for which the TCP protocol has no result code. It travels as a fixed prefix of the
-// reply's text.
+// Reason classifies a failure that has no result code in the TCP protocol. It is a fixed prefix of the reply's text.
 type Reason uint8
 
 // The reasons.

@@ -15,8 +15,7 @@ const (
 	AppendStreamsCompleted messages.Command = 0xE1
 )
 
-// Malfunction is the result of an append to several streams after an unexpected error of the node. The events may have
-// been stored.
+// Malfunction is the result of AppendStreams after an unexpected error of the node. The events may have been stored.
 const Malfunction messages.OperationResult = 100
 
 // SeveralResult is the reply AppendStreamsCompleted.
@@ -50,7 +49,6 @@ func (m *SeveralResult) Decode(body []byte) (err error) {
 		for _, s := range reply.GetStreams() {
 			m.Last[s.GetStream()] = s.GetState()
 		}
-
 	case messages.WrongExpectedVersion:
 		var failed rpcpb.FailedChecks
 		err = proto.Unmarshal(body[1:], &failed)
@@ -58,7 +56,6 @@ func (m *SeveralResult) Decode(body []byte) (err error) {
 			c := check.GetConflict()
 			m.Failed = append(m.Failed, FailedStream{c.GetStream(), c.GetExpected(), c.GetActual()})
 		}
-
 	default:
 		m.Message = string(body[1:])
 	}

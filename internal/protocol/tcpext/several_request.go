@@ -27,7 +27,6 @@ const expectAny = -2
 func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 	var m rpcpb.SeveralRequest
 	names, ids := make(map[string]string), make(map[uuid.UUID]bool)
-
 	for _, p := range parts {
 		folded := strings.ToUpper(strings.ToLower(p.Stream))
 		other, known := names[folded]
@@ -55,7 +54,6 @@ func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 			if err != nil {
 				return nil, fmt.Errorf("stream %.200q: events[%d]: %w", p.Stream, i, err)
 			}
-
 			ids[e.ID] = true
 			m.Records = append(m.Records, record)
 		}
@@ -81,12 +79,10 @@ func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error)
 	if e.ContentType == 1 {
 		schema.Format = rpcpb.SeveralRecord_Json
 	}
-
 	properties, err := propertiesOf(e.Metadata, schema)
 	if err != nil {
 		return nil, fmt.Errorf("the server would alter the metadata: %w", err)
 	}
-
 	id := proto.String(e.ID.String())
 	return &rpcpb.SeveralRecord{Id: id, Stream: stream, Schema: schema, Data: e.Data, Properties: properties}, nil
 }
@@ -141,7 +137,6 @@ type valueDecoder struct {
 func (d valueDecoder) token() (json.Token, error) {
 	start := d.InputOffset()
 	t, err := d.Token()
-
 	s, _ := t.(string)
 	if strings.ContainsRune(s, utf8.RuneError) && hasUnpairedSurrogate(d.text[start:d.InputOffset()]) {
 		return nil, fmt.Errorf("the string %.100q is not valid Unicode", s)
@@ -155,7 +150,6 @@ func hasUnpairedSurrogate(text []byte) bool {
 		if text[i] != '\\' {
 			continue
 		}
-
 		first := escapedRune(text[i:])
 		switch {
 		case !utf16.IsSurrogate(first):
@@ -226,7 +220,6 @@ func (d valueDecoder) object(depth int) (*rpcpb.Value, error) {
 		keys[key] = true
 		object.Properties = append(object.Properties, &rpcpb.Property{Key: key, Value: v})
 	}
-
 	_, err := d.Token()
 	return &rpcpb.Value{Kind: &rpcpb.Value_Object_{Object: object}}, err
 }
@@ -240,7 +233,6 @@ func (d valueDecoder) list(depth int) (*rpcpb.Value, error) {
 		}
 		list.Values = append(list.Values, v)
 	}
-
 	_, err := d.Token()
 	return &rpcpb.Value{Kind: &rpcpb.Value_List_{List: list}}, err
 }

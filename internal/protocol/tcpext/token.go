@@ -13,8 +13,7 @@ import (
 const MaxToken = 16 << 10
 
 const (
-	// tokenPassword is a dummy password that marks a frame as authenticated by a bearer token. It is sent with an empty
-	// user name, and the token itself goes in the frame's body.
+	// tokenPassword is a dummy password. With an empty user name, it marks a frame as authenticated by a token.
 	tokenPassword          = "token"
 	tokenCredentialsPrefix = "\x00\x05" + tokenPassword
 )
@@ -39,7 +38,6 @@ func CutToken(body []byte) (token, request []byte, err error) {
 	if len(body) < 2 || len(body) < 2+int(binary.LittleEndian.Uint16(body)) {
 		return nil, nil, errors.New("the frame ends inside the token")
 	}
-
 	end := 2 + int(binary.LittleEndian.Uint16(body))
 	return body[2:end], body[end:], nil
 }
