@@ -12,7 +12,6 @@ import (
 // They never overestimate the size, so a write that fits into a network frame always passes. They can underestimate it,
 // for example by ignoring the credentials. An oversized write that slips through fails later, when it is encoded.
 
-// checkEvents validates the events of an append or a transaction and returns their total encoded size.
 func checkEvents(events []EventData) (size int64, err error) {
 	for i := range events {
 		err = events[i].check()
@@ -24,7 +23,6 @@ func checkEvents(events []EventData) (size int64, err error) {
 	return size, nil
 }
 
-// encodedSize returns how many bytes the event takes in the protobuf message of an append.
 func (e *EventData) encodedSize() int64 {
 	const fixed = 22 // bytes for the event ID and for the content types of the data and the metadata
 	size := fixed + fieldSize(len(e.Type)) + fieldSize(len(e.Data))
@@ -37,7 +35,6 @@ func (e *EventData) encodedSize() int64 {
 // fieldSize returns the size of a protobuf field with n bytes and a tag of one byte.
 func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 
-// checkStreamsSize returns an error if an AppendStreams request cannot fit into a network frame.
 func checkStreamsSize(appends []StreamAppend) error {
 	size := streamsSize(appends, func(metadata []byte) int { return len(metadata) })
 	if size > messages.MaxFrame {
@@ -63,8 +60,7 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	return size
 }
 
-// checkCustomSize returns an error if the custom keys and values alone are too large for a metadata event. It
-// lets a caller reject the metadata before encoding it.
+// checkCustomSize lets a caller reject metadata before encoding it, if the custom keys and values alone are too large.
 func (m *StreamMetadata) checkCustomSize() error {
 	var size int64
 	for key, value := range m.Custom {
@@ -88,7 +84,6 @@ func jsonTextSize(value []byte) (size int) {
 		if !inString {
 			continue
 		}
-
 		size++
 		if value[i] == '\\' && i+1 < len(value) {
 			i++

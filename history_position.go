@@ -16,16 +16,14 @@ import (
 const (
 	maxRejections  = 5                      // a log position counts as invalid once this many reads at it are rejected
 	rejectionPause = 150 * time.Millisecond // minimum time between a rejection and the next read at that position
-
 	// rejectionLifetime is how long we remember that the server rejected reads at a position. The real cause may have
 	// been a long outage, so we eventually give the position another chance.
 	rejectionLifetime = time.Minute
 )
 
 // positionChecks keeps the client from sending many reads at an invalid position in $all. The server rejects such a
-// read, but a version before 25.0 can afterwards return an event with the wrong stream name, to any client.
-//
-// So goroutines that want to read at the same position take turns, and all give up after maxRejections rejections in
+// read, but a version before 25.0 can afterwards return an event with the wrong stream name, to any client. So
+// goroutines that want to read at the same position take turns, and all give up after maxRejections rejections in
 // total. The count is dropped when a read succeeds, or after rejectionLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
@@ -51,7 +49,6 @@ type positionCheck struct {
 	message    string // the server's message in the last rejection
 }
 
-// entry returns the record of how the server has answered reads at a position, creating it if necessary.
 func (s *positionChecks) entry(key positionKey) *positionCheck {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,7 +65,6 @@ func (s *positionChecks) entry(key positionKey) *positionCheck {
 func (s *positionChecks) remove(p *positionCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
 	p.expiry.Stop()
 	if s.entries[p.key] == p {
 		delete(s.entries, p.key)
@@ -83,8 +79,7 @@ func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOpt
 		if rejection == nil {
 			return page, err
 		}
-		// readWithLock also limits rejections, but it counts them per connection. If the client keeps reconnecting,
-		// that limit is never reached, so count our own attempts as well.
+		// readWithLock counts rejections per connection, so its limit is never reached if we keep reconnecting.
 		if attempt == maxRejections {
 			return page, invalidPositionError(at, rejection.Message)
 		}
@@ -116,9 +111,7 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 	}
 }
 
-// readWithLock makes one attempt to read at a position in $all that may be invalid. Invalid reads can corrupt the later
-// replies of a server before 25.0. So only one goroutine tries at a time, until the position proves valid. Once it has
-// been rejected maxRejections times on this connection, readWithLock fails without asking the server.
+// readWithLock makes one attempt to read at a position in $all that may be invalid, by the rules of positionChecks.
 func (h historyCheck) readWithLock(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
@@ -154,9 +147,8 @@ func (h historyCheck) readWithLock(
 	return page, rejection, err
 }
 
-// readPosition reads one event of $all at a checkpoint. The page is empty if the checkpoint is past the end of the log.
-// If the server refuses this read but can serve others, the checkpoint is probably invalid. That refusal is returned as
-// the second result, with a nil error.
+// readPosition reads one event of $all at a checkpoint. The page is empty past the end of the log. If the server
+// refuses this read but serves others, the checkpoint is probably invalid, and rejection is set instead of err.
 func (h historyCheck) readPosition(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {

@@ -137,7 +137,6 @@ func WithHooks(hooks ...Hook) Option {
 	})
 }
 
-// hooks holds the hooks of a client, grouped by the interfaces that they implement.
 type hooks struct {
 	traceCall    []TraceCall
 	onDial       []OnDial
@@ -148,8 +147,7 @@ type hooks struct {
 	onHeartbeat  []OnHeartbeat
 	onRetry      []OnRetry
 	onLateFrame  []OnLateFrame
-
-	err error // set if WithHooks got a value that implements no hook interface
+	err          error // set if WithHooks got a value that implements no hook interface
 
 	// The goroutines that notice heartbeats, retries and late frames must not block. So they send a notification to
 	// this channel, and a separate goroutine calls the hooks.
@@ -177,7 +175,6 @@ func (h *hooks) add(hook Hook) {
 	}
 }
 
-// add appends hook to the list if it implements the interface T, and reports whether it does.
 func add[T any](to *[]T, hook Hook) bool {
 	t, ok := hook.(T)
 	if ok {
@@ -240,7 +237,6 @@ func streamOf(r messages.Request) string {
 	return messages.StreamOf(r)
 }
 
-// callStarted runs the TraceCallStart and OnCallStart hooks, and returns the context for the rest of the call.
 func (h *hooks) callStarted(ctx context.Context, r messages.Request) context.Context {
 	info := CallStartInfo{Command: r.Command(), Stream: streamOf(r)}
 	for _, hook := range h.traceCall {
@@ -254,7 +250,6 @@ func (h *hooks) callStarted(ctx context.Context, r messages.Request) context.Con
 	return ctx
 }
 
-// callEnded runs the OnCallEnd hooks, and then the TraceCallEnd hooks in reverse order.
 func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport.CallEnd) {
 	info := CallEndInfo{
 		Command:  r.Command(),
@@ -266,7 +261,6 @@ func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport
 		Took:     end.Took,
 		Err:      end.Err,
 	}
-
 	for _, hook := range h.onCallEnd {
 		hook.OnCallEnd(info)
 	}
@@ -275,8 +269,7 @@ func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport
 	}
 }
 
-// queue passes a notification to the goroutine that calls the hooks. It never blocks, and drops the notification if the
-// queue is full.
+// queue passes a notification to the goroutine that calls the hooks, or drops it if the queue is full.
 func (h *hooks) queue(info any) {
 	select {
 	case h.queued <- info:
@@ -284,8 +277,7 @@ func (h *hooks) queue(info any) {
 	}
 }
 
-// start launches the goroutine that delivers queued notifications to the hooks, if any hook needs it. The goroutine
-// runs until stop is called.
+// start launches the goroutine that delivers queued notifications, if any hook needs it. It runs until stop is called.
 func (h *hooks) start(ctx context.Context) {
 	if h.queued == nil {
 		return

@@ -21,7 +21,6 @@ func (m *StreamMetadata) readEvent(e *Event) error {
 	if !e.JSON {
 		return errors.New("its content type is not JSON")
 	}
-
 	if m.UnmarshalJSON(bytes.TrimPrefix(e.Data, []byte("\uFEFF"))) == nil {
 		return nil
 	}
@@ -56,8 +55,7 @@ func strictValue(m *streammeta.Member) string {
 	return string(quoted)
 }
 
-// readEvent parses an event of the $settings stream into s. It tolerates the malformed JSON that servers tolerate. If
-// even a server would ignore the event, it returns an error that says why.
+// readEvent parses an event of $settings into s as leniently as servers do. If servers ignore it, the error says why.
 func (s *SystemSettings) readEvent(e *Event) error {
 	lists := map[string]**ACL{"$userStreamAcl": &s.UserStreams, "$systemStreamAcl": &s.SystemStreams}
 	for _, member := range streammeta.Members(e.Data) {

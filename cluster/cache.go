@@ -16,11 +16,9 @@ type viewCache struct {
 	arrived  chan struct{}             // closed when expected becomes empty; nil while it is empty
 }
 
-// store caches views for the duration d.
 func (c *viewCache) store(views []view, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	c.views = views
 	c.until = time.Now().Add(d)
 }
@@ -31,7 +29,6 @@ func (c *viewCache) invalidate() { c.store(nil, 0) }
 func (c *viewCache) current() []view {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	if time.Now().Before(c.until) {
 		return c.views
 	}
@@ -51,17 +48,14 @@ func (c *viewCache) await(ctx context.Context) []view {
 	return c.current()
 }
 
-// arrival returns a channel that is closed when all slow fetches of the member list have ended, or nil if there are
-// none. A slow fetch suggests that the nodes are overloaded, so it is better to wait for it than to start another.
+// arrival returns a channel that is closed when all slow fetches of the member list have ended, or nil if none runs.
 func (c *viewCache) arrival() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	return c.arrived
 }
 
-// expect tells other goroutines to wait for the member list that r is fetching, instead of requesting it themselves. We
-// call it when the nodes seem too overloaded for more requests. The caller must call stopExpecting afterward.
+// expect makes other goroutines wait for the member list that r is fetching. The caller must call stopExpecting later.
 func (c *viewCache) expect(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,8 +67,7 @@ func (c *viewCache) expect(r *gossipRound) {
 	c.expected[r] = struct{}{}
 }
 
-// stopExpecting tells other goroutines to stop waiting for the member list that r is fetching. They wake up once no
-// other such fetch is left. They then use the cached member list if there is one, or request it themselves.
+// stopExpecting undoes expect. The waiting goroutines wake up once no other fetch is expected.
 func (c *viewCache) stopExpecting(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -70,7 +70,6 @@ func parse(b []byte) ([]Member, guarantees, error) {
 	return members, d.writeGuarantees(), nil
 }
 
-// checkCount returns an error if a gossip reply has no members, or more than any real cluster has.
 func checkCount(members int) error {
 	switch {
 	case members == 0:
@@ -81,7 +80,6 @@ func checkCount(members int) error {
 	return nil
 }
 
-// writeGuarantees derives the cluster's guarantees for writes from the server versions of its live nodes.
 func (d *gossipDocument) writeGuarantees() guarantees {
 	var nodes, newer, older int
 	for _, m := range d.Members {

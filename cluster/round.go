@@ -23,15 +23,13 @@ type seed struct {
 
 // reply is the result of a gossip request to a node, or of a DNS lookup.
 type reply struct {
-	view // the node's description of the cluster; empty after a lookup or an error
-
+	view         // the node's description of the cluster; empty after a lookup or an error
 	from  seed   // the node that replied
 	seeds []seed // the nodes that a DNS lookup found; err is set too if some records were invalid
 	err   error
 }
 
-// maxSeeds limits how many nodes we take from one DNS lookup. It also limits the combined list of configured and
-// remembered nodes.
+// maxSeeds limits the nodes that we take from one DNS lookup, and the combined list of configured and remembered nodes.
 const maxSeeds = 256
 
 // collectViews asks nodes for their member lists until isEnough accepts one, all have answered, or time runs out. It
@@ -39,12 +37,9 @@ const maxSeeds = 256
 func (g *Gossip) collectViews(ctx context.Context, isEnough func(view) bool) ([]view, error) {
 	long := g.newLongRound()
 	defer g.cache.stopExpecting(long)
-
 	return g.runWithRepeats(ctx, long, isEnough)
 }
 
-// newLongRound returns a gossip round with the long timeout: each request may take the longer of Config.Timeout and
-// Config.MaxTimeout.
 func (g *Gossip) newLongRound() *gossipRound {
 	return g.newRound(max(g.cfg.Timeout, g.cfg.MaxTimeout), new(busyNodes))
 }
@@ -111,12 +106,8 @@ type gossipRound struct {
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
 	named   []string      // addresses from the configuration or DNS, trusted to be in our cluster
 
-	// busy holds the nodes that have begun a TLS handshake with us but not replied yet. They may be overloaded, and
-	// another handshake would make that worse. We share the set with our retries, so that they can avoid these nodes.
-	busy *busyNodes
-	// hasAskedBusy is set once we have sent a request to a node that has yet to answer an earlier one. We do that for
-	// only one node, because such nodes may be overloaded.
-	hasAskedBusy bool
+	busy         *busyNodes // shared with our retries, so that they can avoid these nodes
+	hasAskedBusy bool       // we have sent a request to a node in busy, which admit allows only once
 
 	views               []view
 	failures            []error
@@ -189,7 +180,6 @@ func timeLeft(start time.Time, timeout time.Duration) time.Duration {
 	return left
 }
 
-// start runs a DNS lookup or a gossip request in a goroutine, which sends the result to r.replies.
 func (r *gossipRound) start(ctx context.Context, request func(context.Context) reply) {
 	r.running++
 	go func() {
@@ -216,8 +206,7 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// There is nothing to send now, but ask to be called again soon. While we wait for replies, we must keep checking
-	// whether the nodes have become overloaded.
+	// There is nothing to send now. But while we wait for replies, we must keep checking the nodes for overload.
 	return time.After(busyDelay)
 }
 
@@ -268,9 +257,8 @@ func (r *gossipRound) failure(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
 }
 
-// requestKey returns the key by which we remember that we have asked a node. It is normally just the dialed address.
-// But a certificate that is rejected for one host name may be valid for another. So if the name to verify can vary, it
-// is part of the key too.
+// requestKey returns the key by which we remember that we have asked a node, normally just the dialed address. If the
+// host name to verify can vary, it is part of the key, because a certificate may be valid for only one of the names.
 func (g *Gossip) requestKey(s seed) seed {
 	if g.cfg.TLS == nil || g.cfg.TLS.ServerName != "" {
 		return seed{dial: s.dial}
@@ -279,8 +267,7 @@ func (g *Gossip) requestKey(s seed) seed {
 	return seed{dial: s.dial, name: cmp.Or(s.name, host)}
 }
 
-// hideRefused wraps an error so that it no longer matches ErrRefused. That keeps the client retrying when only some of
-// the nodes have failed permanently.
+// hideRefused keeps an error from matching ErrRefused, so that the client retries if only some nodes fail permanently.
 type hideRefused struct{ error }
 
 func (u hideRefused) Is(target error) bool { return target != ErrRefused && errors.Is(u.error, target) }
@@ -295,7 +282,6 @@ func (g *Gossip) seeds() []seed {
 	g.mu.Lock()
 	all = append(all, g.known...)
 	g.mu.Unlock()
-
 	return shuffled(all)
 }
 

@@ -15,10 +15,8 @@ const earlyReplyInterval = 500 * time.Millisecond
 // timedReader keeps a long download from being mistaken for a dead connection. As it reads the socket, it notes that
 // the server is alive, and sends heartbeat replies to show that the client is too. Only the read loop uses it.
 type timedReader struct {
-	c *Conn
-	// writes is how many socket writes the connection had made when we last looked. If its count is higher now, the
-	// client has sent something in the meantime.
-	writes     int64
+	c          *Conn
+	writes     int64         // how many socket writes the connection had made when we last looked
 	quietSince time.Duration // when we last noticed the client sending anything, measured from Conn.epoch
 }
 
@@ -44,8 +42,7 @@ func (r *timedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// recordArrival notes that bytes have arrived, which proves that the server is alive. If we have sent nothing for a
-// while, it also tells the server that we are alive.
+// recordArrival notes that the server is alive. If we have sent nothing for a while, it also sends a heartbeat reply.
 func (r *timedReader) recordArrival() {
 	c := r.c
 	now, writes := c.now(), c.writes.Load() // counts a write in progress too, as the server may have answered it

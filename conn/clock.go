@@ -45,9 +45,8 @@ func (c *Conn) clockLoop() {
 			continue
 		}
 
-		// A heartbeat reply may sit unread in the socket while the read loop is busy, and must not count as overdue. So
-		// track when the loop was last busy. It is idle only if readSequence is unchanged and odd, meaning blocked in
-		// Read.
+		// A heartbeat reply may sit unread in the socket while the read loop is busy, and must not count as overdue.
+		// The loop is idle only if readSequence is unchanged and odd, which means that it is blocked in Read.
 		if sequence := c.readSequence.Load(); sequence != lastSequence || sequence%2 == 0 {
 			lastBusy, lastSequence = now, sequence
 		}
@@ -114,12 +113,10 @@ func (c *Conn) heartbeatDeadline(now, queued, lastRead, lastBusy time.Duration) 
 	return deadline
 }
 
-// unwritten returns how many queued bytes have not been written to the socket yet. Heartbeats and read requests do not
-// count.
+// unwritten returns how many queued bytes are not written to the socket yet, not counting heartbeats and read requests.
 func (c *Conn) unwritten() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	return c.out.total - c.written.Load()
 }
 

@@ -63,8 +63,7 @@ type SlowError struct {
 	Received int64 // bytes that arrived since the request was queued
 }
 
-// slowBytes is the threshold for a SlowError. A timeout is reported as a SlowError if at least this many bytes have
-// arrived since the request was queued.
+// slowBytes is how many bytes must have arrived since a request was queued for its timeout to be a SlowError.
 const slowBytes = 16 << 10
 
 // Error returns how many bytes arrived.
@@ -159,7 +158,6 @@ func (t *table) find(k Ticket) *entry {
 	return t.overflow[k]
 }
 
-// add registers a request. If its slot is taken, add grows the table or puts the request in the overflow map.
 func (t *table) add(e entry) {
 	slot := t.slot(e.ticket)
 	for slot.waiter != nil {
@@ -180,7 +178,6 @@ func (t *table) add(e entry) {
 	}
 }
 
-// grow doubles the number of slots.
 func (t *table) grow() {
 	before := t.slots
 	t.slots = make([]entry, 2*len(before))
@@ -338,7 +335,6 @@ func (c *Conn) Send(k Ticket, r messages.Request, credentials []byte) error {
 func (c *Conn) Queue(k Ticket, r messages.Request, credentials []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	return c.queue(k, r, credentials)
 }
 
@@ -366,9 +362,8 @@ func (c *Conn) Forget(k Ticket) bool {
 	return true
 }
 
-// sendTime returns the start time for the timeout of a newly queued request. Requests that will be written in the same
-// batch share one timestamp, because reading the clock costs as much as encoding a small request. The caller must hold
-// c.mu.
+// sendTime returns the start time for the timeout of a newly queued request. Requests that are written together share
+// one timestamp, because reading the clock costs as much as encoding a small request. The caller must hold c.mu.
 func (c *Conn) sendTime() time.Duration {
 	if c.out.busy || c.out.sendTime == 0 {
 		c.out.sendTime = c.now()

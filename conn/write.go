@@ -29,16 +29,14 @@ type outbox struct {
 	unflushed       []byte // bytes that the socket did not accept from Flush; the write loop writes them first
 	spare           []byte // an empty buffer that takes new requests while Flush writes
 	busy            bool   // the write loop or Flush is writing
-	// sendTime caches the current time, because asking the clock for every request is slow. Requests that are queued
-	// together count their timeouts from it. It is reset to 0 when they leave the queue.
+	// sendTime caches the result of Conn.sendTime for the queued requests. It is reset to 0 when they leave the queue.
 	sendTime time.Duration
 	total    int64         // bytes of all requests ever queued, except for priority frames
 	wake     chan struct{} // wakes the write loop; its capacity is 1, so that senders never block
 }
 
-// hasPriority reports whether a request may overtake queued requests. Read requests may, because they change nothing,
-// and so they need not wait behind large writes. A Ping may not, because its reply has to prove that the server has
-// received all earlier requests.
+// hasPriority reports whether a request may overtake queued requests, such as large writes. Reads may, because they
+// change nothing. A Ping may not, because its reply has to prove that the server has received all earlier requests.
 func hasPriority(c messages.Command) bool {
 	switch c {
 	case messages.ReadEvent, messages.ReadStreamEventsForward, messages.ReadStreamEventsBackward,
@@ -106,8 +104,7 @@ func (c *Conn) writeLoop() {
 			return
 		}
 
-		// Yield, so that other goroutines can add their requests to this batch before we write it. This is the
-		// optimization that raises throughput the most here.
+		// Yield, so that other goroutines can add requests to this batch. No optimization here gains more throughput.
 		runtime.Gosched()
 
 		c.mu.Lock()
@@ -205,8 +202,7 @@ func (c *Conn) Flush() {
 	}
 }
 
-// closeReasonTimeout is how long the read loop keeps reading after a failed write, in case the server has sent its
-// reason for closing the connection.
+// closeReasonTimeout is how long the read loop keeps reading after a failed write; see terminateAfterReading.
 const closeReasonTimeout = 100 * time.Millisecond
 
 // terminateAfterReading records a failed write, and sets a read deadline so that the read loop soon terminates the
@@ -215,7 +211,6 @@ const closeReasonTimeout = 100 * time.Millisecond
 func (c *Conn) terminateAfterReading(writeErr error) {
 	c.writeErr.Store(&writeErr)
 	c.writeStarted.Store(0)
-
 	if err := c.nc.SetReadDeadline(time.Now().Add(closeReasonTimeout)); err != nil {
 		c.terminateAsLost(withoutAddresses(writeErr))
 	}

@@ -40,8 +40,7 @@ const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
 	// gatherLimit is the size in bytes at which we stop waiting for a batch to grow. Larger batches would hardly save
-	// the server any work. Small batches also let work overlap: some callers can continue while the server is still
-	// storing the appends of others.
+	// the server any work, and small batches let some callers continue while the server stores the appends of others.
 	gatherLimit = 16 << 10
 
 	noStream = -1 // as an expected version: the stream must not exist. Lower values are wildcards such as Any
@@ -60,13 +59,10 @@ type Append[T any] struct {
 	Async         bool // the append must be stored before later appends
 	IDs           IDs
 
-	sent bool // the append is in flight
-	// follows means that the append was pipelined: it must be stored after the previous append, but we sent it without
-	// waiting for that append's reply (rule 3 of the package doc).
-	follows bool
-	// unchecked means that we must verify that this append was stored in order. We set it on two consecutive appends
-	// that must stay in order, but are in flight together without an exact expected version. The server accepts those
-	// in either order.
+	sent    bool // the append is in flight
+	follows bool // the append must be stored after the previous one, but was sent without waiting for its reply
+	// unchecked is set on two consecutive appends that must stay in order, but are in flight together without an exact
+	// expected version. The server accepts those in either order, so we must verify how it has stored them.
 	unchecked bool
 	retries   bool // the request that carries this append has failed and is being retried
 	// group restricts batching: only appends with the same value may share a request. It is 0 until the append is
@@ -97,7 +93,6 @@ func (a *Append[T]) continues(prev *Append[T]) bool {
 	return a.Expected == expected && a.Events > 0 && prev.Events > 0 && !a.Metadata && !prev.Metadata
 }
 
-// hasSenderOf reports whether both appends have the same credentials and the same RequireLeader setting.
 func (a *Append[T]) hasSenderOf(b *Append[T]) bool {
 	return a.RequireLeader == b.RequireLeader && bytes.Equal(a.Login, b.Login)
 }
@@ -113,8 +108,7 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends linked.List[Append[T]]
-	// next points to the append to send next. Appends that are requeued after a failure do not change the pointer right
-	// away. Once nothing is in flight, we reset it to the head of the queue.
+	// next points to the append to send next. It moves back to requeued appends only once nothing is in flight.
 	next        *Append[T]
 	waitingSize int    // the total Size of the waiting appends
 	groups      uint64 // counter for Append.group, the tag that says which resent appends may share a request
@@ -123,18 +117,14 @@ type Queue[T any] struct {
 	async     int // how many appends in flight have Async set
 	unordered int // how many of the Async appends in flight may be stored in any order (isUnordered)
 
-	due bool // time is up for collecting a larger batch; send what is waiting
-	// pipelined means that we sent an append without waiting for the reply to an earlier one, although their order
-	// matters. It stays set until nothing is in flight.
-	pipelined bool
+	due       bool // time is up for collecting a larger batch; send what is waiting
+	pipelined bool // an append was sent under rule 3 of the package doc; stays set until nothing is in flight
 	draining  bool // some appends must be resent, so we send nothing until all requests in flight have ended
-	// lastFailed turns pipelining off from the time a request fails until one succeeds. A success does not count while
-	// we are still waiting to resend other appends.
+	// lastFailed turns pipelining off from a failed request until a request succeeds while no appends await resending.
 	lastFailed bool
 
-	// stored lets us detect that a retry has reordered appends. Say we send A and then B. A fails, B is stored as event
-	// 7, and A's retry is stored as event 8. To notice that, we must remember B's number. The slice holds such numbers
-	// for appends marked unchecked, in the order in which they were submitted, until they are no longer needed.
+	// stored holds the event numbers of unchecked appends, in call order, until they are no longer needed. They show
+	// when a retry reorders appends: we send A and then B, A fails, B is stored as event 7, and A's retry as event 8.
 	stored []storedAppend
 }
 
@@ -235,7 +225,6 @@ func (q *Queue[T]) maySend(a *Append[T]) bool {
 	case q.draining || a.Metadata:
 		return false
 	}
-	// Other appends are in flight. Send this one if its order does not matter, or if the server will keep the order.
 	return q.mayOvertake(a) || q.mayFollow(a)
 }
 
@@ -245,8 +234,7 @@ func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
 	return q.async == 0 || areAllUnordered
 }
 
-// mayFollow reports whether the given append can be pipelined, that is, sent before the previous one has its reply.
-// That is safe only if the server cannot store the two in the wrong order.
+// mayFollow reports whether the append can be sent before the previous one has its reply, and still be stored after it.
 func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	switch s := q.Server; {
 	case q.lastFailed || a.prev().retries || !a.continues(a.prev()):
@@ -258,14 +246,12 @@ func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	}
 }
 
-// setSent moves an append from waiting to in flight, or back, and updates the counters of the queue.
 func (q *Queue[T]) setSent(a *Append[T], sent bool) {
 	a.sent = sent
 	n := -1
 	if sent {
 		n = 1
 	}
-
 	q.waitingSize -= n * a.Size
 	if a.Async {
 		q.async += n

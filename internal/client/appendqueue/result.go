@@ -19,12 +19,10 @@ const (
 
 // Result is the result of a request.
 type Result struct {
-	Outcome Outcome
-	Unknown bool // the server may have stored an earlier attempt
-
-	First  int64 // for Stored: the number of the first event
-	Events int   // for Stored: how many events of the request the stream has
-
+	Outcome    Outcome
+	Unknown    bool  // the server may have stored an earlier attempt
+	First      int64 // for Stored: the number of the first event
+	Events     int   // for Stored: how many events of the request the stream has
 	Current    int64 // for WrongVersion: the number of the last event of the stream
 	HasCurrent bool  // Current is set; servers before 4.0 do not send it
 }
@@ -73,7 +71,6 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 
 	q.lastFailed = r.Outcome != Stored || q.draining
 	q.groups++
-
 	group := q.groups
 	offset, again := 0, false
 	for a := first; n > 0; n-- {
@@ -124,14 +121,12 @@ func (q *Queue[T]) classifyStored(a *Append[T], offset int, r *Result) Verdict {
 	return Done
 }
 
-// storedAppend pairs an append's place in call order with the event number at which it landed in the stream.
 type storedAppend struct {
 	sequence uint64
 	number   int64
 }
 
-// confirmOrder uses the event number that an append received to check that the server stored it in the order in which
-// it was submitted.
+// confirmOrder uses the event number that an append received to check that the server stored it in call order.
 func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m storedAppend, sequence uint64) int {
 		return cmp.Compare(m.sequence, sequence)
@@ -160,22 +155,18 @@ func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Ve
 	case r.Outcome != WrongVersion:
 		return Done
 	case r.Unknown:
-		// An earlier attempt may have stored some of these appends. The server looks for duplicates only at the start
-		// of a request. Resend each append separately, so that each is at the start and gets checked.
+		// An earlier attempt may have stored some appends. The server spots duplicates only at the start of a request.
 		return alone
 	case !a.isExact():
 		return Done
 	case !r.HasCurrent: // without the stream's current version, we cannot tell which appends conflict
 		return alone
 	case a.IDs != NewIDs && a.Expected < r.Current:
-		// This append may repeat events that are already stored. Sent on its own, it then succeeds as a duplicate.
-		return alone
+		return alone // the append may repeat stored events. Sent on its own, it then succeeds as a duplicate
 	case a.Expected == r.Current && offset == 0:
-		// The server reported a conflict although the version matches. The same batch would fail again, so split it up.
-		return alone
+		return alone // the server reported a conflict although the version matches, so the batch would fail again
 	case a.Expected == r.Current || again:
-		// The stream is at the version that this append expects, or may get there when an earlier append is resent.
-		return Again
+		return Again // the stream is at the expected version, or may get there when an earlier append is resent
 	}
 	return Done
 }

@@ -18,11 +18,9 @@ type Fingerprint[C any] struct {
 	ID uuid.UUID // the ID of the record itself, even if it is a link
 	// Target is the ID of a link's target. It takes precedence over the link's own ID, because a projection that
 	// rewrites a lost link gives it a new ID, and a program may derive the ID of a link from its number.
-	Target uuid.UUID
-	// Created is the time of the record in Unix milliseconds, or 0. Without it, a missing record of $all counts as
-	// Gone.
-	Created int64
-	IsLarge bool // the record or its target has at least LargeRecord bytes
+	Target  uuid.UUID
+	Created int64 // the time of the record in Unix milliseconds; if 0, a missing record of $all counts as Gone
+	IsLarge bool  // the record or its target has at least LargeRecord bytes
 
 	// Projection and Epoch are the ID and epoch of the projection that has written the record of a stream, if any. Only
 	// package history sets them.
@@ -47,9 +45,8 @@ func (m *Fingerprint[C]) SetTarget(link []byte, id uuid.UUID, size int) {
 	m.IsLarge = m.IsLarge || size >= LargeRecord
 }
 
-// SetCreated records the time of a record of $all, unless some servers hide the record's stream there. Such a record
-// can be missing although it is neither scavenged nor lost. See docs/maintainers/protocol.md, "Streams that `$all`
-// hides".
+// SetCreated records the time of a record of $all, unless some servers hide its stream there. Such a record can be
+// missing although it is neither scavenged nor lost. See docs/maintainers/protocol.md, "Streams that `$all` hides".
 func (m *Fingerprint[C]) SetCreated(stream string, created time.Time) {
 	mayBeHidden := stream == "$epoch-information" || strings.HasPrefix(stream, "$persistentsubscription-$all::")
 	if !mayBeHidden {

@@ -54,7 +54,6 @@ func (q *request) encode(query *Query) messages.Request {
 			from = min(from, math.MaxInt64-1)
 			count = int32(min(int64(count), math.MaxInt64-from))
 		}
-
 		q.stream = messages.StreamRead{
 			Stream:        query.Stream,
 			From:          from,
@@ -140,8 +139,7 @@ func (q *request) Shrink(cause error, connection int64) bool {
 	return true
 }
 
-// toleratedFailures returns how many failures of unknown cause we retry at the same page size, before we request fewer
-// events. Normally we shrink the page at the first failure.
+// toleratedFailures returns how many failures of unknown cause we retry at the same size before we shrink the page.
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
@@ -149,8 +147,7 @@ func (q *request) toleratedFailures(isLost bool) int {
 		// a small page, or over gRPC, where large replies don't cause disconnects.
 		return 7
 	case q.isChosen:
-		// The caller asked for this many events and may rely on getting them all. Try the same size once more.
-		return 1
+		return 1 // the caller may rely on getting as many events as it asked for, so try the same size once more
 	}
 	return 0
 }

@@ -21,15 +21,13 @@ type Shared struct {
 	shrunk   shrunk
 }
 
-// shrunk holds a temporary cap on the number of events in all automatically sized pages of a client. The server drops
-// the connection when its replies get too large. Once one read has run into huge events, the cap keeps other reads from
-// breaking the connection again.
+// shrunk holds a temporary cap on the number of events in all automatically sized pages of a client. Once a read has
+// run into events so huge that the server dropped the connection, the cap keeps other reads from breaking it again.
 type shrunk struct {
 	count int64
 	at    time.Time
 }
 
-// limit returns the most events that a page may have now.
 func (s *shrunk) limit() int64 {
 	if s.count == 0 || time.Since(s.at) > shrunkTime {
 		return MaxCount
@@ -50,16 +48,12 @@ type pageStats struct {
 type loss struct {
 	connection int64
 	at         time.Time
-	// Until this record expires, assume that every event takes at least eventCost bytes. Assuming larger events makes
-	// us request fewer at once.
-	eventCost int64
+	eventCost  int64 // until this record expires, we assume that every event takes at least this many bytes
 }
 
 const (
-	// memoryBudget caps the bytes that a client holds in prefetched or enlarged pages. Other pages don't count.
-	memoryBudget = 32 << 20
-	// maxKinds caps the map that remembers event sizes and timings for groups of similar reads. A full map is cleared.
-	maxKinds = 1000
+	memoryBudget = 32 << 20 // caps the bytes that a client holds in prefetched or enlarged pages; others don't count
+	maxKinds     = 1000     // caps the entries of Shared.kinds, which is cleared when it is full
 
 	// We limit the bytes in flight, so we must guess how large events are before we request them. The guess is normally
 	// at least minEventCost. A lost connection may mean that we guessed too low, so it raises that floor, up to
@@ -73,7 +67,6 @@ const (
 // NewShared returns the state for the readers of a transport.
 func NewShared(t *transport.Transport) *Shared { return &Shared{t: t} }
 
-// takeMemory reserves n bytes of the memory budget, and reports false if fewer are left.
 func (s *Shared) takeMemory(n int64) bool {
 	for used := s.memory.Load(); used+n <= memoryBudget; used = s.memory.Load() {
 		if s.memory.CompareAndSwap(used, used+n) {
@@ -89,7 +82,6 @@ func (s *Shared) eventCost(eventBytes int64) int64 {
 	if s.t.Protocol().Cursors {
 		return 0
 	}
-
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return max(eventBytes, s.lastLoss.currentCost(), transport.PageWindow/s.shrunk.limit())
@@ -102,9 +94,8 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// recordLoss makes the client request fewer events at once after a lost connection. The server disconnects when too
-// much data is waiting to be sent, so events may be larger than we thought. Several reads may report the same lost
-// connection, and only the first report has an effect.
+// recordLoss makes the client request fewer events at once after a lost connection, because events may be larger than
+// we thought. If several reads report the same lost connection, only the first report has an effect.
 func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,8 +104,7 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk is called when a read has lost the connection and cut its page to count events. It may briefly cap other
-// reads at that size too, so that they don't break the connection again.
+// recordShrunk may briefly cap all pages at count events, the size to which a read shrank after a lost connection.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,8 +114,7 @@ func (s *Shared) recordShrunk(count int64) {
 	}
 }
 
-// kindOf returns a cache key that is the same for reads whose events are probably of similar size. Streams such as
-// account-1 and account-2 share the key "account". A system stream, such as $ce-account, keeps its full name.
+// kindOf puts account-1 and account-2 in the category "account". A system stream, such as $ce-account, keeps its name.
 func kindOf(q *Query) kind {
 	if strings.HasPrefix(q.Stream, "$") {
 		return kind{q.Stream, q.Filter}
@@ -134,7 +123,6 @@ func kindOf(q *Query) kind {
 	return kind{category, q.Filter}
 }
 
-// lookUpStats returns the measurements of the last page that was read with the same category and filter as q, or zero.
 func (s *Shared) lookUpStats(q *Query) pageStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,12 +132,10 @@ func (s *Shared) lookUpStats(q *Query) pageStats {
 	return pageStats{}
 }
 
-// recordStats stores the measurements of a page for later reads with the same category and filter as q.
 func (s *Shared) recordStats(q *Query, e pageStats) {
 	k := kindOf(q)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
 	known := s.kinds[k]
 	if known == nil {
 		if s.kinds == nil || len(s.kinds) >= maxKinds {

@@ -10,12 +10,9 @@ const (
 )
 
 const (
-	// pageBytes is how large a page should be at most.
-	pageBytes = 4 << 20
-	// pageTime is the target time for transferring or handling one page. It limits how far pages grow.
-	pageTime = time.Second
-	// growth limits how fast a read ramps up. A page may be at most 16 times as large as the previous one. Over gRPC,
-	// we also prefetch at most 16 events for each event that the caller has handled.
+	pageBytes = 4 << 20     // how large a page should be at most
+	pageTime  = time.Second // the target time for transferring or handling one page, which limits how far pages grow
+	// growth limits a page to 16 times the previous page, and prefetching over gRPC to 16 events per handled event.
 	growth = 16
 )
 
