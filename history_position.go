@@ -79,7 +79,7 @@ func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOpt
 		if rejection == nil {
 			return page, err
 		}
-		// readWithLock counts rejections per connection, so its limit is never reached if we keep reconnecting.
+		// Count attempts here too. readWithLock counts per connection, so repeated reconnects would evade its limit.
 		if attempt == maxRejections {
 			return page, invalidPositionError(at, rejection.Message)
 		}

@@ -175,7 +175,8 @@ type settings struct {
 
 // eventNumber returns an event number from the server's statistics, or -1 if there is no such event.
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
-	// If there is no such event, newer servers send a misleading 0 as the number, and null as its text.
+	// Newer servers send the number both as an integer and as a string. If there is no such event, the integer is a
+	// misleading 0, and the string is null.
 	for _, text := range texts {
 		if string(text) == "null" && g.Stream != eventstore.AllStreams { // $all has no event numbers, so keep the 0
 			return -1

@@ -109,6 +109,7 @@ func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info)
 			return err
 		}
 	}
+
 	if r.beforeRPC != nil {
 		if err := r.beforeRPC(leader); err != nil {
 			return err

@@ -158,7 +158,7 @@ func (r *reader) config(g *Group) *groupconfig.Group {
 // lastEvent is passed in place of an event number to ask for the last event of a stream.
 const lastEvent = -1
 
-// event returns the first event at or after the given event number, or nil if there is none. from may be lastEvent.
+// event returns the first event at or after number from, or nil if there is none. Pass lastEvent for the last event.
 func (r *reader) event(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
 	c, err := r.client()
 	if err != nil {

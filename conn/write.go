@@ -104,7 +104,7 @@ func (c *Conn) writeLoop() {
 			return
 		}
 
-		// Yield, so that other goroutines can add requests to this batch. No optimization here gains more throughput.
+		// Yield, so that other goroutines can add requests to this batch. This is our largest gain in throughput.
 		runtime.Gosched()
 
 		c.mu.Lock()

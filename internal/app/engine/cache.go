@@ -218,6 +218,7 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		}
 		c.items[key] = element
 	}
+
 	it := element.Value.(*item[S])
 	if it.state != old {
 		m := it.state.entry()

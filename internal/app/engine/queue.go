@@ -223,6 +223,7 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	if c.phase != deciding {
 		return nil, nil //nolint:nilnil // see above
 	}
+
 	r := c.round
 	// A caller that misses a batch keeps the events that it computed, to save work on its retry. They are valid only
 	// directly after that batch, so discard them if it failed or if another caller now gets to write first.

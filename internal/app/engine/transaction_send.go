@@ -52,6 +52,7 @@ func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	checkHistory := func(p *part) error { return p.streams.checkHistory(ctx, p.stream, *p.base) }
 	if err := cmp.Or(inParallel(tx.parts, (*part).hasReconnected, checkHistory)...); err != nil {
 		return nil, err

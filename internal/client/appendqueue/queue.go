@@ -60,7 +60,7 @@ type Append[T any] struct {
 	IDs           IDs
 
 	sent    bool // the append is in flight
-	follows bool // the append must be stored after the previous one, but was sent without waiting for its reply
+	follows bool // pipelined: it must be stored after the previous append, but did not wait for that reply
 	// unchecked is set on two consecutive appends that must stay in order, but are in flight together without an exact
 	// expected version. The server accepts those in either order, so we must verify how it has stored them.
 	unchecked bool
@@ -120,7 +120,8 @@ type Queue[T any] struct {
 	due       bool // time is up for collecting a larger batch; send what is waiting
 	pipelined bool // an append was sent under rule 3 of the package doc; stays set until nothing is in flight
 	draining  bool // some appends must be resent, so we send nothing until all requests in flight have ended
-	// lastFailed turns pipelining off from a failed request until a request succeeds while no appends await resending.
+	// lastFailed turns pipelining off from the time a request fails until another succeeds. A success does not count
+	// while appends wait to be resent.
 	lastFailed bool
 
 	// stored holds the event numbers of unchecked appends, in call order, until they are no longer needed. They show

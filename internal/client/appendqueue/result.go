@@ -155,7 +155,8 @@ func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Ve
 	case r.Outcome != WrongVersion:
 		return Done
 	case r.Unknown:
-		// An earlier attempt may have stored some appends. The server spots duplicates only at the start of a request.
+		// An earlier attempt may have stored some of these appends. Resend each separately, because the server looks
+		// for duplicates only at the start of a request.
 		return alone
 	case !a.isExact():
 		return Done

@@ -65,8 +65,8 @@ func (c *consumer) requests() *queue {
 	return c.acks
 }
 
-// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. It drops the
-// first repeat after a reconnect. Other repeats, as after an ack timeout, do go through.
+// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. After a
+// reconnect, it drops the first repeat of each message. Other repeats, as after an ack timeout, do go through.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,6 +116,7 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 // proxies from closing the gRPC call as idle.
 func (c *consumer) keepAlive() bool {
 	busy := c.holdsFrom(time.Now())
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if busy && c.acks != nil {

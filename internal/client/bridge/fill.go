@@ -153,6 +153,7 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	if f.timeout.usual > 0 {
 		defer r.cancelWhenSparse(ctx, f.timeout, cancelCall)()
 	}
+
 	if c.call == nil {
 		if err := r.openSource(life, f); err != nil { //nolint:contextcheck // the call outlives the request
 			return err

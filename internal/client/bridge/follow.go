@@ -202,7 +202,8 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	return reader.got.Number, found
 }
 
-// leaveConnection returns errMoved once a subscription can move off after a GOAWAY, or nil if ctx is done first.
+// leaveConnection waits until a subscription can leave a connection that got a GOAWAY, and then returns errMoved. It
+// returns nil if ctx is done first.
 func (r *request) leaveConnection(ctx context.Context) error {
 	// Pause first. A proxy may send a GOAWAY for each gRPC call, and we would then reconnect in a tight loop.
 	if pause.For(ctx, probePause) != nil || r.subscription.consumer.finish(ctx) != nil {

@@ -37,6 +37,7 @@ func (b *Bridge) HasCapacityFor(c messages.Command, limit int) bool {
 
 	b.writeLock <- struct{}{}
 	<-b.writeLock
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.subscriptions) < limit

@@ -99,7 +99,7 @@ var (
 		"exception", exceptionGroupFull)
 )
 
-// explainChange infers from whether a group exists why its creation, update or deletion failed with HTTP 500.
+// explainChange infers why creating, updating or deleting a group failed with HTTP 500, from whether the group exists.
 func (r *request) explainChange(ctx context.Context, stream, group string, err error) error {
 	exists, infoErr := r.groupExists(ctx, stream, group)
 	switch creating := r.command == messages.CreatePersistentSubscription; {

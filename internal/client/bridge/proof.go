@@ -23,7 +23,8 @@ type pageProof struct {
 // isEnough reports whether we may assume, without waiting for a health check, that a page came from the same database
 // as the previous page. Keep all rules for that decision here.
 func (p pageProof) isEnough(part tcpext.Part) bool {
-	// Client.Pager gets a stricter rule below. No other multi-page read asks for the stream's last event number.
+	// Client.Pager gets a stricter rule below. We recognize it as the only multi-page read that asks for the stream's
+	// last event number.
 	isOfPager := !part.OmitLast
 	switch {
 	case !part.Continues:

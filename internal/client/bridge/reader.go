@@ -32,6 +32,7 @@ func (r Reader) Attempt(ctx context.Context, m Meter, isLarge bool, serve func()
 	q.temporary = cursor{ctx: ctx}
 	q.cursor = &q.temporary
 	err := serve()
+
 	q.returnCursor()
 	q.out = nil
 	q.event = nil

@@ -64,6 +64,7 @@ func (r *request) sendSeveral(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	c, err := r.openWith(ctx, r.sender, features.method, bytes.NewReader(body))
 	if err != nil {
 		return r.answerFailed(err)

@@ -111,6 +111,7 @@ func isAboutRequest(err error) bool {
 // to read any acks that the client has just sent.
 func (b *Bridge) unsubscribe(f *messages.Frame) error {
 	b.announce(nil)
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if s := b.subscriptions[f.ID]; s != nil && !s.leaving.Load() {

@@ -114,7 +114,8 @@ func (s *Shared) recordShrunk(count int64) {
 	}
 }
 
-// kindOf puts account-1 and account-2 in the category "account". A system stream, such as $ce-account, keeps its name.
+// kindOf returns the kind of a read. The streams account-1 and account-2 share the category "account", but a system
+// stream, such as $ce-account, keeps its full name.
 func kindOf(q *Query) kind {
 	if strings.HasPrefix(q.Stream, "$") {
 		return kind{q.Stream, q.Filter}
