@@ -70,7 +70,7 @@ func (s *suite) run(t *testing.T, checks func(listener.Store) []check) {
 	}
 }
 
-// verify runs one check, and returns its first failure. A check that depends on timing is repeated with longer leases.
+// verify runs one check, and returns its first failure. If a timed check fails, it is repeated with longer leases.
 func (s *suite) verify(ctx context.Context, c check) (err error) {
 	for _, ttl := range []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second} {
 		err = s.try(ctx, c, ttl)

@@ -113,6 +113,7 @@ func (e Effects[T]) atomicity(f *trial, s listener.Store) {
 		return at, nil
 	}))
 	f.True(err != nil || last == eventstore.After(7), "InTx has returned nil, but the checkpoint is %q", last)
+
 	f.ErrorIs(e.put(ctx, f, s, eventstore.After(8), commit), context.Canceled)
 	e.has(f, last)
 }

@@ -64,7 +64,8 @@ func newMembership(cfg *settings.Settings) *membership {
 
 func (m *membership) name(index int) string { return fmt.Sprintf("%s/instance-%d", m.cfg.Name, index) }
 
-// read loads all membership records and clears those of dead instances. If ours is missing, we take a free slot.
+// read loads all membership records and clears those of dead instances. If ours is missing, we take the first free
+// slot.
 func (m *membership) read(ctx context.Context) error {
 	var all []seenMember
 	for index := 0; m.cfg.HasLeases(); index++ {

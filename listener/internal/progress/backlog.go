@@ -56,7 +56,7 @@ type Measurement struct {
 }
 
 // RecordMeasurement stores a measurement, unless the runner is subscribed or its state has changed since before, the
-// snapshot from the measurement's start. If m.Failed is set, Status.Behind keeps growing from the last measurement.
+// snapshot from the measurement's start. If m.Failed is set, Status.Behind keeps growing from its last known value.
 func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -112,6 +112,7 @@ func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error 
 		if err == nil || isRejection(err) {
 			return err
 		}
+
 		j.scan = nil
 		if giveUpAt.IsZero() {
 			giveUpAt = time.Now().Add(timing.FollowerLag)

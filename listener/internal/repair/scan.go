@@ -193,7 +193,7 @@ func (s *scan) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// readNew records which events were written since the last call, and in which streams the listener has skipped any.
+// readNew records the events written since the last call, and the streams in which the listener has skipped an event.
 func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
 	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)

@@ -89,6 +89,7 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			}
 			// Remember that this event is in the log, which saves searching for it when we verify its stream.
 			v.streams.record(&e)
+
 			if v.isLogDue() {
 				v.loggedAt = time.Now()
 				cfg.Logger.InfoContext(ctx, "a listener is listing the streams to verify", slog.String("listener", cfg.Name),
