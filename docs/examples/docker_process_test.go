@@ -54,7 +54,8 @@ func TestTheDockerPageWorksWithAServerThatStartsLate(t *testing.T) {
 func startPageTests(t *testing.T, connectionString string) (wait func()) {
 	t.Helper()
 	var output strings.Builder
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.count=3", "-test.run=^(TestTheListenerCountsOrders|TestTheWorkerGetsAnOrder)$")
+	const tests = "^(TestTheListenerCountsOrders|TestTheWorkerGetsAnOrder|TestBalances|TestSaga)$"
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.count=3", "-test.run="+tests)
 	cmd.Env = append(os.Environ(), "TEST_EVENTSTORE_URL="+connectionString)
 	cmd.Stdout, cmd.Stderr = &output, &output
 	require.NoError(t, cmd.Start())

@@ -10,7 +10,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
-	"github.com/goeventstore/eventstore/eventsrc/eventsrctest"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -78,18 +77,6 @@ func TestTheViewsOfTheManual(t *testing.T) {
 	for i, cents := range []int64{496, 496, 0, 501} {
 		require.Equal(t, cents, states[i].Value.Cents, i)
 	}
-
-	withdraw := func(cents int64) func(Account) ([]AccountEvent, error) {
-		return func(a Account) ([]AccountEvent, error) {
-			if a.Cents < cents {
-				return nil, errFunds
-			}
-			return []AccountEvent{Withdrawn{Cents: cents}}, nil
-		}
-	}
-	account := eventsrctest.For(t, accounts).Given(Opened{Owner: "Ann"}, Deposited{Cents: 500})
-	account.When(withdraw(100)).Then(Withdrawn{Cents: 100})
-	account.When(withdraw(600)).ThenError(errFunds)
 
 	for range 2 {
 		after, err := accounts.Update(ctx, "7", withdraw(100), eventsrc.RequestID("payment-4711"))

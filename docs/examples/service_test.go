@@ -1,0 +1,132 @@
+package examples_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/eventsrc/eventsrctest"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// The tests of an aggregate, a read model and a saga in how-to/test-a-service.md, each after the code that it tests.
+// The events are in typed_test.go, Account and errFunds in eventsrc_test.go, and connect and unique in docker_test.go.
+
+func newAccounts(storage eventsrc.Storage, category string) *eventsrc.View[AccountEvent, Account] {
+	stream := eventsrc.NewStream(storage, category, accountEvents)
+	return eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolveAccount})
+}
+
+func evolveAccount(a Account, e typed.Event[AccountEvent]) Account {
+	switch e := e.Value.(type) {
+	case Opened:
+		a.Owner = e.Owner
+	case Deposited:
+		a.Cents += e.Cents
+	case Withdrawn:
+		a.Cents -= e.Cents
+	}
+	return a
+}
+
+func withdraw(cents int64) func(Account) ([]AccountEvent, error) {
+	return func(a Account) ([]AccountEvent, error) {
+		if a.Cents < cents {
+			return nil, errFunds
+		}
+		return []AccountEvent{Withdrawn{Cents: cents}}, nil
+	}
+}
+
+func TestWithdraw(t *testing.T) {
+	accounts := newAccounts(eventsrc.Memory(), "account") // returns your view
+	account := eventsrctest.For(t, accounts).Given(Opened{Owner: "Ann"}, Deposited{Cents: 500})
+	account.When(withdraw(100)).Then(Withdrawn{Cents: 100})
+	account.When(withdraw(600)).ThenError(errFunds)
+}
+
+// Balances is a read model in memory, with the cents of each account.
+type Balances map[string]int64
+
+func (b Balances) handle(_ context.Context, e typed.Event[AccountEvent]) error {
+	switch v := e.Value.(type) {
+	case Deposited:
+		b[e.StreamKey()] += v.Cents
+	case Withdrawn:
+		b[e.StreamKey()] -= v.Cents
+	}
+	return nil
+}
+
+func TestBalances(t *testing.T) {
+	client, category := connect(t), unique("account")
+	_, err := client.Append(t.Context(), category+"-7", eventstore.Any, accountEvents.Encode(Deposited{Cents: 500}))
+	require.NoError(t, err)
+
+	balances := Balances{} // a map
+	cfg := listener.Config{Name: "balances", Stream: eventstore.AllStreams, Where: eventstore.Category(category)}
+	l, err := listener.New(client, cfg, typed.Handler(accountEvents, balances.handle))
+	require.NoError(t, err)
+	runSteps(t, l, 1)
+	require.Equal(t, Balances{"7": 500}, balances)
+}
+
+func runSteps(t *testing.T, l *listener.Listener, steps int) {
+	t.Helper()
+	ctx, stop := context.WithTimeout(t.Context(), 30*time.Second)
+	ended := make(chan error, 1)
+	go func() { ended <- l.Run(ctx) }()
+	defer func() {
+		stop()
+		require.NoError(t, <-ended)
+	}()
+	for range steps {
+		require.NoError(t, l.CatchUp(ctx))
+	}
+}
+
+// newSaga creates a saga that pays a bonus into each new account, and charges a fee for each deposit.
+func newSaga(client *eventstore.Client, category string) (*listener.Listener, error) {
+	accounts := eventsrc.NewStream(eventsrc.On(client), category, accountEvents)
+	react := func(ctx context.Context, e typed.Event[AccountEvent]) (err error) {
+		cause := e.Event.ID.String()
+		switch e.Value.(type) {
+		case Opened:
+			bonus := accounts.Insert(Deposited{Cents: 500})
+			_, err = accounts.Save(ctx, e.StreamKey(), bonus.With(eventsrc.Once("bonus/"+cause)))
+		case Deposited:
+			fee := accounts.Insert(Withdrawn{Cents: 5})
+			_, err = accounts.Save(ctx, e.StreamKey(), fee.With(eventsrc.Once("fee/"+cause)))
+		}
+		return err
+	}
+
+	return listener.New(client, listener.Config{
+		Name:   "saga_" + category,
+		Stream: eventstore.AllStreams,
+		Where:  eventstore.Category(category),
+		Store:  listener.StreamStore(client, "checkpoint-"),
+	}, typed.Handler(accountEvents, react))
+}
+
+func TestSaga(t *testing.T) {
+	client, category := connect(t), unique("account")
+	_, err := client.Append(t.Context(), category+"-7", eventstore.Any, accountEvents.Encode(Opened{Owner: "Ann"}))
+	require.NoError(t, err)
+
+	saga, err := newSaga(client, category) // returns your listener
+	require.NoError(t, err)
+	runSteps(t, saga, 2)
+
+	var stored []any
+	for e, err := range typed.Events(accountEvents, client.ReadStream(t.Context(), category+"-7", eventstore.Start)) {
+		require.NoError(t, err)
+		stored = append(stored, e.Value)
+	}
+	require.Equal(t, []any{Opened{Owner: "Ann"}, Deposited{Cents: 500}, Withdrawn{Cents: 5}}, stored)
+}
