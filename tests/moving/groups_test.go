@@ -11,10 +11,14 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -227,8 +231,8 @@ func (w *world) pickGroup(random *rand.Rand, take bool) (g group, found bool) {
 }
 
 func (w *world) consumeAny(ctx context.Context, random *rand.Rand) error {
-	w.consuming.RLock()
-	defer w.consuming.RUnlock()
+	w.replaying.RLock()
+	defer w.replaying.RUnlock()
 	if g, found := w.pickGroup(random, false); found {
 		return w.consume(ctx, random, g, false)
 	}
@@ -237,9 +241,13 @@ func (w *world) consumeAny(ctx context.Context, random *rand.Rand) error {
 
 // replay replays the parked messages of a group. A copy refuses it while it has unfinished messages, so an update drops
 // those, and the group gets no more consumers.
+//
+// A running command must not see the group between the replay and the update, so the relays hold its requests back. It
+// asks for the unfinished messages only after it has read that the group was replayed, and no group is replayed twice.
+// So no such request is already on its way.
 func (w *world) replay(ctx context.Context, _ string) error {
-	w.consuming.Lock()
-	defer w.consuming.Unlock()
+	w.replaying.Lock()
+	defer w.replaying.Unlock()
 	g, found := w.pickGroup(w.random, true)
 	if !found {
 		return nil
@@ -284,4 +292,45 @@ func (w *world) changeGroups(ctx context.Context) error {
 		err = errors.Join(err, w.addFilteredGroup(ctx, ""))
 	}
 	return err
+}
+
+// TestMove keeps the command from seeing unfinished replayed messages. This test shows them.
+func TestACopyRefusesAGroupUntilItsReplayedMessagesAreFinished(t *testing.T) {
+	t.Parallel()
+	ctx, config := t.Context(), nodeConfig{Dialect: "23.10"}
+	source, target := startNode(t, config), startNode(t, config)
+	g := group{"order-0", "workers"}
+	_, err := source.tcp.AppendOne(ctx, g.stream, eventstore.Any, newEvent())
+	require.NoError(t, err)
+	require.NoError(t, persistent.Create(ctx, source.tcp, g.stream, g.name, persistent.DefaultSettings()))
+	sub, err := g.join(ctx, source, 10)
+	require.NoError(t, err)
+	defer func() { _ = sub.Close() }()
+
+	awaitEvent := func(stream string) {
+		require.NoError(t, eventually(func() error {
+			_, err := source.tcp.LastEvent(ctx, stream)
+			return err
+		}))
+	}
+	m, err := sub.Recv(ctx)
+	require.NoError(t, err)
+	require.NoError(t, m.Nack(ctx, persistent.ActionPark, "no stock"))
+	awaitEvent(g.parked())
+	require.NoError(t, source.admin.ReplayParked(ctx, g.stream, g.name))
+	awaitEvent("$$" + g.parked())
+	m, err = sub.Recv(ctx)
+	require.NoError(t, err)
+
+	args := []string{"copy", "--all", "--connect", source.direct(overGRPC), "--to", target.direct(overGRPC)}
+	err = command(t).start(t, args...).wait()
+	require.ErrorIs(t, err, errExit)
+	require.ErrorContains(t, err, "let a worker finish them on the source, and rerun the command")
+
+	require.NoError(t, m.Ack(ctx))
+	require.Eventually(t, func() bool {
+		current, err := groupconfig.Current(ctx, source.grpc, g.stream, g.name)
+		return err == nil && current.Unfinished == 0
+	}, patience, time.Millisecond)
+	require.NoError(t, command(t).start(t, args...).wait())
 }

@@ -92,6 +92,8 @@ type node struct {
 	admin     *admin.Admin
 	web       *http.Client
 
+	replaying sync.RWMutex // keeps consumers and the relays for gRPC away from a group with replayed messages
+
 	mu    sync.Mutex
 	addrs [2]string // for each protocol; empty while the node is down
 }
@@ -153,6 +155,12 @@ func (n *node) restart() {
 	n.t.Helper()
 	n.kill()
 	n.start()
+}
+
+// awaitReplay waits until world.replay has ended, if it is running.
+func (n *node) awaitReplay() {
+	n.replaying.RLock()
+	defer n.replaying.RUnlock()
 }
 
 // close ends the node and its clients, and frees its disk space.

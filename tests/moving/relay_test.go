@@ -22,6 +22,7 @@ import (
 // relay is the port through which the command reaches a node. It keeps its address when the node is started again, and it
 // counts the requests, so that a test can strike in the middle of the work however fast the machine is.
 type relay struct {
+	node     *node
 	protocol protocol
 	addr     string
 	traffic  atomic.Int64 // bytes towards the node. A large event counts as maxWeight
@@ -52,7 +53,7 @@ func (n *node) relay(p protocol, latency time.Duration) *relay {
 	ctx := n.t.Context()
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	require.NoError(n.t, err)
-	r := &relay{protocol: p, addr: l.Addr().String(), conns: make(map[net.Conn]bool)}
+	r := &relay{node: n, protocol: p, addr: l.Addr().String(), conns: make(map[net.Conn]bool)}
 	dialer := faultnet.Distance{Inner: dialFunc(n.dialer(p)), RoundTrip: latency}
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -122,6 +123,9 @@ func (r *relay) serve(ctx context.Context, client net.Conn, dialer faultnet.Dial
 		n, err := client.Read(buffer)
 		if err != nil {
 			return
+		}
+		if r.protocol == overGRPC { // TCP does not show unfinished messages
+			r.node.awaitReplay()
 		}
 		traffic, rest := r.traffic.Add(int64(min(n, maxWeight))), buffer[:n]
 		if t := r.trap.Load(); t != nil && traffic >= t.at && r.trap.CompareAndSwap(t, nil) {

@@ -39,8 +39,6 @@ type world struct {
 
 	mu     sync.Mutex
 	groups []group // that the consumer picks from
-
-	consuming sync.RWMutex // keeps consumers away from a replay
 }
 
 // step is one thing that programs do. Each has its effect on a new stream.
