@@ -68,8 +68,8 @@ func (t *ServerSink) deletedMetadata(s *Stream) []byte {
 // deleteInOrder deletes a stream on the target, making sure that the delete does not overtake earlier writes.
 func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) error {
 	plain := s.From.Soft && s.isPlainDelete()
-	// An ordinary delete fails if the stream has gained new events, but a pipelined one has no such check. So do not
-	// pipeline while applications write to the destination server, or we could delete their new events.
+	// ServerSink.delete checks whether the stream has gained new events, but a pipelined delete has no such check. So
+	// do not pipeline while applications write to the destination server, or we could delete their new events.
 	pipes := t.keepsOrder && s.From.Soft && !p.InUse
 	if pipes && (t.seenTB || !plain) {
 		number := int64(s.prepared) + 1
@@ -114,11 +114,33 @@ func (t *ServerSink) delete(ctx context.Context, s *Stream) (err error) {
 	case s.isPlainDelete():
 		_, err = t.Client.Delete(ctx, s.Name, eventstore.ExpectedVersion(s.From.Last), t.CallOptions())
 	default:
-		to := NoStream
-		err = t.readMetadata(ctx, s.Name, &to)
-		if err == nil && !to.Soft { // writing metadata to a deleted stream would undelete it
-			_, err = t.setMetadata(ctx, s.Name, to.Version, t.deletedMetadata(s))
-		}
+		err = t.deleteByMetadata(ctx, s)
 	}
+	return err
+}
+
+// deleteByMetadata soft-deletes a stream on the target and preserves its metadata. It does nothing if an application
+// has appended to the stream, because the delete would hide those events.
+//
+// A write of metadata cannot depend on the version of the stream itself. So it still hides an event that arrives
+// between the check and the write, or that is in a stream that the user may not read.
+func (t *ServerSink) deleteByMetadata(ctx context.Context, s *Stream) error {
+	to := NoStream
+	if err := t.readMetadata(ctx, s.Name, &to); err != nil {
+		return err
+	}
+	if to.Soft { // writing metadata to a deleted stream would undelete it
+		return nil
+	}
+
+	page, err := t.Page(ctx, s.Name, eventstore.End, 1, eventstore.Backward())
+	if err != nil && !transport.IsDeniedByNode(err) {
+		return err
+	}
+	if err == nil && page.Last > s.From.Last {
+		return nil
+	}
+
+	_, err = t.setMetadata(ctx, s.Name, to.Version, t.deletedMetadata(s))
 	return err
 }

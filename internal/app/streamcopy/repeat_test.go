@@ -1,7 +1,9 @@
 package streamcopy_test
 
 import (
+	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -86,4 +88,53 @@ func TestAServerIsRecognizedOverAnotherProtocol(t *testing.T) {
 		require.False(t, streamcopy.Same(t.Context(), to.End(), from.End()))
 		require.True(t, streamcopy.Same(t.Context(), from.overGRPC().End(), from.End()))
 	})
+}
+
+// sourceWithHook calls beforeEvents once an empty target has its metadata and fillers, but no events or deletes yet.
+type sourceWithHook struct {
+	streamcopy.Source
+
+	beforeEvents func()
+}
+
+func (s sourceWithHook) Events(
+	ctx context.Context, p *streamcopy.Plan, f func(*streamcopy.Stream, *eventstore.Event) error,
+) error {
+	s.beforeEvents()
+	return s.Source.Events(ctx, p, f)
+}
+
+// The copy deletes a stream that has metadata by writing metadata, which an expected version cannot guard.
+func TestASoftDeleteKeepsWhatAnApplicationHasAppendedToTheTarget(t *testing.T) {
+	for _, unordered := range []bool{false, true} {
+		overEachProtocol(t, func(t *testing.T, protocol string) {
+			to, from := plainSide(t, "23.10"), plainSide(t, "4.1")
+			from.Add("a-used", "a-unused")
+			used, unused := []string{"a-used", "a-used-empty"}, []string{"a-unused", "a-unused-empty"}
+			for _, name := range slices.Concat(used, unused) {
+				from.PutMetadata(name, `{"$maxCount":5,"$tb":9223372036854775807}`)
+			}
+
+			j := job(to.far(protocol), from)
+			j.InUse = true
+			j.Unordered = unordered
+			source := sourceWithHook{streamcopy.FromServer(j.From), func() {
+				for _, name := range used {
+					to.Put(name, "new", "{}")
+				}
+			}}
+			r, err := streamcopy.NewPlan(j.Options).Run(t.Context(), source, streamcopy.ToServer(j.To))
+			require.NoError(t, err, "%v", r.Errors)
+
+			for _, name := range used {
+				page, err := to.ReadPage(t.Context(), name, eventstore.Start, 10)
+				require.NoError(t, err, name)
+				require.Len(t, page.Events, 1, name)
+				require.Equal(t, "new", page.Events[0].Event.Type, name)
+			}
+			for _, name := range unused {
+				require.Equal(t, from.Shown(name), to.Shown(name), name)
+			}
+		})
+	}
 }
