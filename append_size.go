@@ -38,8 +38,9 @@ func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 func checkStreamsSize(appends []StreamAppend) error {
 	size := streamsSize(appends, func(metadata []byte) int { return len(metadata) })
 	if size > messages.MaxFrame {
-		// We measured the metadata as JSON, but it is sent as protobuf, which can be smaller. Before we reject the
-		// request, count only the strings in the JSON. That is slower, but any encoding must include them.
+		// We measured the metadata as JSON, but it is sent as protobuf, which can be smaller. To avoid rejecting a
+		// request that fits, take the slower step of adding up just the JSON's strings. No encoding can be smaller than
+		// those.
 		size = streamsSize(appends, jsonTextSize)
 	}
 	return checkRequestSize(size)
@@ -51,8 +52,8 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	for _, s := range appends {
 		for i := range s.Events {
 			e := &s.Events[i]
-			// Metadata copied from a stored event can contain the two keys below. The encoder leaves them out, because
-			// the server adds them itself. Subtract them whether present or not, since we must never overestimate.
+			// The estimate must never be too high. The metadata may contain $schema.name and $schema.format, if it was
+			// copied from a stored event. We never send those keys, as the server adds them, so always subtract them.
 			schemaKeys := len("$schema.name") + len(e.Type) + len("$schema.format") + len("Bytes")
 			size += int64(fixed + len(s.Stream) + len(e.Type) + len(e.Data) + max(0, metadataSize(e.Metadata)-schemaKeys))
 		}

@@ -10,21 +10,21 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// A read of $all normally fails if it starts in the middle of a record. On most servers, the error looks like that
-// of a temporary failure, and its text varies by version. So we blame the position only after several failed reads, and
-// only if the server is otherwise working.
+// A read of $all normally fails if its position is in the middle of a record. We cannot recognize that from the error,
+// which on most servers resembles a temporary failure and varies by version. So we consider a position invalid only
+// after several reads there have failed while the server is otherwise working.
 const (
 	maxRejections  = 5                      // a log position counts as invalid once this many reads at it are rejected
-	rejectionPause = 150 * time.Millisecond // minimum time between a rejection and the next read at that position
-	// rejectionLifetime is how long we remember that the server rejected reads at a position. The real cause may have
-	// been a long outage, so we eventually give the position another chance.
+	rejectionPause = 150 * time.Millisecond // how long to wait before retrying a read that the server rejected
+	// rejectionLifetime is how long we treat a position as invalid after reads there have failed. A long outage makes
+	// reads fail in the same way, so we eventually forget the failures and allow new reads.
 	rejectionLifetime = time.Minute
 )
 
-// positionChecks keeps the client from sending many reads at an invalid position in $all. The server rejects such a
-// read, but a version before 25.0 can afterwards return an event with the wrong stream name, to any client. So
-// goroutines that want to read at the same position take turns, and all give up after maxRejections rejections in
-// total. The count is dropped when a read succeeds, or after rejectionLifetime.
+// positionChecks limits how many reads the client sends for an invalid position in $all. Such reads are harmful: after
+// rejecting one, a server before 25.0 can return an event with the wrong stream name, to any client. So goroutines read
+// at a position one at a time and share a count of rejections, and all give up when it reaches maxRejections. The count
+// is dropped when a read succeeds, or after rejectionLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
 	entries map[positionKey]*positionCheck
@@ -35,15 +35,15 @@ type positionKey struct {
 	at         Checkpoint
 }
 
-// positionCheck records how the server has answered the reads at one position in $all.
+// positionCheck counts rejected reads at one position in $all. One may be bad luck, but many mean an invalid position.
 type positionCheck struct {
 	key    positionKey
 	expiry *time.Timer
 
-	// lock allows one read of this position at a time, so that many goroutines cannot together exceed maxRejections. It
-	// also guards the fields below. Send to acquire it, and receive to release it.
+	// lock is held during a read at this position. Otherwise many goroutines could send a bad read before the first
+	// rejection is counted. It also guards the fields below. Send to acquire it, and receive to release it.
 	lock       chan struct{}
-	isAccepted bool // a read has succeeded, so this log position is valid and readers need not take turns
+	isAccepted bool // is true once a read has succeeded, so that we need no longer count or serialize reads
 	rejections int
 	rejectedAt time.Time
 	message    string // the server's message in the last rejection
@@ -71,15 +71,15 @@ func (s *positionChecks) remove(p *positionCheck) {
 	}
 }
 
-// readAll reads the first event of $all at or after a checkpoint. It fails with ErrHistoryChanged if the server keeps
-// rejecting the checkpoint as invalid. For a checkpoint that was once valid, that means that the log has changed.
+// readAll reads the first event of $all at or after a checkpoint. If the server repeatedly rejects the position, the
+// error is ErrHistoryChanged, because a position that was once valid becomes invalid only if the log is rewritten.
 func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOption) (Page, error) {
 	for attempt := 1; ; attempt++ {
 		page, rejection, err := h.readWithLock(ctx, at, opts)
 		if rejection == nil {
 			return page, err
 		}
-		// Count attempts here too. readWithLock counts per connection, so repeated reconnects would evade its limit.
+		// The count in readWithLock restarts on each new connection, so this loop needs a limit of its own.
 		if attempt == maxRejections {
 			return page, invalidPositionError(at, rejection.Message)
 		}
@@ -92,8 +92,8 @@ func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// lockPosition waits for this goroutine's turn to read at a position in $all. The result says how earlier reads there
-// went, so that we need not repeat one that keeps failing. To end the turn, receive from the result's lock channel.
+// lockPosition returns the record of earlier reads at a position in $all, with its lock held so that no other goroutine
+// reads there meanwhile. The caller must release the lock by receiving from the record's lock channel.
 func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {
@@ -107,11 +107,12 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 		if p.isAccepted || p == current() {
 			return p, nil
 		}
-		<-p.lock // release and retry: the entry expired while we waited, or the client reconnected
+		<-p.lock // p expired or the client reconnected while we waited, so unlock p and get its replacement
 	}
 }
 
-// readWithLock makes one attempt to read at a position in $all that may be invalid, by the rules of positionChecks.
+// readWithLock tries once to read $all at a checkpoint. Until a read there has succeeded, the position may be invalid.
+// So goroutines read there one at a time, and all give up once the server has rejected maxRejections reads.
 func (h historyCheck) readWithLock(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
@@ -147,8 +148,8 @@ func (h historyCheck) readWithLock(
 	return page, rejection, err
 }
 
-// readPosition reads one event of $all at a checkpoint. The page is empty past the end of the log. If the server
-// refuses this read but serves others, the checkpoint is probably invalid, and rejection is set instead of err.
+// readPosition reads one event of $all at a checkpoint. The page is empty if the log ends before the checkpoint. If
+// only this read fails while reads elsewhere work, the position is probably invalid, and the second result is set.
 func (h historyCheck) readPosition(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
@@ -165,7 +166,7 @@ func (h historyCheck) readPosition(
 		return Page{}, nil, nil
 	}
 
-	// Try the oldest event too, because old events may be in separate archive storage, which can fail on its own.
+	// Old events may be in separate archive storage. If the oldest is unreadable too, the position may not be at fault.
 	if _, err := h.c.ReadPage(ctx, AllStreams, Start, 1, opts...); err != nil {
 		return page, nil, failure
 	}

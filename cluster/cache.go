@@ -12,8 +12,8 @@ type viewCache struct {
 	mu       sync.Mutex
 	views    []view
 	until    time.Time                 // when the cached views expire
-	expected map[*gossipRound]struct{} // slow discovery attempts in progress; others wait to share their result
-	arrived  chan struct{}             // closed when expected becomes empty; nil while it is empty
+	expected map[*gossipRound]struct{} // holds the slow fetches in progress, whose results others wait for
+	arrived  chan struct{}             // is closed, then set to nil, when the expected map becomes empty
 }
 
 func (c *viewCache) store(views []view, d time.Duration) {
@@ -35,8 +35,8 @@ func (c *viewCache) current() []view {
 	return nil
 }
 
-// await returns the cached member lists, or nil. Another goroutine may be fetching them from overloaded nodes right
-// now. To add no load, await first waits until all such fetches are over or ctx is done.
+// await returns the cached member lists, or nil. If other goroutines are fetching the lists from overloaded nodes, it
+// first waits until they finish or ctx is done, so that the caller need not add requests of its own.
 func (c *viewCache) await(ctx context.Context) []view {
 	arrived := c.arrival()
 	if arrived != nil {
@@ -48,14 +48,14 @@ func (c *viewCache) await(ctx context.Context) []view {
 	return c.current()
 }
 
-// arrival returns a channel that is closed when all slow fetches of the member list have ended, or nil if none runs.
+// arrival returns a channel that is closed when all fetches from overloaded nodes end, or nil if none is in progress.
 func (c *viewCache) arrival() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.arrived
 }
 
-// expect makes other goroutines wait for the member list that r is fetching. The caller must call stopExpecting later.
+// expect registers r as a slow fetch of the member list. Callers of await then block until stopExpecting(r) is called.
 func (c *viewCache) expect(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +67,7 @@ func (c *viewCache) expect(r *gossipRound) {
 	c.expected[r] = struct{}{}
 }
 
-// stopExpecting undoes expect. The waiting goroutines wake up once no other fetch is expected.
+// stopExpecting unregisters r as a slow fetch of the member list. If r was the last, it wakes the callers of await.
 func (c *viewCache) stopExpecting(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

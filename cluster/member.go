@@ -96,7 +96,7 @@ func (d *gossipDocument) writeGuarantees() guarantees {
 		if err == nil && isAtLeast2310 {
 			newer++
 		} else if m.EndPointIP == "" && !slices.Contains([]string{"Leader", "PreLeader", "Follower"}, m.State) {
-			older++ // before 20.6, which introduced the key httpEndPointIp and these state names
+			older++ // servers from 20.6 on would send httpEndPointIp, or use the state names above
 		}
 	}
 	return guarantees{whole: nodes > 0 && newer == nodes, ordered: nodes > 0 && older == nodes}

@@ -27,8 +27,8 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
-	// No member list that has a leader includes addr. If we originally took addr from a member list, the cluster has
-	// since removed the node. Otherwise the cluster may just know it by another address.
+	// No node that knows a leader lists addr as a member. If addr came from an earlier member list, the cluster must
+	// have removed that node. If addr came from elsewhere, the cluster may just know the node by another address.
 	_, isFromGossip := g.connectionHealth(addr)
 	// Ignore a leader whose list has none of the members that we know, because it may lead a different cluster.
 	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })

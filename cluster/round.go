@@ -33,7 +33,7 @@ type reply struct {
 const maxSeeds = 256
 
 // collectViews asks nodes for their member lists until isEnough accepts one, all have answered, or time runs out. It
-// returns at least one list, or an error. It neither uses the cache nor waits to share another goroutine's result.
+// returns at least one list, or an error. Unlike recentViews, it always sends its own requests and ignores the cache.
 func (g *Gossip) collectViews(ctx context.Context, isEnough func(view) bool) ([]view, error) {
 	long := g.newLongRound()
 	defer g.cache.stopExpecting(long)
@@ -44,11 +44,11 @@ func (g *Gossip) newLongRound() *gossipRound {
 	return g.newRound(max(g.cfg.Timeout, g.cfg.MaxTimeout), new(busyNodes))
 }
 
-// runWithRepeats asks the nodes for their member lists, and updates what g knows about the servers' capabilities. The
-// main attempt asks each node once, with a long timeout. Suppose that one node hangs, and another comes up just after
-// we tried it. To find the second without waiting for the first, we run attempts with a short timeout in parallel.
+// runWithRepeats asks the nodes for their member lists, and records which features the servers have. It runs one round
+// with a long timeout, which asks each node once. While that round waits for a hung node, it would miss a node that
+// comes up after being asked. So we also repeat rounds with a short timeout in parallel.
 //
-// It returns as soon as one of those succeeds, or the main attempt ends.
+// It returns as soon as a short round succeeds or the long round ends.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -78,17 +78,17 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 
 // repeatShortRounds asks the nodes for the member list every Config.Timeout, until it gets one or ctx is done.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
-	// Start the first retry slightly later than Config.Timeout. If a node answers the original request just in time, we
-	// then send no needless requests.
+	// Our caller has just sent its own requests. Wait a little longer than Config.Timeout before the first retry, so
+	// that a reply that arrives at the last moment still makes the retry unnecessary.
 	next := time.Now().Add(g.cfg.Timeout + g.cfg.Timeout/10)
 	for len(views) == 0 && pause.For(ctx, time.Until(next)) == nil {
 		next = time.Now().Add(g.cfg.Timeout)
-		if g.cache.arrival() != nil { // some attempt has found the nodes overloaded, so skip this retry
+		if g.cache.arrival() != nil { // overloaded nodes still owe us replies, so do not send them more requests
 			continue
 		}
 
-		short := g.newRound(g.cfg.Timeout, busy) // too short for slow nodes, but our caller also runs a longer attempt
-		views, _ = short.run(ctx, isEnough)      // if all retries fail, we report the original attempt's error
+		short := g.newRound(g.cfg.Timeout, busy) // is enough, because the caller's long round waits for slow nodes
+		views, _ = short.run(ctx, isEnough)      // the caller reports the error of its long round, so drop this one
 		g.cache.stopExpecting(short)
 	}
 	return views
@@ -106,8 +106,8 @@ type gossipRound struct {
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
 	named   []string      // addresses from the configuration or DNS, trusted to be in our cluster
 
-	busy         *busyNodes // shared with our retries, so that they can avoid these nodes
-	hasAskedBusy bool       // we have sent a request to a node in busy, which admit allows only once
+	busy         *busyNodes // holds the nodes that have yet to reply; the rounds of one discovery share this set
+	hasAskedBusy bool       // is true once we have asked a node in busy again, which we do only once to limit load
 
 	views               []view
 	failures            []error
@@ -143,7 +143,7 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	}
 
 	start, timeout := time.Now(), r.g.cfg.Timeout
-	var timeUp <-chan time.Time // once we have an unsatisfactory reply, ends the wait for a better one
+	var timeUp <-chan time.Time // after a reply that isEnough rejects, this timer limits our wait for a better reply
 	for next := r.askNext(requests); r.running > 0; next = r.askNext(requests) {
 		select {
 		case <-next:
@@ -206,7 +206,7 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// There is nothing to send now. But while we wait for replies, we must keep checking the nodes for overload.
+	// We have nothing to send now. Wake up again soon anyway, so that mustPause notices if the replies turn out slow.
 	return time.After(busyDelay)
 }
 
@@ -220,12 +220,13 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 
 	switch {
 	case a.err != nil:
-		// A DNS lookup can find some addresses and still report an error about invalid records. That error alone is no
-		// reason to retry. We will ask the nodes at those addresses, and let their answers decide.
+		// A DNS lookup can return valid addresses (a.seeds) along with an error about invalid records. One temporary
+		// error makes the caller retry, so count this one as permanent. Whether to retry then depends on the valid
+		// addresses.
 		isPermanent := len(a.seeds) > 0 || errors.Is(a.err, ErrRefused)
 		r.hasTemporaryFailure = r.hasTemporaryFailure || !isPermanent
 		r.failures = append(r.failures, a.err)
-	case len(a.members) == 0: // not a node's reply but a DNS result, whose addresses we queued above
+	case len(a.members) == 0: // DNS lookups also report here; they have no members, and their addresses are queued above
 	case slices.Contains(r.named, a.from.dial) || r.g.isSameCluster(a.from, a.view):
 		r.views = append(r.views, a.view)
 		return true
@@ -233,7 +234,7 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 		r.hasTemporaryFailure = true
 		r.failures = append(r.failures, fmt.Errorf("gossip from %s: this former member may belong to another cluster now, "+
 			"so it is used only if the seeds or DNS name it", a.from.addr))
-		delete(r.asked, r.g.requestKey(a.from)) // allow asking this node again, in case a DNS lookup returns it
+		delete(r.asked, r.g.requestKey(a.from)) // allow a second request in case DNS confirms this address later
 	}
 	return false
 }
@@ -242,23 +243,24 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 // ErrNoGossip. It matches ErrRefused only if retrying is pointless.
 func (r *gossipRound) failure(ctx context.Context) error {
 	err := errors.Join(r.failures...)
-	if err == nil && ctx.Err() == nil { // no node was asked, and no lookup has failed
+	if err == nil && ctx.Err() == nil { // no request failed and none succeeded, so we had no address to ask
 		err = fmt.Errorf("no address was found for %s", r.g.dns)
 	}
 	if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		err = errors.Join(ctx.Err(), err)
 	}
 
-	// Callers give up if errors.Is(err, ErrRefused), and one node with a wrong port or TLS setting makes that true.
-	// Make it false if a retry could still succeed, for example because another node merely timed out.
+	// Callers give up on an error that matches ErrRefused, and our joined error matches if even one node has a wrong
+	// port or TLS setting. Hide ErrRefused if a retry could still succeed, for example because another node only timed
+	// out.
 	if r.hasTemporaryFailure || len(r.asked) == 0 || ctx.Err() != nil {
 		err = hideRefused{err}
 	}
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
 }
 
-// requestKey returns the key by which we remember that we have asked a node, normally just the dialed address. If the
-// host name to verify can vary, it is part of the key, because a certificate may be valid for only one of the names.
+// requestKey returns the key by which we remember that we have asked a node, normally just the dialed address. With TLS
+// and no fixed ServerName, it adds the host name, since a certificate may cover only one of an address's names.
 func (g *Gossip) requestKey(s seed) seed {
 	if g.cfg.TLS == nil || g.cfg.TLS.ServerName != "" {
 		return seed{dial: s.dial}
@@ -267,7 +269,7 @@ func (g *Gossip) requestKey(s seed) seed {
 	return seed{dial: s.dial, name: cmp.Or(s.name, host)}
 }
 
-// hideRefused keeps an error from matching ErrRefused, so that the client retries if only some nodes fail permanently.
+// hideRefused keeps an error from matching ErrRefused, which would make the client give up although a retry may help.
 type hideRefused struct{ error }
 
 func (u hideRefused) Is(target error) bool { return target != ErrRefused && errors.Is(u.error, target) }

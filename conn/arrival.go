@@ -42,10 +42,10 @@ func (r *timedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// recordArrival notes that the server is alive. If we have sent nothing for a while, it also sends a heartbeat reply.
+// recordArrival records that the server is alive. If we have been quiet for a while, it also sends a sign of life.
 func (r *timedReader) recordArrival() {
 	c := r.c
-	now, writes := c.now(), c.writes.Load() // counts a write in progress too, as the server may have answered it
+	now, writes := c.now(), c.writes.Load() // c.writes counts socket writes as they start, so it never lags behind a reply
 	c.lastRead.Store(int64(now))
 
 	switch {
@@ -53,14 +53,14 @@ func (r *timedReader) recordArrival() {
 		r.writes = writes
 		r.quietSince = now
 	case now-r.quietSince >= earlyReplyInterval:
-		// The server hangs up unless we answer its heartbeat in time. On a slow network, that heartbeat can be stuck
-		// behind other data, so send the answer without waiting for it.
+		// The server hangs up unless it hears from us soon after it sends a heartbeat request. On a slow network, that
+		// request may be stuck behind the data that we are reading. So we send a heartbeat reply without being asked.
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		// A heartbeat request would work too, but the server would have to answer it over the same slow network.
+		// We send a reply, not a request, because the server's answer to a request would add to the incoming data.
 		c.out.appendPriority(messages.HeartbeatResponse, c.table.id(c.NextTicket()))
-		// Sending this reply will increment c.writes. Count it in advance, or the case above would mistake it for other
-		// traffic and put off our next reply.
+		// Count the socket write for this heartbeat in advance. Otherwise the next call would mistake it for new
+		// traffic and restart the quiet period, which would delay our next heartbeat.
 		r.writes = writes + 1
 		r.quietSince = now
 	}
@@ -70,7 +70,7 @@ func (r *timedReader) recordArrival() {
 // to 16 KiB, so on a very slow network the connection would otherwise look dead while a record arrives.
 type tlsSocket struct {
 	net.Conn
-	reader *timedReader // is told about each arrival; nil during the TLS handshake
+	reader *timedReader // is notified whenever bytes arrive; it is nil during the TLS handshake
 }
 
 func (s *tlsSocket) Read(b []byte) (int, error) {

@@ -45,8 +45,8 @@ func (c *Conn) clockLoop() {
 			continue
 		}
 
-		// A heartbeat reply may sit unread in the socket while the read loop is busy, and must not count as overdue.
-		// The loop is idle only if readSequence is unchanged and odd, which means that it is blocked in Read.
+		// While the read loop is busy, a heartbeat reply may sit unread in the socket, and must not count as overdue.
+		// The read loop is busy if readSequence has changed, or is even, which means that it is not blocked in Read.
 		if sequence := c.readSequence.Load(); sequence != lastSequence || sequence%2 == 0 {
 			lastBusy, lastSequence = now, sequence
 		}
@@ -142,8 +142,8 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 		}
 
 		for _, ticket := range due {
-			// Over gRPC, we write to an in-process protocol translator, the bridge, instead of a socket. A request that
-			// is still waiting there has not been sent to the server, although we have written it.
+			// Over gRPC, c.nc is not a socket but an in-process translator that turns our frames into gRPC calls. A
+			// request that we wrote to c.nc may still be queued in the translator, so ask whether it has really left.
 			bridge, isBridge := c.nc.(interface{ Holds(id messages.ID) bool })
 			isHeld := isBridge && bridge.Holds(c.table.id(ticket))
 

@@ -63,7 +63,7 @@ type SlowError struct {
 	Received int64 // bytes that arrived since the request was queued
 }
 
-// slowBytes is how many bytes must have arrived since a request was queued for its timeout to be a SlowError.
+// If at least slowBytes bytes arrived while a request was waiting, we blame its timeout on a busy connection.
 const slowBytes = 16 << 10
 
 // Error returns how many bytes arrived.
@@ -96,7 +96,7 @@ type mode uint8
 const (
 	timed    mode = iota // the request is registered until its first reply, or until Config.Timeout expires
 	untimed              // the request is registered until its first reply, however long that takes
-	exchange             // the request is registered for any number of replies, until Forget is called
+	exchange             // the request stays registered for many replies, until Conn.Forget is called
 )
 
 // identifyTicket is the request number of the first request on a connection. If we have dialed an HTTP port by mistake,
@@ -121,10 +121,10 @@ type entry struct {
 	ticket    Ticket
 	deadline  time.Duration // when the request times out, measured from Conn.epoch; 0 without a timeout
 	endOffset int64         // the request counts as written once Conn.written reaches this offset
-	received  int64         // bytes received before the request was queued; tells a slow reply from silence
+	received  int64         // is how many bytes the connection had received when this request was queued
 	size      int32         // size of the request's frame in bytes
 	mode      mode
-	unsent    bool // the request was still being sent at its last deadline, so it gets another timeout
+	unsent    bool // is true if the request was still being sent when its previous deadline passed
 }
 
 const (
@@ -161,8 +161,8 @@ func (t *table) find(k Ticket) *entry {
 func (t *table) add(e entry) {
 	slot := t.slot(e.ticket)
 	for slot.waiter != nil {
-		// Do not grow the table because of a request that can stay open forever, such as a subscription. However many
-		// slots there are, new requests would wrap around and hit its slot again.
+		// A request's slot is its number modulo the table size. A long-lived request, such as a subscription, keeps its
+		// slot, so new numbers wrap around to that slot however large the table is. Use the overflow map instead.
 		if len(t.slots) == maxSlots || slot.mode == exchange {
 			slot = new(entry)
 			t.overflow[e.ticket] = slot
@@ -214,10 +214,10 @@ func (t *table) all() iter.Seq[*entry] {
 	}
 }
 
-// due returns the requests that have timed out, ordered by deadline. It also returns when to check again. That is
-// normally the earliest remaining deadline, but never later than the time given in the parameter named before.
+// due returns the requests that have timed out, ordered by deadline. It also returns when to call it again, which is
+// normally the earliest remaining deadline, but never later than the caller's second argument.
 //
-// Each check scans the whole table. While replies are prompt, no request gets near its deadline, so checks are rare.
+// Each call scans the whole table. That is affordable because, while replies are prompt, the next deadline is far off.
 func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration) {
 	next = before
 	var overdue []entry
@@ -240,7 +240,7 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 		due = append(due, overdue[i].ticket)
 	}
 
-	// When many requests time out in a row, avoid a scan for each: wait at least 1 ms per 1,000 entries.
+	// Delay the next call by at least 1 ms per 1,000 entries, or a burst of timeouts would cause a table scan for each.
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
@@ -258,8 +258,9 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 		left = int64(e.size)
 	}
 
-	// Some handlers prefer not to time out while their request is still being sent. For those, extend the deadline and
-	// return an UnsentError, so that they can decide whether to keep waiting.
+	// Some callers do not want a timeout while their request is still being sent, and say so by implementing Patient.
+	// We extend their deadline and report the progress in an UnsentError, so that they can decide whether to keep
+	// waiting.
 	_, canExtend := w.(Patient)
 	needsMoreTime := left > 0 || e.unsent
 	if canExtend && needsMoreTime {
@@ -268,7 +269,7 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 		if left > 0 {
 			return w, &UnsentError{Size: int64(e.size), Left: min(left, int64(e.size)), Ahead: max(left-int64(e.size), 0)}
 		}
-		return nil, nil // sending has finished since the last deadline, so give the server one full timeout to reply
+		return nil, nil // the request is finally sent, and the new deadline gives the server a full timeout to reply
 	}
 
 	cause = ErrTimeout
@@ -387,8 +388,8 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 	c.out.signal()
 
-	// sendTime caches the current time until the next socket write. So call it only now that a write is certain.
-	// Otherwise the cached time could grow stale, and a later request would time out early.
+	// Call sendTime only after the request is queued. It caches the clock until the next socket write, so if queuing
+	// failed and no write followed, a later request would get that old time and expire early.
 	var deadline time.Duration
 	if m == timed {
 		deadline = c.sendTime() + c.cfg.Timeout

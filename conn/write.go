@@ -124,7 +124,8 @@ func (c *Conn) writeLoop() {
 			return
 		}
 
-		// Write the requests in parts. Before each part, write the heartbeats and reads that are queued by then.
+		// Heartbeats and read requests must not wait behind large appends, so send them between the parts of this
+		// buffer.
 		start := 0
 		for i := 0; i <= len(splits); i++ {
 			end := len(frames)

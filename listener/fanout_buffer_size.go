@@ -4,17 +4,17 @@ import "github.com/goeventstore/eventstore"
 
 // This file sizes the event buffers of listeners that share one subscription.
 //
-// An overflow is costly: the listener must reread the missed events from the server, once per partition if it has any.
-// So buffers may grow large during a burst. They share the event data, but every slot still takes memory. To limit
-// memory use, the buffers split a fixed budget of slots, and shrink after the burst.
+// When a buffer overflows, the listener, or each of its partitions, must reread the missed events from the server. That
+// is costly, so buffers may grow large during a burst. They share the event data, but each entry still takes memory. So
+// we limit the total number of entries across all buffers, and shrink the buffers after the burst.
 
 const (
 	// listenerBuffer is the most events that a shared subscription buffers for one listener. The buffer's usual limit
 	// in bytes applies too.
 	listenerBuffer = 16 << 10
-	// fanoutSlots is the budget, in events, that the listener buffers of one shared subscription divide among them. At
-	// 40 bytes per entry, that is 20 MiB plus the event data. With very many listeners the total can be higher, because
-	// each is always allowed defaultConsumerBuffer events.
+	// fanoutSlots is how many events all listeners of one shared subscription may buffer in total. At 40 bytes per
+	// entry, that is 20 MiB plus the event data. With very many listeners the total can be higher, because each may
+	// always buffer defaultConsumerBuffer events.
 	fanoutSlots = 32 * listenerBuffer
 )
 
@@ -29,9 +29,9 @@ func (c *Consumer) hasUsedItsShare() bool {
 	return 2*slots > share
 }
 
-// shrink frees memory by cutting a listener's enlarged buffer back to at most the default size. The newest events are
-// dropped if they don't fit. So call it only if the buffer is empty, or if the listener is about to be detached and
-// will fetch those events from the server. c.mu must be locked.
+// shrink frees the memory of a listener's buffer that grew during a burst. It keeps at most the default number of
+// events and drops the newest. So the buffer must be empty, or the listener must be about to leave the shared
+// subscription and reread the dropped events from the server. c.mu must be locked.
 func (c *Consumer) shrink() {
 	if !c.feedsListener || len(c.ring) <= defaultConsumerBuffer {
 		return

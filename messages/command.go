@@ -69,9 +69,9 @@ const (
 	ClientIdentified Command = 0xF6
 )
 
-// These codes are not in the TCP protocol. They stand for gRPC-only operations, and the client's hooks see them.
+// These commands are not in the TCP protocol. They exist so that the client's hooks can identify gRPC-only operations.
 const (
-	appendStreams Command = 0xE0 // stands for a call of eventstore.Client.AppendStreams
+	appendStreams Command = 0xE0
 	// getGroupInfo names the operation that reads the settings of a persistent subscription group.
 	getGroupInfo Command = 0xE3
 )

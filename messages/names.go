@@ -14,8 +14,8 @@ type Names struct {
 	nextRecent uint8 // selects the element of recent to overwrite next
 }
 
-// Names is a set-associative cache: the hash of a name selects a set of nameWays slots, and the name can be in any slot
-// of that set. With only one slot per set, two names with the same hash would evict each other for every event.
+// These constants size the Names cache. A name's hash selects one of nameSets buckets, each of which holds nameWays
+// names. If a bucket held only one, two frequently used names in the same bucket would keep evicting each other.
 const (
 	nameSets   = 64
 	nameWays   = 4
@@ -55,7 +55,7 @@ func (n *Names) find(b []byte) string {
 		}
 	}
 
-	copy(set[1:], set) // evicts the oldest name of the set
+	copy(set[1:], set) // makes space at the front of this hash bucket by evicting its oldest name
 	set[0] = string(b)
 	return set[0]
 }

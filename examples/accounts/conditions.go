@@ -48,7 +48,7 @@ func checkConditions(r *http.Request, now eventsrc.Token) error {
 // firstETag matches the first ETag of a list, and the comma after it.
 var firstETag = regexp.MustCompile(`^((?:W/)?"[^\x00-\x20"\x7f]*")[ \t]*(?:,|$)`)
 
-// The values of findETag's parameter weak.
+// These constants tell findETag whether a weak ETag can match.
 const (
 	strongOnly = false
 	allowWeak  = true

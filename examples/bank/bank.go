@@ -48,7 +48,7 @@ func (b *bank) next() (account string, e eventstore.EventData) {
 		return b.event(opened, i, 0)
 	}
 
-	if b.closing < 0 && b.left == 1 { // two events to go, counting this one: empty an account, then close it
+	if b.closing < 0 && b.left == 1 { // only one more event follows, so use both to empty and close an account
 		b.closing = len(b.balance) - 1
 	}
 	if i := b.closing; i >= 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
-// nights tells listener.Verify and listener.Repair how to read and delete the calendar's rows for one room's stream.
+// nights lets listener.Verify and listener.Repair read and delete the SQL rows that hold one room's booked nights.
 var nights = listener.Rows[*pgxstore.Tx]{
 	Read: func(ctx context.Context, tx *pgxstore.Tx, stream string) (text string, err error) {
 		const query = "SELECT coalesce(jsonb_agg(n ORDER BY night), '[]')::text FROM nights_v1 n WHERE room = $1"

@@ -32,7 +32,7 @@ func evolveOrder(o Order, e typed.Event[OrderEvent]) Order {
 	return o
 }
 
-// confirm decides what follows from Paid.
+// confirm returns the events to store when the customer has paid for the order.
 func (o Order) confirm() []OrderEvent {
 	switch {
 	case o.AwaitsStock:
@@ -65,7 +65,7 @@ func (o Order) requestPayment() []OrderEvent {
 	return []OrderEvent{PaymentRequested{}}
 }
 
-// reject decides what follows from Refused.
+// reject returns the events to store when the order's items could not be reserved.
 func (o Order) reject() []OrderEvent {
 	if o.PaidEarly {
 		return []OrderEvent{Rejected{}, RefundRequested{}}

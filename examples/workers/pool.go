@@ -29,7 +29,7 @@ type message struct {
 	err     error // why the worker exited; nil for status 0
 }
 
-// workerExited is the message.kind that reports a worker's exit. No worker prints it; the parent process sends it.
+// workerExited is the kind of message that reports a worker's exit. We make it up when the worker's process has ended.
 const workerExited = ""
 
 // runWorkers starts two worker processes and returns when all orders are processed. Once both are ready, it calls

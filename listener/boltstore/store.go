@@ -35,7 +35,7 @@ type Store struct {
 }
 
 // location identifies a Store's database and bucket, so that listeners can detect that they share a checkpoint by
-// accident. It is an alias so that embedding it does not give Store an exported field.
+// accident. Store embeds this lowercase alias because embedding checkpoints.Place would export a field named Place.
 type location = checkpoints.Place
 
 var (
@@ -43,7 +43,7 @@ var (
 	_ listener.Remover            = (*Store)(nil)
 )
 
-// idKey returns the key that holds a fingerprint of the event history up to a checkpoint; see [listener.CheckpointID].
+// idKey returns the bucket key for a checkpoint's ID, which detects a restored backup; see [listener.CheckpointID].
 func idKey(name string) []byte { return []byte("$id:" + name) }
 
 // New returns a store that uses the named bucket of db, which must not hold anything else. The bucket is created if it
@@ -131,7 +131,7 @@ func (s *Store) InTx(
 			return err
 		}
 		if next == at {
-			return nil // same position, so keep the stored fingerprint of the events that lead up to it
+			return nil // the checkpoint has not moved, so keep the checkpoint ID that is stored with it
 		}
 		return s.writeID(ctx, tx, name)
 	})

@@ -57,7 +57,7 @@ func check(ctx context.Context, m Model, schedules func(*checker) []schedule) er
 	}
 
 	c := &checker{model: m}
-	err := c.restart(ctx) // initialize a listener before we empty any tables, because that may create them
+	err := c.restart(ctx) // runs the user's OnInit hook, which may create the tables that we are about to empty
 	if err != nil {
 		return fmt.Errorf("listenertest: %w", err)
 	}
@@ -86,7 +86,7 @@ type checker struct {
 	current *process           // the simulated process that gets the next event
 	sample  []event            // the events to test with, in the order of the log
 
-	// These fields describe the reference run, which builds the read model in order and without simulated faults.
+	// We first handle all events in order, without simulated faults. The fields below hold the results of that run.
 	events     []event       // in the order they succeeded; one that failed at first may come after later ones
 	want       [][]string    // want[n] has the rows after n events
 	eventTime  time.Duration // the average time per event
@@ -102,14 +102,16 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, skip to the last scenario. It checks that a rebuild a second later gives the same data.
+		// After a failure, skip to the last scenario. It rebuilds the model a second later, to expose uses of the
+		// clock.
 		if first != nil && s.kind != later {
 			continue
 		}
 
 		err = c.try(ctx, s)
-		// Keep the first error, unless the last scenario finds a fault too. A handler that stores time.Now() can fail
-		// any scenario, but only the last one names the real cause.
+		// A handler that stores time.Now() can fail any scenario, with misleading advice. Only the last scenario, which
+		// rebuilds the model a second later, names the real cause. So if it finds a bug, its error replaces the earlier
+		// one.
 		if first == nil || errors.As(err, new(*finding)) {
 			first = err
 		}
@@ -242,8 +244,8 @@ func (c *checker) restart(ctx context.Context) (err error) {
 	return c.current.callOnInit(ctx)
 }
 
-// awaitNextSecond waits until a second has passed since the model was first built. If the handler stores the current
-// time, the next build then gives different rows, even with timestamps in whole seconds.
+// awaitNextSecond waits until a second has passed since the read model was first built. This lets the next build expose
+// a handler that stores the current time: its rows will differ, even with timestamps in whole seconds.
 func (c *checker) awaitNextSecond(ctx context.Context) error {
 	return pause.For(ctx, time.Second-time.Since(c.finishedAt))
 }

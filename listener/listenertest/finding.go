@@ -39,8 +39,8 @@ func (f *finding) Is(target error) bool {
 
 func (f *finding) As(target any) bool { return errors.As(f.cause, target) }
 
-// isRetried reports whether we treat err as a failure that may go away on a retry. That is true of every error that we
-// blame on the handler under test (a *finding), except for a panic.
+// isRetried reports whether the test should retry after err. Any failure of the handler under test (a *finding) may be
+// temporary, for example if the handler needs another event first. So we retry all of those except panics.
 func isRetried(err error) bool {
 	return errors.As(err, new(*finding)) && !errors.As(err, new(*eventstore.PanicError))
 }

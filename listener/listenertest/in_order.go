@@ -8,9 +8,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// This file has the test scenarios that deliver the events in their original order. They track their progress by saving
-// and loading real checkpoints, because that runs user code which can affect the result. For example, a store may write
-// out an in-memory read model only when it saves a checkpoint. Or an OnInit hook may change where to resume.
+// This file has the test scenarios that do not reorder events. They save and load real checkpoints instead of counting
+// events, because saving and loading run user code that can affect the result. For example, a store may write out an
+// in-memory read model only when it saves a checkpoint, and an OnInit hook may change where to resume.
 
 // step delivers one group of events. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error
@@ -64,7 +64,7 @@ func (c *checker) handleInBatches(ctx context.Context, events []event) error {
 	return nil
 }
 
-// resume loads the stored checkpoint, and handles the events of events[:to] that come after it.
+// resume loads the stored checkpoint, and handles the events from that checkpoint up to, but not including, index to.
 func (c *checker) resume(ctx context.Context, to int) error {
 	at, err := c.current.load(ctx)
 	if err != nil {
@@ -125,7 +125,8 @@ func (c *checker) alternateInstances(instanceOf func(i int) int) func(context.Co
 		instances := [2]*process{first, c.current}
 		return c.inSteps(1, func(ctx context.Context, from, to int) error {
 			next := instances[instanceOf(from)]
-			// As in production, call OnInit on taking over from another instance, unless the listener has partitions.
+			// A real listener calls OnInit when it takes over from another instance, but not when only a partition
+			// moves.
 			acquiresLease := next != c.current && c.cfg.Partitions == 0
 			c.current = next
 			if acquiresLease {

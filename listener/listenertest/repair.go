@@ -24,7 +24,7 @@ func (c *checker) repairSchedules() []schedule {
 	}}
 }
 
-// repairEachStream builds the read model and repairs each stream in turn. A correct repair leaves the rows unchanged.
+// repairEachStream checks that rebuilding each stream's rows with Model.Repair leaves a correct read model unchanged.
 func (c *checker) repairEachStream(ctx context.Context) error {
 	err := c.advance(ctx, 0, len(c.events))
 	if err != nil {
@@ -36,7 +36,7 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 		repair := fmt.Sprintf("the repair of %q up to the event %v", stream, last)
 		err = c.model.Repair(ctx, c.current.listener, stream)
 		switch {
-		case errors.Is(err, eventstore.ErrArgument): // the Config allows no repair
+		case errors.Is(err, eventstore.ErrArgument): // Repair does not support this listener; the handler is not at fault
 			return fmt.Errorf("call Model.Repair: %w", err)
 		case err != nil && !isRemoved(err):
 			return failure(repair+" fails", err)
@@ -49,7 +49,7 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 	return nil
 }
 
-// isRemoved reports whether Repair has refused a deleted or truncated stream, which is no fault of the handler.
+// isRemoved reports whether err means that a stream was deleted or truncated, so that Repair cannot replay its events.
 func isRemoved(err error) bool {
 	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) ||
 		errors.Is(err, eventstore.ErrEventNotFound)

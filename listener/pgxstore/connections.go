@@ -47,9 +47,9 @@ func canCopy(pool *pgxpool.Pool) bool {
 	return !options.IsValid() || options.IsZero()
 }
 
-// fresh gets newly opened connections from the application's pool, and closes them after use. We need one to retry a
-// transaction, because a migration may have invalidated the prepared statements on existing connections. Normally we
-// open a temporary pool for that. This type is the fallback if we cannot copy the pool's configuration.
+// fresh is a source of newly opened connections, taken from the application's pool and closed after use. We need them
+// to retry a transaction, because a migration may have invalidated the prepared statements on old connections. We
+// normally create a temporary pool for that, and use this type only if we cannot copy the pool's configuration.
 type fresh struct{ pool *pgxpool.Pool }
 
 // acquire makes the pool open a new connection, and returns it. Another goroutine may get that one first, leaving us an
@@ -69,15 +69,15 @@ func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return f.pool.Acquire(ctx)
 }
 
-// release closes the connection instead of returning it to the application's pool. Behind a pooler such as PgBouncer,
-// we may have run DEALLOCATE ALL on it to clear stale prepared statements, and that drops the application's too.
+// release closes the connection so that the application cannot reuse it. Behind a pooler such as PgBouncer, our retry
+// may have run DEALLOCATE ALL, which also drops prepared statements that the application still expects to be there.
 func (f fresh) release(ctx context.Context, conn *pgxpool.Conn) {
 	_ = conn.Conn().Close(ctx)
 	release(f.pool, conn)
 }
 
-// holdTime limits how long we keep a pool's idle connections checked out to force it to open a new one. Without a limit
-// we could deadlock: another goroutine might take the new connection, and keep it while waiting for one of ours.
+// holdTime limits how long holdIdle keeps a pool's idle connections, which it does to make the pool open a new one. The
+// limit prevents a deadlock: another goroutine may take the new connection, and then wait for one that we are keeping.
 const holdTime = time.Second
 
 // holdIdle takes all idle connections, so that the pool has to open a new one for the next caller. If the pool is full,

@@ -40,7 +40,8 @@ const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
 	// gatherLimit is the size in bytes at which we stop waiting for a batch to grow. Larger batches would hardly save
-	// the server any work, and small batches let some callers continue while the server stores the appends of others.
+	// the server any work. With several small batches, the callers of one can continue while the server stores the
+	// next.
 	gatherLimit = 16 << 10
 
 	noStream = -1 // as an expected version: the stream must not exist. Lower values are wildcards such as Any
@@ -60,14 +61,15 @@ type Append[T any] struct {
 	IDs           IDs
 
 	sent    bool // the append is in flight
-	follows bool // pipelined: it must be stored after the previous append, but did not wait for that reply
-	// unchecked is set on two consecutive appends that must stay in order, but are in flight together without an exact
-	// expected version. The server accepts those in either order, so we must verify how it has stored them.
+	follows bool // is true if this append must be stored after the previous one, but did not wait for its reply
+	// unchecked is true if this append and an adjacent one were in flight together without exact expected versions. The
+	// server would accept them in either order, so we check their order ourselves, from the event numbers in the
+	// replies.
 	unchecked bool
 	retries   bool // the request that carries this append has failed and is being retried
-	// group restricts batching: only appends with the same value may share a request. It is 0 until the append is
-	// requeued after a failure. The values ensure that a failed batch is never merged with other appends. To send an
-	// append alone, for example to isolate a bad event, we give it a unique value.
+	// group keeps appends that are resent from being batched with other appends: only those with the same value may
+	// share a request. A new append has 0. When a request fails, its appends get a value that no other append has. An
+	// append that must be resent alone, for example to isolate a bad event, gets a value of its own.
 	group uint64
 	link  linked.Link[Append[T]]
 }
@@ -79,12 +81,12 @@ func (a *Append[T]) prev() *Append[T] { return a.link.Prev() }
 
 func (a *Append[T]) isExact() bool { return a.Expected >= noStream }
 
-// isUnordered reports whether the append has caller-chosen event IDs and a wildcard expected version, such as Any. The
-// client promises no order among such appends.
+// isUnordered reports whether the caller chose the event IDs and gave a wildcard expected version, such as Any. The
+// client does not promise any order among such appends, so they may overtake each other.
 func (a *Append[T]) isUnordered() bool { return a.IDs == OwnIDs && !a.isExact() }
 
-// continues reports whether this append picks up where prev leaves off: it expects the version that prev produces, or
-// both use the same wildcard, such as Any. Empty appends and metadata writes never qualify.
+// continues reports whether a's expected version lets it directly follow prev. Either a expects the version that prev
+// produces, or both use the same wildcard, such as Any. Empty appends and metadata writes never qualify.
 func (a *Append[T]) continues(prev *Append[T]) bool {
 	expected := prev.Expected
 	if prev.isExact() {
@@ -108,24 +110,25 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends linked.List[Append[T]]
-	// next points to the append to send next. It moves back to requeued appends only once nothing is in flight.
+	// next is the append to send next. It moves back to a failed append only when nothing is in flight.
 	next        *Append[T]
 	waitingSize int    // the total Size of the waiting appends
-	groups      uint64 // counter for Append.group, the tag that says which resent appends may share a request
+	groups      uint64 // is a counter that generates unique values for Append.group
 
 	sent      int // the number of appends in flight
 	async     int // how many appends in flight have Async set
-	unordered int // how many of the Async appends in flight may be stored in any order (isUnordered)
+	unordered int // is how many of the appends counted in async may overtake each other
 
 	due       bool // time is up for collecting a larger batch; send what is waiting
-	pipelined bool // an append was sent under rule 3 of the package doc; stays set until nothing is in flight
+	pipelined bool // is true if an append was sent without waiting for one it depends on; reset when none is in flight
 	draining  bool // some appends must be resent, so we send nothing until all requests in flight have ended
-	// lastFailed turns pipelining off from the time a request fails until another succeeds. A success does not count
-	// while appends wait to be resent.
+	// lastFailed is true if the last request failed, or succeeded while other appends were waiting to be resent. While
+	// it is true, we do not pipeline appends that must stay in order.
 	lastFailed bool
 
-	// stored holds the event numbers of unchecked appends, in call order, until they are no longer needed. They show
-	// when a retry reorders appends: we send A and then B, A fails, B is stored as event 7, and A's retry as event 8.
+	// stored holds, in call order, the event numbers of recent pipelined appends that had no exact expected version.
+	// The server accepts such appends in any order, so we check that the numbers increase, to detect a retry that came
+	// late.
 	stored []storedAppend
 }
 
@@ -222,7 +225,8 @@ func (q *Queue[T]) maySend(a *Append[T]) bool {
 		return false
 	case q.sent == 0:
 		return true
-	// Nothing may pass appends that have to be resent, and a metadata write may not pass any append.
+	// While draining, some appends wait to be resent and must not be overtaken. A metadata write may overtake no
+	// append.
 	case q.draining || a.Metadata:
 		return false
 	}
@@ -235,7 +239,7 @@ func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
 	return q.async == 0 || areAllUnordered
 }
 
-// mayFollow reports whether the append can be sent before the previous one has its reply, and still be stored after it.
+// mayFollow reports whether the append can be pipelined behind the previous one without risk of being stored first.
 func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	switch s := q.Server; {
 	case q.lastFailed || a.prev().retries || !a.continues(a.prev()):

@@ -37,7 +37,7 @@ const (
 	PartlyStored                // the stream has only a prefix of the append's events
 	OutOfOrder                  // the append is stored, but out of order with another append
 
-	alone // internal to Resolve: resend the append in a request of its own. Callers see it as Again
+	alone // alone means "resend this append in a request of its own". It is internal: Queue.Resolve converts it to Again.
 )
 
 // Interrupt records that an attempt has failed, so that the request for the n appends starting at first needs a retry.
@@ -79,7 +79,7 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 		case r.Outcome == Stored:
 			v = q.classifyStored(a, offset, &r)
 		case r.Outcome == Withdrawn && r.Unknown && !a.isExact():
-			v = alone // it may be stored already, and the server spots a duplicate only if it is first in its request
+			v = alone // resend unbatched: it may be stored, and servers detect duplicates only at a request's start
 		case r.Outcome == Withdrawn:
 			v = Again
 		case a != first || n > 1:
@@ -107,8 +107,8 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	}
 }
 
-// classifyStored decides the fate of one append in a batch that ended in success. Success can be partial:
-// an earlier attempt may have stored only the first r.Events events. This append starts at the given event offset.
+// classifyStored decides the result of one append in a successful batch, where offset events precede it. The append may
+// still be unstored: if an earlier attempt stored only part of the batch, a retry succeeds without adding the rest.
 func (q *Queue[T]) classifyStored(a *Append[T], offset int, r *Result) Verdict {
 	switch {
 	case offset >= r.Events && a.Events > 0:
@@ -134,7 +134,7 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	isTooEarly := i > 0 && q.stored[i-1].number > number
 	isTooLate := i < len(q.stored) && q.stored[i].number < number
 	isOutOfOrder := isTooEarly || isTooLate
-	// When two appends have swapped places, blame only an append that was resent, not the one that overtook it.
+	// When two appends have swapped places, we report only the one that was resent. A nonzero group marks a resend.
 	if a.group != 0 && isOutOfOrder {
 		return false
 	}
@@ -147,27 +147,27 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 }
 
 // classifyRejected decides whether one append of a failed batch fails too or is resent. Batching must not change any
-// append's result. Pass again = true if an earlier append of the batch will be resent.
+// append's result. Set "again" if an earlier append of the batch will be resent, which may change the stream's version.
 func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
-	case r.Outcome == Invalid: // one event may be bad, or a proxy may find the batch too large; resend separately
+	case r.Outcome == Invalid: // resend separately: perhaps just one is bad, or the batch is too big for a proxy
 		return alone
 	case r.Outcome != WrongVersion:
 		return Done
 	case r.Unknown:
-		// An earlier attempt may have stored some of these appends. Resend each separately, because the server looks
-		// for duplicates only at the start of a request.
+		// An earlier attempt may have stored some of these appends. The server recognizes already stored events only if
+		// they come first in a request, so resend each append in a request of its own.
 		return alone
 	case !a.isExact():
 		return Done
 	case !r.HasCurrent: // without the stream's current version, we cannot tell which appends conflict
 		return alone
 	case a.IDs != NewIDs && a.Expected < r.Current:
-		return alone // the append may repeat stored events. Sent on its own, it then succeeds as a duplicate
+		return alone // it may be stored already, and the server detects a duplicate only at the start of a request
 	case a.Expected == r.Current && offset == 0:
-		return alone // the server reported a conflict although the version matches, so the batch would fail again
+		return alone // the batch was rejected although its version was right, so resending it whole would fail again
 	case a.Expected == r.Current || again:
-		return Again // the stream is at the expected version, or may get there when an earlier append is resent
+		return Again // unlike the batch, this append expects the right version, or may after earlier ones are resent
 	}
 	return Done
 }

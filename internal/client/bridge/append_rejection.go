@@ -9,7 +9,7 @@ type appendFailure struct {
 	// isDirect means that we seem to talk straight to a cluster member, with no proxy. Only then can "not leader" or
 	// "not ready" prove that nothing was stored. A proxy may have sent the append before, perhaps to another node.
 	isDirect   bool
-	isOnlyOpen bool // this is the newest append on its gRPC call, and the only one still without a reply
+	isOnlyOpen bool // is true if only the gRPC call's newest append lacks a reply, so a refusal must be about it
 	isInChain  bool
 }
 
@@ -17,10 +17,10 @@ type appendFailure struct {
 type failureStage uint8
 
 const (
-	beforeCall failureStage = iota // in checkNode, before the append was sent
-	atOpening                      // while we waited for the gRPC call's response headers, or in those headers
-	inReply                        // in the reply to this append
-	atEnd                          // in the status with which the whole gRPC call ended
+	beforeCall failureStage = iota // our check of the node failed, so the append was never sent
+	atOpening                      // the gRPC call failed before or with its response headers
+	inReply                        // the node reported the failure in its reply to this particular append
+	atEnd                          // the failure was reported in the final status of the whole gRPC call
 )
 
 // provesAbsence reports whether the failure proves that this attempt stored nothing. The client may then resend the

@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends is the backlog of appends that cannot be sent until the previous gRPC call has all its replies.
+// waitingAppends tracks the appends that wait for the previous gRPC call to finish, so that they cannot overtake it.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}
@@ -16,21 +16,21 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold adds an append to the backlog. There is no backpressure, so clients must limit how much they have in flight.
+// hold counts an append as waiting to be sent. It never blocks, so the sender must limit its own appends in flight.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.ids[a.id] = struct{}{}
 	w.bytes += a.bytes
-	// Disconnect a client whose backlog is far beyond its limit on bytes in flight. Rejecting only this append would
-	// break the order, because later appends could still be stored.
+	// If the waiting appends exceed twice what the client may have in flight, disconnect it. We cannot reject just this
+	// append: later appends might be stored before the client resends it, which would break their order.
 	if w.bytes/2 > max(b.cfg.AppendBytes, messages.MaxFrame) {
 		b.fail(errBacklog)
 	}
 }
 
-// markStarted records that it is this call's turn, so its appends no longer count toward the backlog of unsent ones.
+// markStarted records that the previous gRPC call has finished, so this call's appends no longer count as waiting.
 func (c *batchCall) markStarted() {
 	w := &c.b.waiting
 	c.mu.Lock()

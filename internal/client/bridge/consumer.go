@@ -20,7 +20,7 @@ type consumer struct {
 	acks  *queue                 // sends acks on the current gRPC call; nil while we reconnect
 	limit int                    // the maximum number of entries in held
 	held  map[uuid.UUID]delivery // the messages that the client has received but not acked or nacked
-	// copies lists the duplicates to expect: the messages that were unacknowledged when the last gRPC call stopped.
+	// copies holds the messages that were unacknowledged when the last gRPC call stopped. The node will resend them.
 	copies map[uuid.UUID]delivery
 }
 
@@ -39,14 +39,14 @@ func (c *consumer) join(acks *queue, window int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.acks = acks
-	c.limit = 2*int(min(window, 1<<20)) + 16 // out of reach for a client that acks its messages in time
+	c.limit = 2*int(min(window, 1<<20)) + 16 // leave ample slack: a client that acks in time stays within the window
 	if c.held == nil {
 		c.held = make(map[uuid.UUID]delivery)
 	}
 }
 
-// leave stops using the subscription's gRPC call, which has ended or soon will. It notes the unacknowledged messages,
-// which the node will resend after we reconnect. It returns the call's queue of acks, or nil if no call was open.
+// leave stops using the subscription's gRPC call, and returns its queue of acks, or nil if no call was open. The node
+// will resend all unacknowledged messages after we reconnect, so leave saves them in c.copies to recognize duplicates.
 func (c *consumer) leave() (acks *queue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,8 +65,8 @@ func (c *consumer) requests() *queue {
 	return c.acks
 }
 
-// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. After a
-// reconnect, it drops the first repeat of each message. Other repeats, as after an ack timeout, do go through.
+// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. It drops the
+// duplicate that a reconnect causes. If the node resends a message for another reason, such as a timeout, it passes.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,14 +76,14 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 
 	if first, ok := c.copies[e.ID]; ok && first.number == e.Number && first.prepare == e.Prepare {
 		delete(c.copies, e.ID)
-		if _, held := c.held[e.ID]; !held { // the client has acked it, but the node missed that, so ack again
+		if _, held := c.held[e.ID]; !held { // the client has acked this message, but the ack was lost, so ack it again
 			c.ack(e.ID)
 		}
 		return false
 	}
 
-	// If the client lets messages time out instead of acking them, our records of those messages pile up forever. So
-	// discard all records at a limit, even though the client may then get some messages twice.
+	// If the client lets messages time out instead of acking them, these maps grow forever, so clear them at a limit.
+	// We then cannot recognize those messages if the node resends them, and the client may get them twice.
 	if len(c.held) >= c.limit {
 		clear(c.held)
 		clear(c.copies)
@@ -98,8 +98,8 @@ func (c *consumer) ack(ids ...uuid.UUID) {
 	c.acks.announce()
 }
 
-// answer records that the client has acked or nacked messages, and returns the queue for telling the node, or nil while
-// we reconnect. A nack may ask for redelivery, so the message's next copy must not be dropped as a duplicate.
+// answer records that the client has acked or nacked messages. It returns the queue on which to forward that to the
+// node, or nil while we reconnect. A nack may ask for redelivery, so we stop dropping duplicates of nacked messages.
 func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,8 +126,7 @@ func (c *consumer) keepAlive() bool {
 }
 
 const (
-	// finishTime is how long a planned reconnect, as after an HTTP/2 GOAWAY, waits for a moment when no message is
-	// unacknowledged.
+	// finishTime is how long we delay a planned reconnect, as after a GOAWAY, for newly delivered messages to be acked.
 	finishTime = 30 * time.Second
 	finishStep = 250 * time.Millisecond
 )
@@ -138,8 +137,8 @@ func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()
 	isWorthWaiting := func() bool { return time.Since(startedAt) < finishTime && c.holdsFrom(time.Now()) }
-	// Wait until the client has acked or nacked every message that it had when we started. More messages keep arriving,
-	// and a busy client might never ack them all. So wait for these newer ones only until finishTime has passed.
+	// Always wait for the messages delivered before startedAt to be acked or nacked. For messages delivered since then,
+	// wait only up to finishTime, because they keep coming and a busy client might never be done with all of them.
 	for c.holdsFrom(startedAt) || isWorthWaiting() {
 		if time.Since(keptAlive) >= silenceTime/2 && c.keepAlive() {
 			keptAlive = time.Now()
@@ -151,7 +150,7 @@ func (c *consumer) finish(ctx context.Context) error {
 	return waitForAcks(ctx, c.leave())
 }
 
-// holdsFrom reports whether the client is still working on a message that it received at t or earlier.
+// holdsFrom reports whether any message delivered at or before t is still waiting for the client's ack or nack.
 func (c *consumer) holdsFrom(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -6,17 +6,17 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 )
 
-// expectedExceptions counts the spurious errors that the node may still send. After a node fails a BatchAppend call
-// with "not leader", it fails the next call on that connection with an unhandled exception, which says nothing about
-// that call's request. See docs/maintainers/grpc.md, "The exception after a refused append".
+// expectedExceptions works around a server bug. After a node ends a BatchAppend call with "not leader", it fails the
+// next gRPC call on that connection with "unhandled exception", however valid the request. This type counts how many of
+// those errors are still to come. See docs/maintainers/grpc.md, "The exception after a refused append".
 type expectedExceptions struct{ count atomic.Int64 }
 
-// errAfterRejection replaces a spurious exception. It means "outcome unknown": the node may have carried out the call.
+// errAfterRejection is for a call hit by the server bug that expectedExceptions describes. It may have taken effect.
 var errAfterRejection = rpc.NewStatus(rpc.Aborted, "the node has failed the call after it had refused an append")
 
 func (e *expectedExceptions) add() { e.count.Add(1) }
 
-// take reports whether we are expecting a spurious exception, and if so decrements the count.
+// take reports whether we still expect a spurious "unhandled exception" from the node, and if so expects one fewer.
 func (e *expectedExceptions) take() bool {
 	for count := e.count.Load(); count > 0; count = e.count.Load() {
 		if e.count.CompareAndSwap(count, count-1) {

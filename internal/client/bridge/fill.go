@@ -16,22 +16,22 @@ import (
 type source struct {
 	call       *call // nil if none is open
 	cancelCall context.CancelCauseFunc
-	next       pageStart // where the next page must start in order to reuse this call
+	next       pageStart // is where the next page must start for the open gRPC call to be reused
 
-	// searches is set if the call is a subscription instead of a read. Both deliver the events that match a filter. We
-	// subscribe when matches are rare, because only a subscription reports its progress between matches.
+	// searches is true if we search for a filter's matches with a gRPC subscription instead of a read. We do that when
+	// matches are rare, because only a subscription reports how far it has scanned between matches.
 	searches bool
 	// drains is set if we let the server end the call after the last event, instead of canceling it. Proxies log
 	// canceled calls as errors. We do cancel filtered reads, because the server can be slow to end those.
 	drains   bool
 	left     int64    // how many more events the call may deliver
 	previous Position // position of the latest event read from an index, to check the order; initially endOfAll
-	isAtEnd  bool     // the call has reached the end of $all, which we report with an empty next page
-	logEnd   Position // for a read with a filter: the log's last known event at the time the call was opened
+	isAtEnd  bool     // is true if the previous page reached the end of $all, so we answer the next with no events
+	logEnd   Position // is the log's last known event when a filtered read began; the next scan can start after it
 }
 
-// pageStart identifies where a page starts. A request can reuse the previous page's gRPC call only if all these fields
-// are as expected. We need not compare other read options, because the client never changes them during a read.
+// pageStart identifies where a page of a read starts. A page request can reuse an open gRPC call only if its pageStart
+// equals the one saved after the previous page. Other read options are left out, as they never change during a read.
 type pageStart struct {
 	sender
 	command messages.Command
@@ -49,8 +49,8 @@ func (s *source) reset() {
 	*s = source{}
 }
 
-// beginPage closes the gRPC call that the previous page left open, unless the requested page can reuse it. The page can
-// if it continues the same read where that page ended, and the connection has received no GOAWAY.
+// beginPage decides whether the requested page can reuse the gRPC call that the previous page left open. It closes that
+// call if the page does not continue the same read where it stopped, or if the connection has had a GOAWAY.
 func (r *request) beginPage(index string, from Position) {
 	c := r.cursor
 	isGone := c.call != nil && c.call.link.isGone()
@@ -60,7 +60,7 @@ func (r *request) beginPage(index string, from Position) {
 	c.next = pageStart{}
 }
 
-// endPage records where the next page starts, so that its request can reuse the cursor's call.
+// endPage records where the next page starts, so that a request for that page can reuse the open gRPC call.
 func (r *request) endPage(index string, next Position) {
 	r.cursor.next = pageStart{r.sender, r.command, index, next}
 }
@@ -71,7 +71,7 @@ type filler struct {
 	options func() (o *readOptions, count int64, err error)
 	// visit handles the reply in request.got. It returns false if the page is complete.
 	visit func() bool
-	// hasMoved reports whether the page has any events or has skipped some. If so, it is worth sending even incomplete.
+	// hasMoved reports whether the page has got past its start, so that even a partial page takes the client forward.
 	hasMoved func() bool
 	// timeout is optional. If the page is not complete within this timeout, the call is canceled with errSparse.
 	timeout sparseTimeout
@@ -79,13 +79,13 @@ type filler struct {
 
 // sparseTimeout limits how long a filtered read may take before we assume that matches are rare, and subscribe instead.
 type sparseTimeout struct {
-	usual time.Duration // 0 for no limit
-	// longest is the total time allowed if a large reply is still arriving when the usual limit expires. That reply may
-	// be a matching event, which a slow network could otherwise never finish downloading.
+	usual time.Duration // is the normal time limit; 0 means no limit
+	// longest replaces the normal time limit while we are in the middle of downloading a large reply. That reply may be
+	// a matching event, and on a slow network it might never arrive within the normal limit.
 	longest time.Duration
 }
 
-// cancelWhenSparse starts a timer that cancels a slow filtered read with errSparse. Calling stop disarms the timer.
+// cancelWhenSparse cancels a filtered read that runs too long, as matches are probably rare. stop disarms the timer.
 func (b *Bridge) cancelWhenSparse(ctx context.Context, p sparseTimeout, cancelCall context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	latest, window := time.Now().Add(p.longest), p.usual/3
@@ -181,7 +181,7 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 	}
 }
 
-// openSource opens a Read call for the cursor, for this page's events plus the read-ahead that the client allows.
+// openSource starts a gRPC Read call that asks for this page's events, plus as many more as we may read ahead.
 func (r *request) openSource(ctx context.Context, f *filler) error {
 	o, count, err := f.options()
 	if err != nil {

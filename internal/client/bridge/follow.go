@@ -25,11 +25,11 @@ type feed struct {
 	stream string        // "" for $all
 	index  *rpcpb.Filter // set if the subscription is to a secondary index
 
-	// open starts a gRPC call and waits until the node has accepted the subscription. The first time only, it also
-	// confirms the subscription to the client.
+	// open subscribes on the database node with a new gRPC call, and waits for the node to accept. The first time, it
+	// also tells our client that it is subscribed. Later calls are reconnects, which the client is not told about.
 	open func(context.Context) (*call, error)
-	// push translates the message just received from the node, and buffers the result, if any, for the client.
-	// Returning false stops the gRPC call with ErrEndedEarly.
+	// push handles a message from the database node, usually by adding a TCP frame to the output for our client. If it
+	// returns false, we abort the gRPC call with ErrEndedEarly.
 	push func() bool
 
 	// end is the stream's last event number as far as we know, or a log position for $all. If the subscription goes
@@ -45,9 +45,9 @@ const (
 	// we drop the subscription, which leaves it to the client to retry with backoff.
 	minCallAge  = time.Second
 	maxFailures = 3
-	// silenceTime is how long a subscription may be silent before we suspect that it is stuck. We then reconnect if the
-	// stream has new events. But those may have been filtered out, or sent to other consumers. So after each reconnect
-	// that brings no events, we wait twice as long, up to maxSilenceTime.
+	// silenceTime is how long a subscription may be silent before we suspect that it is stuck, and reconnect if the
+	// stream has new events. That can be a false alarm, because the new events may not match the filter or may have
+	// gone to other consumers. So each reconnect that brings no events doubles the wait, up to maxSilenceTime.
 	silenceTime    = 20 * time.Second
 	maxSilenceTime = 5 * time.Minute
 	// checkShare limits how often we check whether a silent subscription is stuck: we pause at least 10 times as long
@@ -102,7 +102,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	defer cancel(nil)
 
 	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(ErrSilent) })
-	// Apply the timeout only when we reopen a subscription. Until it is confirmed, the client applies its own timeout.
+	// This timer is only for reconnects. The first attempt needs none, because the subscriber has its own timeout.
 	if !r.subscription.confirmed {
 		late.Stop()
 	}
@@ -135,7 +135,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 	s, checkedAt := r.subscription, r.now()
 	pushed := s.pushed.Load()
-	var rest time.Duration // the minimum pause after the previous check
+	var rest time.Duration // is the minimum time between two checks for missed events
 	for {
 		if s.pushed.Load() != pushed {
 			f.silenceTimeout = silenceTime
@@ -167,7 +167,7 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 // hasMissedEvents checks whether a subscription's gRPC call, which has received nothing for a while, is stuck. It
 // returns true if a separate read finds new events in the stream and the call still receives nothing.
 func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
-	// Do not reconnect while the client is processing a message. The node would resend it, using up one of its retries.
+	// Returning true forces a reconnect. A message in progress would be redelivered, and count against its retry limit.
 	if r.subscription.consumer.keepAlive() {
 		return false
 	}
@@ -181,15 +181,15 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	return true
 }
 
-// endOf asks the node where the subscribed stream ends now, so that the caller can tell whether it has new events. The
-// result is an event number, or a log position for $all. For a secondary index, it may fall short of the true end.
+// endOf fetches the last event number of the subscription's stream, or the last log position for $all, so that the
+// caller can detect new events. For a secondary index, it returns the position of the first new event, if there is one.
 func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 
 	reader := &request{Bridge: r.Bridge, sender: r.sender} // another goroutine may be using r
-	// We only need to know whether the index has grown, so look for one event after the last that we know of. Asking
-	// for its true end would make the node sort the whole index.
+	// For a subscription to a secondary index, just look for one event after the last that we know of. That shows
+	// whether there are new events. Fetching the index's last event is slow, as the node sorts all entries to find it.
 	if f.index != nil {
 		next, err := reader.nextInIndex(ctx, f.index, f.end.Load())
 		return next, err == nil
@@ -202,10 +202,10 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	return reader.got.Number, found
 }
 
-// leaveConnection waits until a subscription can leave a connection that got a GOAWAY, and then returns errMoved. It
-// returns nil if ctx is done first.
+// leaveConnection is called after a GOAWAY. It waits for the client to ack its outstanding messages, and then returns
+// errMoved to make the subscription reconnect. It returns nil if ctx is done first.
 func (r *request) leaveConnection(ctx context.Context) error {
-	// Pause first. A proxy may send a GOAWAY for each gRPC call, and we would then reconnect in a tight loop.
+	// Wait before reconnecting. Otherwise, a proxy that answers every gRPC call with GOAWAY would cause a tight loop.
 	if pause.For(ctx, probePause) != nil || r.subscription.consumer.finish(ctx) != nil {
 		return nil //nolint:nilerr // the call has ended
 	}

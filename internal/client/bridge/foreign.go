@@ -43,9 +43,9 @@ func (b *Bridge) HasCapacityFor(c messages.Command, limit int) bool {
 	return len(b.subscriptions) < limit
 }
 
-// keepsSubscription reports whether we must avoid dropping this subscription. For third-party clients we imitate the
-// server's TCP interface, which never drops a confirmed subscription to a stream or $all. Those clients would mistake a
-// drop for the reply to their own unsubscribe request.
+// keepsSubscription reports whether we must avoid sending SubscriptionDropped on our own initiative. Over its TCP
+// protocol, a real server does not end a confirmed subscription to a stream or $all unless asked to. Third-party
+// clients rely on that, and would mistake the message for the reply to an unsubscribe request.
 func (r *request) keepsSubscription() bool {
 	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
@@ -56,12 +56,12 @@ func (r *request) keepsSubscription() bool {
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]
-	// Read with a separate request struct, because r still holds the unsent event that follows the gap.
+	// r holds the event after the gap (9 in the example) and has not sent it yet. Reading with r would overwrite it.
 	reader := &request{Bridge: r.Bridge, sender: r.sender, id: r.id, subscription: r.subscription}
 	return r.cfg.Foreign.CloseGap(ctx, Reader{reader}, stream, resolve, last, next)
 }
 
-// warn logs a subscription's error for third-party clients. This library's client does its own logging.
+// warn logs a subscription's error if we run as a gateway. Inside eventstore.Client, the client logs the error itself.
 func (b *Bridge) warn(ctx context.Context, message, stream string, err error) {
 	if b.cfg.Foreign != nil {
 		b.cfg.Foreign.Warn(ctx, message, stream, slog.Any("err", err))

@@ -17,8 +17,8 @@ import (
 // errGroupOnAll imitates how a server rejects a persistent subscription to $all over the legacy TCP protocol.
 var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions to $all are only supported over gRPC through gRPC clients")
 
-// isAll reports whether a persistent subscription's stream name stands for the whole log. Only this library's client
-// may use "$all" that way. Other clients expect the server's TCP protocol, in which it is an ordinary name.
+// isAll reports whether a persistent subscription to the named stream covers the whole log. The server's TCP protocol
+// has no such subscriptions, so "$all" has this meaning only in requests from this library's own client.
 func (b *Bridge) isAll(stream string) bool { return b.cfg.OwnClient && stream == "$all" }
 
 func (r *request) changeGroup(ctx context.Context) error {
@@ -57,7 +57,8 @@ func (r *request) changeGroup(ctx context.Context) error {
 		return r.change(ctx, "Create", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
 	}
 
-	// Reject a strategy that is not in the gRPC enum. In an update, the node would silently set a different one.
+	// An update can set only the consumer strategies in the gRPC enum. Reject others, or the node would use a wrong
+	// one.
 	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() {
 		text := tcpext.Unsupported.Text("an update with the strategy " + name + "; delete the group and create it again")
 		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, text))
@@ -143,7 +144,7 @@ func (r *request) change(ctx context.Context, method, stream, group string, m pr
 }
 
 // answerChange sends the result of creating, updating or deleting a group. The three replies have the same wire format,
-// so one Go type serves for all. In the update and delete replies, the value of AlreadyExists stands for DoesNotExist.
+// so we use the create reply's Go type for all. Its AlreadyExists has the same number as DoesNotExist in the other two.
 func (r *request) answerChange(err error) error {
 	result, reason := pb.CreatePersistentSubscriptionCompleted_Success, ""
 	kind, status := kindOf(err)
@@ -157,7 +158,7 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
 	case isBrokenOff || mayBeApplied(err):
 		return r.unknownOutcome(status)
-	// The change was rejected. This includes unhandled exceptions, which are how the server reports invalid settings.
+	// The server rejected the change. Here "undecided" is an unhandled exception, its way to report invalid settings.
 	case kind == failed || kind == undecided:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:
@@ -166,7 +167,7 @@ func (r *request) answerChange(err error) error {
 	return r.answer(r.command+1, &pb.CreatePersistentSubscriptionCompleted{Result: &result, Reason: &reason})
 }
 
-// getGroupInfo serves GetGroupInfo, whose request has the same fields as the request to delete a group.
+// getGroupInfo serves GetGroupInfo. It decodes the request as a delete request, because both have the same fields.
 func (r *request) getGroupInfo(ctx context.Context) error {
 	var m pb.DeletePersistentSubscription
 	if err := r.unmarshal(&m); err != nil {

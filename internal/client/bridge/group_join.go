@@ -47,7 +47,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 			end, _ := r.endOf(ctx, f)
 			f.end.Store(end)
 		} else if last, err := r.lastNumber(ctx, stream); err == nil {
-			// The stream's last event number is optional in the confirmation, so we leave it out if we cannot read it.
+			// Tell the client the stream's last event number. The field is optional, so a failed lookup is no error.
 			f.end.Store(last)
 			confirmation.LastEventNumber = &last
 		}
@@ -66,7 +66,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 		}
 		event, link := r.records()
 		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
-			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // like a TCP server, omit a retry count of zero
+			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // match a real server's TCP reply, which omits a zero count
 				return messages.AppendIndexed(b, 1, event, link)
 			}
 			b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries)
@@ -111,8 +111,8 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	var acks *queue
 	open := func() (*call, error) {
 		acks = newQueue()
-		// Put the call's opening message straight into the send buffer. Added the normal way, it would look like an
-		// ack, and callers that wait for acks to reach the node would wait for it too.
+		// Queue the opening message without acks.add, which is meant for acks and marks the queue as busy. Otherwise,
+		// callers that wait for their acks to be sent would also wait for this message.
 		acks.sending = first
 		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}

@@ -116,8 +116,8 @@ func errorOfProxy(s *rpc.Status) *httpError {
 		e.status.Message += adviceRoute
 	case s.Code == rpc.Unknown && s.Message == "Payload Too Large":
 		e.kind = tooLarge
-	// The code Unknown is gRPC's counterpart of HTTP status 500, and may come from a proxy. Report a failure, but leave
-	// open whether the request reached the node.
+	// Unknown is gRPC's counterpart of HTTP status 500, and may come from a proxy. Report a failure, but do not set
+	// e.untouched, because the request may have reached the node.
 	case s.Code == rpc.Unknown && kind == failed:
 		e.kind = failed
 	default:

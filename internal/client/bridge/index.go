@@ -24,8 +24,8 @@ import (
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// checkIndex returns an error if the node is too old to read the named index reliably; "" means no index. Old nodes
-// silently omit some or all events: 25.1 and 26.0 skip whatever they have on disk beyond a read's first 2,000 entries.
+// checkIndex returns an error if a secondary index is named and the node is older than 26.1. Such nodes silently omit
+// some or all of an index's events. In 25.1 and 26.0, for example, a read returns only 2,000 of the entries on disk.
 func (b *Bridge) checkIndex(name string) error {
 	if name == "" || b.Since(26, 1, 0) {
 		return nil
@@ -36,9 +36,9 @@ func (b *Bridge) checkIndex(name string) error {
 	if b.cfg.OwnClient {
 		return err
 	}
-	// Give third-party clients a different error, so that they fail visibly. They would get the one above as
-	// BadRequest, and might fall back to filtering events themselves. They would then mistake an index name such as
-	// "$idx-all" for a prefix of stream names, and silently find no events.
+	// Returning err would send BadRequest, which a third-party client may read as "this server cannot filter". It would
+	// then filter the events itself, treat an index name such as "$idx-all" as a stream name prefix, and silently find
+	// nothing. So return a gRPC status, which the client sees as a failure.
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
@@ -60,8 +60,8 @@ func indexStart(p Position, backward bool) Position {
 	return forServer(p)
 }
 
-// lastOf returns the position of the last event in $all, or endOfAll (-1, -1) if there is none. If filter is not nil,
-// it must contain the name of a secondary index, and lastOf looks at that index instead.
+// lastOf returns the position of the last event in $all or, if filter is not nil, in the secondary index that the
+// filter must select. If there are no events, it returns (-1, -1), the same value as endOfAll.
 func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, error) {
 	if filter != nil {
 		return r.edgeOf(ctx, filter, true)
@@ -74,7 +74,7 @@ func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, e
 	return last, nil
 }
 
-// edgeOf returns the position of the first or last event in a secondary index, or -1/-1 (endOfAll) if it finds none.
+// edgeOf returns the position of the first or last event in a secondary index, or (-1, -1) if it finds no event.
 func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (edge Position, err error) {
 	var from Position
 	if last {
@@ -87,8 +87,8 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 	return r.firstEvent(ctx, filtered(inAll(from, readFlags{backward: last}), filter), indexPage)
 }
 
-// readIndex fills a page from a secondary index. Where compaction has removed events, the node can report the end too
-// early. So at the end, we look up the final event in the direction of reading, and check that we have reached it.
+// readIndex fills a page from a secondary index. After compaction has removed events, the node may wrongly claim that
+// there are no more. So we verify that claim by looking up the index's last event, or its first for a backward read.
 func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
 		return err

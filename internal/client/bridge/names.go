@@ -16,7 +16,7 @@ import (
 // like "café", the server sends a bare HTTP 500 instead. This file reconstructs the lost error. A failing proxy can
 // send a 500 too, so we always query the server again before we blame the name.
 
-// mayHideError reports whether err may be the HTTP 500 that replaces the real error if a name is not printable ASCII.
+// mayHideError reports whether err may be the HTTP 500 that replaces an error about a non-ASCII stream or group name.
 func mayHideError(err error, names ...string) bool {
 	e := asHTTPError(err)
 	if e == nil || e.httpStatus != http.StatusInternalServerError {
@@ -37,22 +37,23 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain retries a gRPC call that got HTTP 500. On success, the caller must close the new call.
+// openAgain retries a call whose HTTP 500 may have come from a proxy. On success, the caller must close the result.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
 	}
 	c, err := open()
 	if mayHideError(err, name) {
-		// The server works, yet the 500 repeats. It must be failing to encode an error that mentions a non-ASCII name,
-		// so return the caller's guess at that error.
+		// The server is up, so the repeated HTTP 500 is no outage. The server sends a 500 when it cannot put a
+		// non-ASCII name into an error's gRPC trailer. Return the error that the caller considers most likely to be the
+		// real one.
 		return nil, hidden
 	}
 	return c, err
 }
 
-// errDeleted reports a hard-deleted stream. The node sends a bare HTTP 500 instead if the stream's name is not ASCII.
-// No other read error has this problem, so on a read we can translate such a 500 back to errDeleted.
+// errDeleted reports a hard-deleted stream. The node puts the stream's name in a gRPC trailer, and sends HTTP 500
+// instead if the name is not ASCII. No other read error has that problem, so we map such a 500 to errDeleted.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
 // explainDelete works out why a stream could not be deleted. For a non-ASCII name the server sends only HTTP 500, so we
@@ -78,7 +79,7 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 	return err
 }
 
-// groupExists reports whether a group exists, to explain an HTTP 500. To rule out an outage, it first tries a read.
+// groupExists reports whether a consumer group exists. It first makes a test read, and fails if the server is down.
 func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return false, err
@@ -99,7 +100,7 @@ var (
 		"exception", exceptionGroupFull)
 )
 
-// explainChange infers why creating, updating or deleting a group failed with HTTP 500, from whether the group exists.
+// explainChange guesses the error behind an HTTP 500 from changing a group, by looking up whether the group exists.
 func (r *request) explainChange(ctx context.Context, stream, group string, err error) error {
 	exists, infoErr := r.groupExists(ctx, stream, group)
 	switch creating := r.command == messages.CreatePersistentSubscription; {
@@ -114,16 +115,16 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 		err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
 }
 
-// explainJoin retries joining a consumer group after an HTTP 500, which may have been a temporary proxy failure. If the
-// 500 repeats, it returns its best guess at the real error. On success, the caller must close the new call.
+// explainJoin retries joining a consumer group after an HTTP 500, which may have come from a proxy. If that works, the
+// caller must close the call. After a second 500, it guesses the error that the server could not send.
 func (r *request) explainJoin(ctx context.Context, stream, group string, open func() (*call, error)) (*call, error) {
 	exists, err := r.groupExists(ctx, stream, group)
 	if kind, _ := kindOf(err); err != nil && kind != denied {
 		return nil, err
 	}
 
-	// The group is either missing or full, so if it exists, it must be full.
-	hidden := errNoGroup // also the likelier cause if we were not allowed to look up the group
+	// Two join errors can turn into an HTTP 500: the group does not exist, or it has its maximum number of consumers.
+	hidden := errNoGroup // this is the likelier error, so we also guess it if we were not allowed to look up the group
 	if exists {
 		hidden = errGroupFull
 	}

@@ -11,8 +11,8 @@ import (
 const callsPerConnection = 100
 
 // pool gives each connection its own http.Transport, so that a gRPC call waits for one dial at most. A connection
-// carries only 100 calls at once. If 1,000 calls shared a Transport, all would race for the first new connection, and
-// 900 would have to wait again.
+// carries only 100 calls at once, and a Transport dials one connection at a time. If 1,000 calls shared a Transport,
+// 100 would get the first connection, and the other 900 would have to wait for further dials.
 type pool struct {
 	model *http.Transport
 

@@ -13,24 +13,23 @@ import (
 // A long read is fetched in pages, and a proxy may switch to another database between two of them. This file detects
 // such a switch, so that one read does not mix events from both databases.
 
-// pageProof holds the facts from which we decide whether a page comes from the same event log as the previous page.
+// pageProof holds the facts from which we decide whether a page may come from another database than the previous page.
 type pageProof struct {
 	hasNewCall bool // we opened a gRPC Read call for this page, which may have reached another server
-	overlaps   bool // the most recently opened call first delivered the event that ended the previous page
+	overlaps   bool // is true if the newest call also returned the previous page's last event, so the logs match
 	isLastPage bool // the page reaches the end of the stream or the log
 }
 
-// isEnough reports whether we may assume, without waiting for a health check, that a page came from the same database
-// as the previous page. Keep all rules for that decision here.
+// isEnough reports whether we can trust that a proxy has not switched us to another database since the previous page.
+// If not, the page must wait for a health check, which detects a switch. Keep all rules for that decision here.
 func (p pageProof) isEnough(part tcpext.Part) bool {
-	// Client.Pager gets a stricter rule below. We recognize it as the only multi-page read that asks for the stream's
-	// last event number.
+	// All multi-page reads set OmitLast except those of Client.Pager, which needs the stream's last event number.
 	isOfPager := !part.OmitLast
 	switch {
 	case !part.Continues:
 		return true
-	// Return false to hold back the last page until we have confirmed that no proxy has switched us to another server.
-	// The reader may subscribe to new events next, and those must come from the same database as its pages.
+	// A caller of Client.Pager may subscribe after the last page, and must not get events from a different database. So
+	// before we send the last page, we always wait for a health check to confirm that the server is still the same.
 	case isOfPager && p.isLastPage:
 		return false
 	}
@@ -40,8 +39,8 @@ func (p pageProof) isEnough(part tcpext.Part) bool {
 // confirmNode keeps a multi-page read from mixing events of two databases. Call it before giving the client a page.
 //
 // A proxy can route any new gRPC call to a different server. So if this page needed a new call, confirmNode starts a
-// health check, which fails if the server was replaced. We can usually skip waiting for the result if that call
-// reread the previous page's last event and found it unchanged.
+// health check, which fails if the server has changed. It waits for the result unless pageProof.isEnough finds other
+// evidence, such as that the new call also returned the previous page's last event unchanged.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
 		r.cursor.probe = r.health.askForProbe()
@@ -52,26 +51,26 @@ func (r *request) confirmNode(ctx context.Context) error {
 	return r.health.waitForAnswer(ctx, r.cursor.probe)
 }
 
-// recordOverlap notes whether the event just received is the one that ended the previous page. A new gRPC call rereads
-// that event, because a proxy may have routed the call to another database. If it matches, so does the log up to it.
+// recordOverlap records whether the event just received has the ID of the previous page's last event. If so, we trust
+// that the new gRPC call reads the same log up to there, even if a proxy has routed it to another server.
 func (r *request) recordOverlap() {
 	r.proof.overlaps = r.part.PreviousID != uuid.Nil && r.part.PreviousID == historyID(&r.got.Event)
 }
 
-// recordPageEvent remembers the ID of the event just added to the page, which the next page rereads if it needs a new
-// gRPC call. size is the event's encoded size, including any link to it.
+// recordPageEvent saves the ID of the event just added to the page. The next page may reread that event and compare
+// IDs, to verify that it comes from the same database. size is the encoded size of the event and of any link to it.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
-	// Forget a large event, or the next page might download it again just to confirm that the server has the same log.
-	// A health check, which we then use instead, can be faster than that download.
+	// Do not make the next page reread a large event just to compare its ID, which can be slow. Without an ID, that
+	// page verifies that the database is the same by waiting for a health check instead.
 	if size >= fingerprint.LargeRecord {
 		r.lastID = uuid.Nil
 	}
 }
 
-// historyID returns the ID by which we tell whether two servers hold the same event. For a link to another event, it
-// prefers the target's ID, if the server sent the target. A link's own ID may be derived from its event number alone,
-// so links to different events can share one.
+// historyID returns the ID that we compare to tell whether two servers hold the same event. For a link (an event that
+// points to another), it prefers the ID of the target, if the server sent the target. A link's own ID may be derived
+// from just its event number, so links to different events can have the same ID on two servers.
 func historyID(e *rpc.Event) uuid.UUID {
 	if e.HasEvent {
 		return e.Event.ID

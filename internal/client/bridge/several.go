@@ -18,10 +18,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// leadership caches the node's role and features for AppendStreams, the atomic append to several streams.
+// leadership caches what we check before an atomic multi-stream append: whether the node is leader, and its features.
 type leadership struct {
 	checked   atomic.Bool                     // the node was the leader when it was last asked
-	rejection atomic.Pointer[rpc.Status]      // why the node rejected the last append, if the client has not been told yet
+	rejection atomic.Pointer[rpc.Status]      // is a "not leader" error that we still have to pass on, or nil
 	features  atomic.Pointer[severalFeatures] // never nil after connect
 }
 
@@ -40,13 +40,14 @@ func (r *request) appendStreams(ctx context.Context) error {
 		return err
 	}
 	r.leads.features.Store(severalFeaturesOf(&features))
-	r.leads.checked.Store(false) // recheck who leads: during an upgrade, another node may lead and have the feature
+	r.leads.checked.Store(false) // the features may have changed because of an upgrade, which can change the leader too
 	return r.sendSeveral(ctx)
 }
 
 func (r *request) sendSeveral(ctx context.Context) error {
 	r.needsLeader = true
-	// Ask whether the node is the leader before we send any events. If it refuses now, the client can safely retry.
+	// Check that the node is the leader before sending events. If the check fails, nothing is stored and a retry is
+	// safe.
 	if !r.leads.checked.Load() {
 		var before handover
 		s := r.leads.rejection.Swap(nil)
@@ -101,7 +102,7 @@ func (r *request) answerFailed(err error) error {
 	}
 
 	switch name := reason.GetReason(); {
-	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // use a plain error: this gRPC status would cause a retry
+	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // drop the gRPC status code, or the client would retry in vain
 		return errors.New(s.Message)
 	case name == "APPEND_CONSISTENCY_VIOLATION":
 		return r.answerSeveral(messages.WrongExpectedVersion, detailOf(s, "AppendConsistencyViolationErrorDetails"))
@@ -120,13 +121,14 @@ func (r *request) answerFailed(err error) error {
 		r.leads.rejection.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
 			"leader-endpoint-host", other.GetLeader().GetHost(),
 			"leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
-	// Report a final error rather than the timeout below, or the client might retry in vain forever.
+	// Report a permanent error. The timeout reply below would make the client retry, and it might fail like this
+	// forever.
 	case kind == failed || servertext.IsUnhandledException(s.Message):
 		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))
 	}
 
-	// This multi-stream append may have been stored, so report a timeout, which means "outcome unknown". Do so even
-	// after "not leader". We have not verified that a server stores nothing when it refuses this kind of append.
+	// The append may have been stored, so reply with CommitTimeout, the TCP protocol's "outcome unknown". That includes
+	// "not leader" errors, because we have not verified that a multi-stream append stores nothing in that case.
 	r.leads.checked.Store(false)
 	return r.answerSeveral(messages.CommitTimeout, []byte(tcpext.CallEnded.Text(s.Message)))
 }

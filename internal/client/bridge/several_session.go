@@ -144,13 +144,13 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 	switch {
 	case reason == "STREAM_REVISION_CONFLICT":
 		err = proto.Unmarshal(detailOf(s, "StreamRevisionConflictErrorDetails"), conflict)
-	case reason == "STREAM_TOMBSTONED": // the stream is hard-deleted, or is soft-deleted but was expected to exist
+	case reason == "STREAM_TOMBSTONED": // also sent for a soft-deleted stream if the append requires it to exist
 		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
 		conflict.Expected = expectAny
 		conflict.Actual = hardDeleted
 	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
-		// This is really a conflict: the append mixes already stored events with new ones. The server has no stream
-		// name to put into its usual conflict error, so it reports a malfunction instead.
+		// The server reports an internal error if an append mixes already stored events with new ones. That is really a
+		// version conflict, but the server fails to build its usual conflict error because it lacks a stream name.
 	default:
 		return nil
 	}

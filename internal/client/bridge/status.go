@@ -22,11 +22,11 @@ type kind uint8
 
 const (
 	noStatus  kind = iota // no error, or a local one that has no gRPC or HTTP status
-	failed                // the node has rejected the request, and its text says why
+	failed                // the node has rejected the request, and the error message says why
 	undecided             // the node may have carried out the request
 	unauthenticated
 	denied    // the node has denied access
-	forbidden // a proxy has denied access, which says nothing about the user's permissions for a stream
+	forbidden // a proxy has denied access; unlike with denied, the user may well have permission for the stream
 	deleted   // the stream is hard-deleted
 	notLeader
 	notReady
@@ -120,7 +120,7 @@ func rejectionOf(err error) messages.Request {
 		if kind == notReady || isUnavailable {
 			m.Reason = pb.NotHandled_NotReady.Enum()
 		}
-		// AdditionalInfo normally carries only a leader's address, so it is free here to pass on the error text.
+		// Put the error text in AdditionalInfo. The field normally holds a leader's address, which this reply lacks.
 		if kind == undecided || asHTTPError(err) != nil {
 			m.AdditionalInfo = []byte(s.Message)
 		}

@@ -45,7 +45,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 	r.goroutines.Go(func() {
 		err := serve(r, ctx)
 		cancel()
-		if s.joined.Load() && s.leaving.Load() { // give the node time to remove the consumer; it sends no confirmation
+		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that a consumer has left, so give it time
 			_ = pause.For(r.ctx, ackTime) //nolint:contextcheck // ctx has ended
 		}
 		close(s.done)
@@ -66,7 +66,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 
 // endSubscription tells the client that its subscription has stopped, with SubscriptionDropped or with an error reply.
 func (r *request) endSubscription(err error) {
-	reason := pb.SubscriptionDropped_Unsubscribed // this reason makes our client subscribe again
+	reason := pb.SubscriptionDropped_Unsubscribed // is also used for failures; our client resubscribes if it did not ask
 	kind, status := kindOf(err)
 	isGroupMissing := status != nil && status.Trailer("exception") == exceptionNoGroup
 	switch {
@@ -75,8 +75,8 @@ func (r *request) endSubscription(err error) {
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
 		if kind != unauthenticated {
-			// A subscribed client does not expect the "try again" reply that reject sends for temporary errors. So turn
-			// err into a plain error, which is sent as BadRequest. A failed login keeps its own reply.
+			// For a temporary error, reject would tell the client to retry, which a subscribed client does not expect.
+			// Converting err makes reject send BadRequest instead. Authentication errors need no conversion.
 			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
 		r.reject(r.id, err)
@@ -95,7 +95,7 @@ func (r *request) endSubscription(err error) {
 	}
 
 	var m pb.SubscriptionDropped
-	if reason != m.GetReason() { // like a TCP server, omit the reason if it is the default value
+	if reason != m.GetReason() { // omit the field if it has its default value, as a real server does
 		m.Reason = &reason
 	}
 	_ = r.answer(messages.SubscriptionDropped, &m)
@@ -103,7 +103,7 @@ func (r *request) endSubscription(err error) {
 
 // isAboutRequest reports whether a rejected request was itself at fault, rather than a proxy or an unhealthy server.
 func isAboutRequest(err error) bool {
-	_, s := kindOf(err) // s is not nil, because the caller passes only errors of the kind "failed"
+	_, s := kindOf(err) // the caller passes only rejections, which always have a gRPC status, so s is not nil
 	return asHTTPError(err) == nil && s.Code != rpc.Unknown && s.Code != rpc.Internal && s.Code != rpc.Unimplemented
 }
 
@@ -122,8 +122,9 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 			defer cancel()
 
 			written, _ := s.consumer.requests().flush(ctx) // if acks are lost, the node delivers the events again
-			// We are about to cancel the gRPC call, and the node will then drop any acks that it has not read. So give
-			// it time to read them. In case the network has stalled, first wait for a round trip.
+			// Canceling the gRPC call makes the node drop any acks that it has not read. So first make another call,
+			// whose reply shows that the network is not stalled with our acks in it. Then give the node time to read
+			// them.
 			if !written.IsZero() {
 				short, stop := context.WithTimeout(ctx, 10*ackTime) // do not keep an unsubscribing client waiting long
 				defer stop()
@@ -228,8 +229,9 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		// Make the reply NotFound rather than BadRequest. After BadRequest, a client may fetch all events and apply the
-		// filter itself. It would silently match nothing, because this filter only names a server-side index.
+		// Reply NotFound. BadRequest could make a third-party client think that the server cannot filter, and filter
+		// the events itself. It would silently match nothing, because the filter is really the name of a server-side
+		// index.
 		return errNoIndex
 	}
 	return err
@@ -277,11 +279,11 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	}
 
 	err := r.follow(ctx, f)
-	// If the stream was deleted, report that instead of err, which may not mention the deletion. When the stream's name
-	// is not ASCII, the node just aborts the gRPC call (an HTTP/2 reset) without giving a reason.
+	// Detect a deleted stream by the last event number that we received, not by err. If the stream's name is not ASCII,
+	// the node aborts the gRPC call without giving a reason, so err does not mention the deletion.
 	if last == messages.DeletedNumber {
-		// A third-party client does not expect the server to end its subscription. It has already been told of the
-		// deletion, so wait for it to unsubscribe.
+		// The stream was deleted, and the client has already been told so. Clients written with other libraries
+		// do not expect the server to end a subscription, so wait for them to unsubscribe.
 		if r.keepsSubscription() {
 			<-ctx.Done()
 		}
@@ -359,13 +361,13 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 				break
 			}
 			next = after
-			// A checkpoint is a pair of log offsets, and an ordinary event has the same value in both.
+			// Equal commit and prepare offsets mean that the checkpoint is the position of an actual event.
 			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
 			}
-			// While scanning old events, the server reports positions such as (500, 0). Third-party clients would not
-			// understand those, so only our own client gets them.
+			// While scanning old events, the server sends checkpoints with a prepare offset of 0, which no event has
+			// there. Third-party clients would not understand those, so only this library's client gets them.
 			if isEvent || r.cfg.OwnClient {
 				r.pushFrame(messages.CheckpointReached, func(b []byte) []byte {
 					return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare)
@@ -378,8 +380,8 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns the log position after which a subscription to $all should begin. For a new subscription,
-// that is the last event that can already be read.
+// startOfSubscription returns the log position after which to subscribe to $all. A new subscription starts after the
+// newest event that a read would return now. An interrupted one resumes where it left off.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
@@ -389,12 +391,12 @@ func (r *request) startOfSubscription(ctx context.Context, f *feed, next Positio
 		return start, endOfAll, err
 	}
 
-	// A client gets old events by reading the index, and newer ones from this subscription. Suppose that the log has
-	// 100 events, but only 90 are indexed yet. Subscribing after event 100 would lose ten, so start at the index's end.
+	// A secondary index can lag behind the log, so start after its last event, not the log's. Otherwise the events in
+	// between would be lost: a read of the index does not return them yet, and the subscription would start after them.
 	start, err = r.lastOf(ctx, f.index)
 	if err != nil || f.index == nil {
 		return start, start, err
 	}
-	logEnd, err = r.lastOf(ctx, nil) // the client must still be told where the whole log ends
+	logEnd, err = r.lastOf(ctx, nil) // the subscription's confirmation reports the end of the whole log
 	return start, logEnd, err
 }

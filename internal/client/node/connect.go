@@ -35,7 +35,7 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 		hasTimeLeft := ctx.Err() == nil && time.Now().Before(deadline)
 		if hasTimeLeft {
 			failures.set(addr, err)
-		} else { // time is up: add a separate entry, so that this timeout does not hide the address's earlier error
+		} else { // time is up: append to failures, because set would overwrite this address's more useful earlier error
 			failures = append(failures, failure{addr, err})
 		}
 
@@ -98,8 +98,8 @@ func pauseSince(ctx context.Context, retryBackoff backoff.BackOff, start time.Ti
 	return pause.For(ctx, time.Until(start.Add(nextInterval(retryBackoff))))
 }
 
-// nextInterval returns the next interval of a backoff. If the backoff says to stop, nextInterval resets it and returns
-// stableAfter, so that the retries go on.
+// nextInterval returns the next delay of a backoff. We never give up, so if the backoff says to stop, nextInterval
+// resets it and returns a fixed delay of one second (stableAfter).
 func nextInterval(retryBackoff backoff.BackOff) time.Duration {
 	d := retryBackoff.NextBackOff()
 	if d == backoff.Stop {

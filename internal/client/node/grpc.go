@@ -31,7 +31,7 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 			cfg.Token = d.token
 		}
 		if config == nil {
-			cfg.RejectTokens = secure.CheckPlainToken(to) // check the address that we really dial; addr may differ
+			cfg.RejectTokens = secure.CheckPlainToken(to) // check the address that we dial, not the advertised one
 		}
 
 		b, err := bridge.Dial(ctx, cfg)
@@ -55,8 +55,8 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 // node can store only a part of an append when its leader fails.
 func (d *Dialer) MayStorePartialAppends() bool { return d.hasSeenOldNode.Load() }
 
-// token asks the application's callback for a bearer token. If the callback closes the client, Close would wait for
-// this very request and deadlock. Workers.Call prevents that.
+// token asks the application's callback for a bearer token. The callback may call Close, which waits for all our
+// goroutines. To avoid that deadlock, Workers.Call tells Close not to wait for this goroutine during the callback.
 func (d *Dialer) token(ctx context.Context) (token string, err error) {
 	d.Workers.Call(func() { token, err = d.Token(ctx) })
 	return token, err

@@ -16,8 +16,8 @@ import (
 // we detect a partition from the member lists of the other nodes.
 
 const (
-	// partitionCheckInterval is how often a client asks the cluster whether its node has been cut off. A client that
-	// wants the leader usually skips this, because asking its own node "do you lead?" is enough.
+	// partitionCheckInterval is how often a client asks the cluster whether its node has been cut off. A client of the
+	// leader rarely needs to, because a leader that is cut off steps down, and says so when we next check its role.
 	partitionCheckInterval = 20 * time.Second
 	// partitionConfirmation is how long a node must look partitioned before the client leaves it. Each follower looks
 	// that way for a moment after an election, or when it has missed one round of gossip.
@@ -52,9 +52,9 @@ func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
 	c.postHint(hint{})
 }
 
-// leaveIfDeposed makes the client leave a former leader that is cut off from its cluster. Subscriptions on such a node
-// get neither events nor an error. It consults the cluster's member list, as a fallback for clients whose credentials
-// do not permit asking the node whether it leads.
+// leaveIfDeposed makes the client leave a former leader that is cut off from its cluster, where subscriptions would get
+// neither events nor an error. Normally we ask the node itself whether it is still the leader. If our credentials do
+// not permit that, this function looks in the cluster's member list instead.
 func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
 	gossip, canDetect := d.members.(partitionDetector)
 	if !canDetect {
@@ -77,8 +77,8 @@ func isNodeOf(c *Conn, m cluster.Member) bool {
 	return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, c.Addr())
 }
 
-// dropFormerLeader keeps us from following a redirect to a dead leader, whose address another cluster may have reused.
-// If our cluster lists the node at c's address as dead, it closes c and returns nil instead of c.
+// dropFormerLeader closes c and returns nil if our cluster lists the node at c's address as dead, or if ctx is done.
+// A redirect can name a dead leader, and whatever now answers at that address may belong to another cluster.
 func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 	gossip, canDetect := d.members.(partitionDetector)
 	if c == nil || !canDetect {
@@ -87,9 +87,9 @@ func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 
 	limited, cancel := context.WithTimeout(ctx, d.GossipTimeout)
 	defer cancel()
-	members, _ := gossip.Members(limited) // if gossip fails, trust the redirect: it is our only way to the leader
+	members, _ := gossip.Members(limited) // on failure the list is empty, so we keep c, our only way to the leader
 	isDead := slices.ContainsFunc(members, func(m cluster.Member) bool { return !m.Alive && isNodeOf(c, m) })
-	if isDead { // double-check, because a partitioned follower reports all other members as dead
+	if isDead { // ask again who leads: the list may come from a partitioned follower, which thinks all others are dead
 		leader, _ := d.members.Leader(ctx)
 		isDead = leader != c.Addr()
 	}

@@ -21,8 +21,8 @@ var (
 	ErrServerReadOnly   = errors.New("the node is read-only")
 )
 
-// errNoAnswer reports a gRPC call that timed out, as when packets are dropped. Our gRPC adapter passes such a timeout
-// on as a TooBusy reply with a text attached. A server's own TooBusy never has a text, so we can tell the two apart.
+// errNoAnswer reports a gRPC call that timed out, as when packets are dropped. Our gRPC adapter passes a timeout on as
+// a TooBusy reply. It adds a message, which a real server never does, so that NotHandledError can tell the two apart.
 var errNoAnswer = fmt.Errorf("the call got no answer from the server, because the network has failed or %w", ErrBusy)
 
 // NotHandledError returns the error for the body of the reply NotHandled.

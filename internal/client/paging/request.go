@@ -23,8 +23,8 @@ type Location struct {
 	Count           int32      // the size of a page that stands alone; 0 lets the Reader decide
 }
 
-// plan describes a page before it is requested. count is the number of events to ask for. memory and window are the
-// bytes charged to two client-wide limits: one on buffered pages, and one on replies in flight.
+// plan describes a page before it is requested. count is the number of events to ask for. The other fields are bytes
+// reserved from two client-wide limits: memory for prefetched or enlarged pages, and window for replies in transit.
 type plan struct{ count, memory, window int64 }
 
 // request is the request for one page. While it is in flight, only the transport may modify it, by calling Shrink.
@@ -37,15 +37,15 @@ type request struct {
 
 	stream messages.StreamRead // the message to send when reading a single stream
 	all    messages.AllRead    // the protocol message, if this request reads $all
-	paged  tcpext.PageRequest  // wraps either message for our gRPC layer, so that pages can share one RPC
-	size   *int32              // points to the requested event count in whichever message we send
+	paged  tcpext.PageRequest  // wraps either message above for gRPC, so that several pages can share one RPC
+	size   *int32              // points to the Count field of the stream or all message, so a retry can lower it
 
 	isChosen  bool // the caller chose the page size, rather than the Reader
 	hasShrunk bool
 	failures  int // attempts that failed from an oversized reply, a timeout or a lost connection
 }
 
-// encode builds the protocol message that reads the page, and points q.size at its event count.
+// encode builds the protocol message that reads the page. It sets q.size to the address of the message's Count field.
 func (q *request) encode(query *Query) messages.Request {
 	at, count := &q.at, int32(q.count)
 	if query.Stream != allStreams {
@@ -139,15 +139,15 @@ func (q *request) Shrink(cause error, connection int64) bool {
 	return true
 }
 
-// toleratedFailures returns how many failures of unknown cause we retry at the same size before we shrink the page.
+// toleratedFailures returns how many times a page may fail for an unknown reason before we ask for fewer events.
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
-		// The page size is probably not what broke the connection, so keep it for many retries. We mostly get here with
-		// a small page, or over gRPC, where large replies don't cause disconnects.
+		// The connection was lost, but this page's size is probably not to blame, so allow many retries. A page with a
+		// window of 0 is usually small, or is read over gRPC, where large replies don't cause disconnects.
 		return 7
 	case q.isChosen:
-		return 1 // the caller may rely on getting as many events as it asked for, so try the same size once more
+		return 1 // the caller may rely on the page size that it chose, so retry once before we shrink the page
 	}
 	return 0
 }

@@ -21,8 +21,8 @@ type Shared struct {
 	shrunk   shrunk
 }
 
-// shrunk holds a temporary cap on the number of events in all automatically sized pages of a client. Once a read has
-// run into events so huge that the server dropped the connection, the cap keeps other reads from breaking it again.
+// shrunk holds a temporary cap on the events per page, for all reads whose caller did not choose a page size. We set it
+// when a reply was so large that the server dropped the connection, so that other reads do not cause the same.
 type shrunk struct {
 	count int64
 	at    time.Time
@@ -48,16 +48,16 @@ type pageStats struct {
 type loss struct {
 	connection int64
 	at         time.Time
-	eventCost  int64 // until this record expires, we assume that every event takes at least this many bytes
+	eventCost  int64 // is the fewest bytes that we assume per event, until lossTime has passed
 }
 
 const (
-	memoryBudget = 32 << 20 // caps the bytes that a client holds in prefetched or enlarged pages; others don't count
+	memoryBudget = 32 << 20 // limits the bytes that one client spends on prefetching and on enlarged pages
 	maxKinds     = 1000     // caps the entries of Shared.kinds, which is cleared when it is full
 
-	// We limit the bytes in flight, so we must guess how large events are before we request them. The guess is normally
-	// at least minEventCost. A lost connection may mean that we guessed too low, so it raises that floor, up to
-	// maxEventCost. The floor drops back after lossTime without another loss.
+	// To limit the bytes in flight, we must guess the size of events before we request them. We assume at least
+	// minEventCost bytes each. A lost connection may mean that the replies were larger, so each loss raises this
+	// minimum, up to maxEventCost. After lossTime without a loss, we go back to minEventCost.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
@@ -76,8 +76,8 @@ func (s *Shared) takeMemory(n int64) bool {
 	return false
 }
 
-// eventCost returns how many bytes one event counts toward the limit on bytes in flight, given its expected size. It
-// returns 0 over gRPC, which has no such limit.
+// eventCost returns how many bytes a request must reserve per event under the limit on bytes in flight. eventBytes is
+// the expected size of an event. The result is 0 over gRPC, which has no such limit.
 func (s *Shared) eventCost(eventBytes int64) int64 {
 	if s.t.Protocol().Cursors {
 		return 0
@@ -94,8 +94,8 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// recordLoss makes the client request fewer events at once after a lost connection, because events may be larger than
-// we thought. If several reads report the same lost connection, only the first report has an effect.
+// recordLoss handles a lost connection. A server disconnects when its replies are too large, so we assume larger events
+// for a while and request fewer. Several reads may report the same connection, but it counts only once.
 func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,11 +104,11 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk may briefly cap all pages at count events, the size to which a read shrank after a lost connection.
+// recordShrunk is called when a read shrinks its page after a disconnect. It may briefly cap other reads' pages too.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A count this low suggests huge events. For ordinary events, the client's limit on bytes in flight is enough.
+	// A page this small suggests that its events are huge. For other events, the limit on bytes in flight is enough.
 	if count < transport.PageWindow/maxEventCost {
 		s.shrunk = shrunk{min(count, s.shrunk.limit()), time.Now()}
 	}

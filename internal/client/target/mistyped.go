@@ -26,8 +26,8 @@ func trim(s string) string {
 
 func isPadding(r rune) bool { return unicode.IsSpace(r) || r == '\uFEFF' }
 
-// credentials matches a URL from its scheme to the @ after a validly escaped user name and password. The URL is either
-// the whole connection string or the value of the .NET key ConnectTo.
+// credentials matches "scheme://user:password@" if the user name and password are validly escaped. The match must be at
+// the start of the connection string, or follow "ConnectTo=" as in the .NET client's format.
 var credentials = lazy.Regexp(`(?i)(?:^|connect\s?to\s*=\s*)[\w+]+://(?:[\w.:~!$&'()*+,=-]|%[0-9a-f]{2})*@`)
 
 // withEscapingAdvice improves err, the error from parsing the connection string s. A stray @ in s usually means that

@@ -77,7 +77,7 @@ func (t *Target) set(k *key, value string) error {
 	return nil
 }
 
-// check rejects settings that contradict each other or have no effect. It also moves the key tls into t.TLS.
+// check rejects settings that contradict each other or have no effect. It also moves t.Settings["tls"] to t.TLS.
 func (t *Target) check() error {
 	var o Options
 	t.Apply(&o)

@@ -20,7 +20,7 @@ type async struct {
 const (
 	claimed   uint32 = 1 << iota // a goroutine has won the right to complete the call
 	completed                    // the result has been written
-	awaited                      // someone is blocked on Call.done; while unset, we save the channel send
+	awaited                      // a goroutine waits on Call.done; we send on that channel only if this is set
 )
 
 func (a *async) reset() {
@@ -78,7 +78,7 @@ func (c *Call) Discard() {
 func (c *Call) outcome() <-chan struct{} {
 	previous := c.async.state.Or(awaited)
 	if previous == claimed|completed {
-		c.async.state.Store(claimed | completed) // no other goroutine writes the state any more
+		c.async.state.Store(claimed | completed) // undo the Or; this is safe, as a finished call has no other writer
 		return closedChannel
 	}
 	return c.done
@@ -101,7 +101,7 @@ func (c *Call) finishAsync(err error) {
 	if c.async.stopWatching != nil {
 		c.async.stopWatching()
 	}
-	// Free the call's slot under the limit on calls in flight now, because its caller may never wait for the result.
+	// Stop counting the call as in flight right away, because its caller may never collect the result.
 	if c.write != nil {
 		c.t.LeaveAppend(c.write)
 	} else {
@@ -136,5 +136,5 @@ func (c *Call) watchContextLocked() {
 // expired reports whether the call is async and its context is done.
 func (c *Call) expired() bool { return c.async.ctx != nil && c.async.ctx.Err() != nil }
 
-// expire fails an async call with the error of its context, which is done. A completed call keeps its result.
+// expire fails an async call because its context was canceled or has expired. A completed call keeps its result.
 func (c *Call) expire() { c.wake(pause.ContextError(c.async.ctx, c.cancel())) }

@@ -30,8 +30,8 @@ func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 
 	switch c.request.Command() {
 	case messages.Ping:
-		// Ping promises not to overtake any append. Over TCP, it is enough to wait until they have been sent. gRPC does
-		// not keep requests in order, so there they must complete.
+		// A ping must reach the server after all earlier appends, as Ping promises. TCP keeps requests in order, so we
+		// wait only until the appends are sent. gRPC does not, so there we wait for their replies.
 		return c.t.streams.waitFor(ctx, "", c.t.Protocol().Ordered)
 	case messages.DeleteStream, messages.TransactionCommit, messages.WriteEvents:
 		return c.t.WaitForAppends(ctx, cmp.Or(c.Stream, messages.StreamOf(c.request)))
@@ -45,8 +45,8 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 	return t.streams.waitFor(ctx, queueName(stream), false)
 }
 
-// waitFor blocks until the appends now in the named queue have completed. An empty name means all queues. With
-// sentOnly, it waits only until they have been sent and no resend is expected.
+// waitFor blocks until the appends that are now queued for a stream have completed. An empty name means all streams. If
+// sentOnly is true, an append need only have been sent, unless we expect that we may have to resend it.
 //
 // While the client is disconnected, waitFor fails if Config.FailFast is set or Config.MaxWaiting calls already wait.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
@@ -85,8 +85,8 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange lets a caller wait for the appends in the named queue, up to sequence number last. It returns a channel
-// that is closed when it is time to check again, or nil if the wait is over.
+// nextChange returns nil if a stream's appends up to sequence number last have completed. With sentOnly, it is
+// usually enough that they were sent. Until then, it returns a channel that is closed when it is time to check again.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +96,8 @@ func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <
 		return nil, nil
 	}
 	isSubmitting := q.submitting != 0 && q.submitting <= last
-	// If an append overtakes the one before it, the server may reject it, and we must resend it. So while the queue is
-	// pipelining or retrying, we wait for the replies even with sentOnly.
+	// IsPast ignores sentOnly while the queue is pipelining or retrying, and waits for replies. An append that was sent
+	// may then have to be sent again, because the server can reject it for overtaking the append before it.
 	if q.IsPast(last, sentOnly) && !isSubmitting {
 		return nil, nil
 	}

@@ -60,8 +60,8 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	return b
 }
 
-// drop abandons the append m, whose context is done, after it was merged with other callers' appends into one request.
-// The other appends carry on. m's events are left out only if the server certainly has not stored that request.
+// drop abandons the append m, whose context is done, after it was merged with other callers' appends into one batch.
+// The other appends carry on. We remove m's events from the batch only if the server certainly has not stored it.
 func (q *streamQueue) drop(m *Write) {
 	b := m.batch
 	b.mu.Lock()
@@ -73,12 +73,12 @@ func (q *streamQueue) drop(m *Write) {
 
 	switch {
 	case b.callers == 0 && !b.awaitsReply && !b.replied:
-		// Every caller has given up, so drop the batch. That is safe only while it is not in flight. Otherwise a caller
-		// could append the same events again, and the new request could overtake this one.
+		// Every caller has given up, so drop the batch. We can't do this while it is in flight. A caller might append
+		// the same events again, and only the batch's place in the queue keeps that new request from overtaking it.
 		b.abandoned = true
 	case !b.outcomeUnknown && !b.awaitsReply && !b.replied:
-		// The server has certainly not stored the batch, so we can still leave out the canceled append. This error
-		// returns the other appends to the queue, which sends them in a new request.
+		// The server has certainly not stored the batch, so we can still leave out the canceled append. When the batch
+		// fails with errWithdrawn, the queue sends the remaining appends in a new request.
 		b.unsendable = errWithdrawn
 	default:
 		// The batch may already be stored, and the server recognizes a retry only if it has the same events. So m's
@@ -115,8 +115,8 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		again.attempts--
 		again.replied = false
 	}
-	// After a lost reply, we may read the stream and find that only the first appends of a batch were stored. We then
-	// know that the rest were not, so their outcome is no longer in doubt.
+	// Stored can also mean that a reply was lost, and we then found only the batch's first appends in the stream. The
+	// remaining appends are certainly not stored, so we resend them with no doubt about their outcome.
 	if result.Outcome == appendqueue.Stored {
 		again.outcomeUnknown = false
 	}

@@ -11,8 +11,8 @@ import (
 // KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
 func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	// In two cases we can answer without asking the server. If the session may connect to a follower, say no, because a
-	// follower would refuse these appends. Otherwise, say yes if the protocol itself guarantees their order.
+	// Two cases need no request to the server. If the session may use a follower, the answer is false, because these
+	// appends require the leader. Otherwise, if the protocol itself keeps them in order, the answer is true.
 	if !s.needsLeader || s.t.Protocol().Chains {
 		return s.needsLeader, nil
 	}

@@ -21,13 +21,13 @@ type streams struct {
 	unused []*streamQueue // emptied queues, kept for reuse so that an append allocates nothing
 
 	gathering []*streamQueue // the queues that delay sending until timer fires, to collect a larger batch
-	timer     *time.Timer    // runs while gathering is not empty
+	timer     *time.Timer    // runs while any queue is delaying its appends to collect a larger batch
 
 	disconnected bool  // the transport has no connection
 	appends      int64 // the number of appends in all queues, not counting abandoned ones
 	requests     int64 // the number of append requests in flight
-	// While we are disconnected, queued appends count toward the client's limit on waiting calls. counted is how many
-	// we have added to that count, so that we can subtract them again.
+	// While we are disconnected, queued appends count toward Config.MaxWaiting. counted is the number that we have
+	// added to the transport's total of waiting calls, so that we can subtract it later.
 	counted int64
 }
 
@@ -41,10 +41,10 @@ type streamQueue struct {
 	submitting uint64
 	// gathering is true while the queue is listed in streams.gathering, where it waits briefly to form a larger batch.
 	gathering bool
-	// watched makes each async append fail the moment its context is canceled. We set it after a failed send or a
-	// disconnect, when the queue may stall. Normally we notice a cancellation only on sending or awaiting the append.
+	// watched is true if we watch the context of each async append, to fail it as soon as it is canceled. We do so only
+	// when the queue may stall, after a failed send or a disconnect. Otherwise we check only when we send or await it.
 	watched bool
-	scope   orderScope    // the connection and credentials that pipelined requests must share to stay in order
+	scope   orderScope    // is the connection and credentials in use; pipelining is safe only while they last
 	failure error         // why the last attempt has failed, or nil
 	changed chan struct{} // created for waitFor to block on; closed when the queue next changes
 }
@@ -142,8 +142,8 @@ func (s *streams) finish(w *Write, err error) {
 		w.Recycle()
 	}
 
-	// Wake the callers newest first. A goroutine that started 100 appends usually waits on the oldest. By the time it
-	// wakes up, the other 99 are done, so it need not block again.
+	// Wake the callers newest first. A goroutine that started 100 appends usually waits for the oldest first. If we
+	// woke it right away, it could block again on each of the other 99. This way, it finds them all done.
 	for finished != nil {
 		m := finished
 		finished = m.nextCompleted
@@ -151,8 +151,8 @@ func (s *streams) finish(w *Write, err error) {
 	}
 }
 
-// interrupt records that an attempt to send request w has failed. It returns how many of the appends in w are still
-// wanted. It also reports whether they must go back to the queue, instead of being resent at once.
+// interrupt records that an attempt to send request w has failed. It returns how many of w's appends still have a
+// caller waiting. If withdraw is true, w must not be retried, and the stream's queue resends the appends in order.
 func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
 	var expired []*Write
 	s.mu.Lock()
@@ -165,7 +165,6 @@ func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) 
 			}
 		}
 		appends = w.callers - len(expired)
-		// With several requests in flight, resending just this one could put it behind later ones.
 		withdraw = q.Interrupt(w.first, w.appends)
 	}
 	s.mu.Unlock()
@@ -283,7 +282,7 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 		case <-w.ctxDone:
 			dropped = true
 			q.abandon(w)
-			if w.async.ctx != nil { // wake only async appends; a caller in Do watches the context itself
+			if w.async.ctx != nil { // a synchronous caller notices by itself that its context is done
 				w.wake(pause.ContextError(w.async.ctx, w.lastFailure()))
 			}
 		default:
@@ -292,8 +291,8 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 	return dropped
 }
 
-// removeOrGather handles a queue that has nothing to send right now. An empty queue is removed and kept for reuse. If
-// the queue is holding back appends to form a larger batch, we schedule a timer to send them.
+// removeOrGather handles a queue that has no request ready to send. If the queue is empty, we remove it from s.queues
+// and keep it for reuse. If it is delaying its appends to form a larger batch, we start a timer to send them.
 func (q *streamQueue) removeOrGather() {
 	s := q.s
 	switch {
@@ -357,8 +356,8 @@ func (s *streams) updateServer() {
 	s.t.batches.Store(s.server.Batches)
 }
 
-// setDisconnected records that the connection was lost or is back. Without one, queued appends may wait for a long
-// time. So meanwhile they count toward Config.MaxWaiting, and fail as soon as their contexts are canceled.
+// setDisconnected records that the connection was lost or is back. While we are disconnected, queued appends may wait
+// for a long time, so they count toward Config.MaxWaiting, and fail as soon as their contexts are canceled.
 func (s *streams) setDisconnected(disconnected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -377,7 +376,7 @@ func (s *streams) setDisconnected(disconnected bool) {
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
-		// The transport has already counted one append for each pending request, so add only the rest.
+		// A request carries one or more appends, and is already counted once. Add only the remaining appends.
 		n = max(0, s.appends-s.requests)
 	}
 	if n != s.counted {

@@ -19,25 +19,25 @@ import (
 type condition struct {
 	isDisconnected bool      // this instance cannot reach the event store
 	isOverloaded   bool      // this instance is falling behind overall, not just on one hot partition
-	unhealthyAt    time.Time // when the event store was last unreachable, or the lag of a partition last grew
-	hasCaughtUp    bool      // all our partitions have been caught up at once; reset whenever we are unhealthy
+	unhealthyAt    time.Time // is when this instance was last unhealthy, meaning disconnected or falling behind
+	hasCaughtUp    bool      // is true if, since we were last unhealthy, all our partitions were caught up together
 }
 
-// update reassesses this instance's health. all covers the listener and every partition, and share only our partitions.
+// update reassesses this instance's health. all has every progress tracker, and share only those of our partitions.
 func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
 
-	// Count the lagging partitions, to tell a slow machine from a hot key. A hot key slows down just one partition, and
-	// would do so on any machine. That is not overload, and giving away all our partitions would not help.
+	// An overloaded instance hands its partitions to the others. That would not help if a single very busy key slows
+	// down one partition, as it would on any machine. So count the lagging partitions to tell the two cases apart.
 	lagging := 0
 	for _, partition := range share {
 		if !partition.KeepsUp() {
 			lagging++
 		}
 	}
-	// Blame this machine if two of its partitions lag, or its only one does. That is a compromise, since both may just
-	// be unusually busy. Requiring all to lag would miss real overload, as a nearly idle partition always keeps up.
+	// Two lagging partitions count as overload, and so does one if we run no others. Two busy keys can cause a false
+	// alarm. But requiring every partition to lag would miss real overload, because idle partitions always keep up.
 	c.isOverloaded = isUnhealthy && lagging >= min(2, len(share))
 
 	switch {

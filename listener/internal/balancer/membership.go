@@ -41,7 +41,7 @@ func (m *member) hasExpired(since time.Time) bool {
 type membership struct {
 	cfg     *settings.Settings
 	own     member // this instance's record, as it was last written
-	index   int    // this instance's position in the slice below
+	index   int    // is the index of this instance's record in m.all
 	written time.Time
 	all     []seenMember
 }
@@ -151,13 +151,13 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 
 	m.own = *next
 	m.written = start
-	// The stored record includes a write counter, which the next write increments. Update our cached copy now, because
-	// the record may not be reloaded before then.
+	// Each write of the record increments a counter in it, starting from our cached copy. Update that copy now, or the
+	// next write could repeat this counter value and would not be seen as a new heartbeat.
 	m.all[m.index].stored = m.encode(m.all[m.index].stored, next)
 	return hasChanged, nil
 }
 
-// leave vacates this instance's membership record, even if ctx is done. If that fails, another instance does it later.
+// leave clears our membership record, even if ctx is done. If that fails, another instance clears it once it expires.
 func (m *membership) leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
@@ -196,10 +196,10 @@ func (m *membership) share() []int {
 	// List the partitions that each instance would like to run, so that rebalancing moves as few as possible.
 	claims := make([][]int, len(list))
 	for i := range list {
-		// An instance that keeps failing or lagging on a partition offers it to the next instance in the list.
+		// Instance i takes over the partitions that instance i-1 offers because it keeps failing or lagging on them.
 		offers := list[(i+len(list)-1)%len(list)].Offers
 		rest := slices.DeleteFunc(slices.Clone(list[i].Partitions), func(p int) bool { return slices.Contains(offers, p) })
-		// Put offered partitions first, because an instance that claims more than its share gets only the first ones.
+		// If an instance claims too many partitions, shares.Plan drops the last ones, so list the offered ones first.
 		claims[i] = slices.Concat(offers, rest)
 	}
 	return shares.Plan(m.cfg.Partitions, claims)[own]

@@ -11,13 +11,13 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// If every instance kept polling all membership records, the load on the store would be quadratic in their number. So
-// only the first instance, the observer, does that. It publishes a checksum of all the records in its own record. The
-// other instances poll just that one, and compare the checksum with that of their cached records. They reload
-// everything if the two differ, or if the observer's heartbeat stops.
+// Each instance announces itself in a membership record in the store. If every instance kept polling all the records,
+// the load would be quadratic. So only the first instance, called the observer, polls them all, and it writes their
+// checksum into its own record. The other instances poll only the observer's record. They reload all records if the
+// checksum does not match their cached copies, or if the observer's heartbeat stops.
 
-// observer returns the index of the instance that polls all membership records on our behalf, or -1 if we must do that
-// ourselves. We pick the first live instance with a lower index than ours that publishes a checksum in its View field.
+// observer returns the index of the first live instance that publishes a checksum of all membership records, which
+// spares us polling each one. Only instances with a lower index than ours qualify. It returns -1 if there is none.
 func (m *membership) observer() int {
 	return slices.IndexFunc(m.all[:m.index], func(other seenMember) bool { return other.ID != "" && other.View != "" })
 }
@@ -42,8 +42,8 @@ func (m *membership) view(in checkpoints.Layout) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }
 
-// isConfirmed reports whether our cached partition layout and membership records still seem current. It reads only the
-// observer's checksum of them, and returns false if there is no live observer.
+// isConfirmed reports whether our cached view of the partitions and the instances seems current. Instead of rereading
+// all records, it compares our checksum of them with the observer's. It returns false if there is no live observer.
 func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
 	index := m.observer()
 	if index < 0 {

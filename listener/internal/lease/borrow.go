@@ -21,8 +21,8 @@ type loan struct {
 	borrowers sync.WaitGroup
 }
 
-// lend lets other goroutines, such as a one-off rerun over old events, work under the running listener's lease. Cancel
-// the leased context and then call stop before releasing the lease; stop waits for those goroutines to finish.
+// lend lets other goroutines, such as a replay, work under the lease that the running listener holds. Before releasing
+// the lease, the caller must cancel the context that it passed to lend, then call stop to wait for those goroutines.
 func (m *Manager) lend(leased context.Context) (stop func()) {
 	l := &loan{leased: leased}
 	m.mu.Lock()
@@ -65,8 +65,8 @@ func (m *Manager) Borrow(ctx context.Context, lost func()) (done func(), err err
 	}, nil
 }
 
-// awaitLease gets the lease for work that runs outside the listener's main loop, such as a one-off rerun over old
-// events. The main loop may be waiting for the same lease. If it wins, awaitLease shares the lease with it.
+// awaitLease gets the lease for a one-off job, such as a replay. The listener in this process may be waiting for the
+// same lease. If the listener gets the lease first, the job shares it instead of waiting any longer.
 //
 // It returns ErrTaken if another instance keeps the lease until the wait times out.
 func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop func(), _ error) {
@@ -98,8 +98,8 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 	return nil, nil, errkind.FromStore(fmt.Errorf("acquire the lease: %w", err))
 }
 
-// joinRun lets the caller share the running listener's lease. The lease is not released until the caller calls
-// unregister. If there is no lease to share yet, joinRun returns nils, and onAcquired is called once there is one.
+// joinRun lets a job, such as a replay, work under the running listener's lease. The listener does not release it until
+// the job calls unregister. If the listener has no lease, joinRun returns nils, and onAcquired runs when it gets one.
 func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -112,8 +112,8 @@ func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister
 	return m.loan.leased, m.loan.borrowers.Done
 }
 
-// acquireOwn gets a lease from the store, and keeps renewing it until stop is called. It gives up waiting for the lease
-// when the second context is done. The first context applies only to the initial renewal; later renewals outlive it.
+// acquireOwn gets a lease from the store, and renews it until stop is called. The second context limits the wait for
+// the lease. ctx limits only the first renewal, which we make at once because Acquire does not say when the TTL began.
 func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
 	lease, err := m.cfg.Acquire(bookkeeping.Mark(waiting), m.cfg.CheckpointName(), m.cfg.Owner, m.cfg.LeaseTTL)
 	if err != nil {
@@ -130,7 +130,7 @@ func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Conte
 	leased, stopRenewing := m.startRenewing(context.WithoutCancel(ctx), lease, requested)
 	return leased, func() {
 		stopRenewing()
-		m.problems.Forget(problems.RenewFails) // renewals end here, so their last error could linger in Status
+		m.problems.Forget(problems.RenewFails) // no successful renewal will follow to clear this error from Status
 		release(ctx, lease)
 	}, nil
 }

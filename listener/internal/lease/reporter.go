@@ -53,8 +53,8 @@ func (w *waitReporter) recordOwner(owner string, until time.Time) {
 	}
 }
 
-// recordFree notes that the store has found the lease free and is trying to take it. If it is called repeatedly, we
-// keep the time of the first call.
+// recordFree records that, according to the store, nobody holds the lease. Repeated calls keep the time of the first
+// call, so that we can tell for how long the store has failed to grant us a free lease.
 func (w *waitReporter) recordFree() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -84,8 +84,8 @@ func (w *waitReporter) facts(checkErr error) waitFacts {
 	}
 }
 
-// run reports why we are still waiting for the lease, in the log and in Status, until ctx is done. The reason depends
-// on whether the store is up, so it awaits the first health check. It reports again after each check or new reason.
+// run shows in the log and in Status why we are waiting for the lease, until ctx is done. It reports after each health
+// check of the store, and when the reason changes. It is silent until the first check, as the reason depends on that.
 func (w *waitReporter) run(ctx context.Context) {
 	var checkErr error
 	select {

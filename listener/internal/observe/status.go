@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	// refreshTimeout limits how long the Status method spends measuring how far the listener is behind. If the listener
-	// has no partitions, it also limits measurements that run in the background or for monitoring.
+	// refreshTimeout limits how long we spend measuring how far the listener is behind. A listener with partitions uses
+	// partitionsTimeout instead, unless a caller of Status is waiting.
 	refreshTimeout = time.Second
-	// partitionsTimeout limits how long we spend measuring a partitioned listener's lag, except while a caller of
-	// Status is waiting. It is generous because we must load every partition's checkpoint. If it were too short, we
-	// would keep showing the last known position, and a healthy listener would look stalled.
+	// partitionsTimeout limits how long we spend measuring a partitioned listener's lag in the background or for a
+	// status report. It is generous because we must load every partition's checkpoint. After a timeout we go on showing
+	// the old checkpoint, so too short a limit would make a healthy listener look stalled.
 	partitionsTimeout = 8 * time.Second
 
-	// Measuring the listener's lag is costly, so we cache the result for a multiple of the time that it took. These are
-	// the minimum lifetime, the multiplier and the maximum lifetime. A change of state ends the lifetime early.
+	// Measuring the listener's lag is costly, so we cache the result for refreshPauseFactor times as long as measuring
+	// took, within the minimum and maximum below. We measure again sooner if the listener starts, pauses and so on.
 	refreshInterval    = time.Second
 	refreshPauseFactor = 5
 	maxRefreshPause    = 5 * time.Second
 
-	// outageWait is how long the Status method waits for fresh data during a suspected outage. The caller will not
-	// notice so short a delay, but it may be enough if the database and the server are in fact up and fast.
+	// outageWait is how long Status waits for a new lag measurement if the store or the server seems to be down. It is
+	// tiny so that Status does not hang. It is not zero, because a store that has recovered may answer in time.
 	outageWait = time.Millisecond
 	// outageMemory is how long we assume that the store or the server is still down after a failed request. It exceeds
 	// a typical monitoring interval, so that the monitor's next call of Status does not block on the same outage.
@@ -56,8 +56,8 @@ func (v *View) Activity(ctx context.Context) progress.Activity {
 	return v.activity(ctx, v.longTimeout(), func() bool { return false })
 }
 
-// activity returns what the listener is doing and how far it has come. If all its work runs in this process, the answer
-// is in memory. If it is stopped or runs elsewhere, we compare its saved checkpoint with the server's events.
+// activity returns what the listener is doing and how far it has come. That takes no request if this process is running
+// the whole listener. Otherwise we compare the listener's saved checkpoint with the server's events.
 func (v *View) activity(ctx context.Context, limit time.Duration, mustNotWait func() bool) progress.Activity {
 	if len(v.parts) == 0 {
 		v.refresh(ctx, limit, mustNotWait)
@@ -83,8 +83,8 @@ func (v *View) OwnActivity() progress.Activity {
 	return progress.Sum(v.head.Tracker, trackers)
 }
 
-// refresh measures how far the read model is behind, unless a recent result is cached, a measurement is under way, or
-// the listener is receiving events and so tracks its own lag. mustNotWait can move the measurement to the background.
+// refresh measures how far the read model is behind, in the background if mustNotWait returns true. It does nothing if
+// a measurement is recent or under way. Nor does it measure a subscribed listener, which tracks its own lag.
 func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
 	if now.IsSubscribed {
@@ -105,16 +105,16 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		return
 	}
 
-	// We may return before the goroutine below has measured the lag, and the old result might wrongly say "caught up".
-	// So assume for now that the listener is behind, as we do after a failed measurement.
+	// We measure in the background, so our caller may still see the previous result, which could wrongly say "caught
+	// up". Record a failed measurement now, which makes the listener count as behind until the new result arrives.
 	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
 	waiting, cancel := context.WithTimeout(ctx, outageWait)
 	go func() {
 		defer cancel()
 		defer v.refreshing.Unlock()
-		// The checkpoint store may be down while the event server still works. So first estimate the lag from the
-		// checkpoint that we have in memory. Then load the current checkpoint from the store, for an exact result.
+		// First estimate the lag from the checkpoint in memory. That needs only the event server, so it gives a result
+		// even if the checkpoint store hangs. Then measure again with the checkpoint from the store, which is exact.
 		_ = timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
 			_ = v.publish(ctx, limit, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded })
 			v.refreshNow(ctx, v.longTimeout(), &now)
@@ -153,7 +153,7 @@ func (v *View) storeShare(limit time.Duration) time.Duration {
 	return limit * 3 / 4
 }
 
-// longTimeout returns the time limit for measuring the listener's lag in the background, or for a monitoring report.
+// longTimeout returns the time limit for a lag measurement for which no caller of Status is waiting.
 func (v *View) longTimeout() time.Duration {
 	if len(v.parts) == 0 {
 		return refreshTimeout

@@ -14,9 +14,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// underived returns the range of the global log, $all, whose events may still be on their way to the listener. The
-// server builds user-defined indexes and the streams of a category ($ce-) or type ($et-) from the log in the
-// background, so these lag behind it. For any other source, the range is empty.
+// underived returns the part of the global log, $all, that the server may not yet have copied to the listener's source.
+// Such a part exists because a background job fills user-defined indexes, category streams ($ce-) and event type
+// streams ($et-) from the log. If the listener reads anything else, the result is empty.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	if f.cfg.Index().IsUserDefined() {
 		return f.unindexed(ctx, at)
@@ -28,17 +28,17 @@ func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan,
 	return f.unlinked(ctx)
 }
 
-// unindexed estimates which part of the global log the server has yet to add to the listener's user-defined index. The
-// server does not report that, and we cannot work it out, as we cannot tell which events the index should contain. So
-// we look at the server's built-in index of all events, $idx-all, and assume that ours is equally far along.
+// unindexed returns the part of the global log that the server has probably not yet added to the listener's
+// user-defined index. We can neither ask for that index's progress nor infer it from the index's contents. As an
+// estimate, we use the progress of the server's built-in index of all events, $idx-all.
 func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	s, err := f.scanOfLog(ctx, f.cfg.Index())
 	if err != nil {
 		return s, err
 	}
 
-	// We are reading the log itself, so we also see events that the listener's index will never contain. The user's
-	// Config.Pick callback was written for indexed events only, so skip it and apply just the listener's filter.
+	// Do not call the user's Config.Pick callback here. It expects only events from the listener's index, but we are
+	// reading the global log, which also has events that the index will never contain. Apply just Config.Filter.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil
 	}
@@ -48,8 +48,8 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound) || errors.As(err, new(*eventstore.ServerError)):
-		// We cannot tell which events the server has indexed, so assume that none after the listener's checkpoint are.
-		// We get here if the index is empty, or unreadable, as it can be after deleted events are purged.
+		// We do not know how far the server has indexed, so treat everything after the listener's checkpoint as not
+		// indexed. This happens if the index is empty, or if a purge of deleted events has left it unreadable.
 		s.from = at
 		err = nil
 	}
@@ -73,9 +73,9 @@ func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, err
 	return indexed, err
 }
 
-// unlinked returns the range of the global log whose events may not have reached the listener's stream yet. A
-// background job on the server goes through the log, and adds a pointer to each matching event to that stream. The
-// range starts at the job's saved checkpoint or at the last event that it added, whichever is later.
+// unlinked returns the part of the global log whose events may not be in the listener's stream yet. The server fills
+// that stream with a background job, which reads the log and appends a link for each matching event. We learn how far
+// the job has come from its saved checkpoint or from its last link, whichever is later.
 func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
 	if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -95,13 +95,13 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil
 		}
-		// Do not call Config.Pick. It may inspect the event's entry in the listener's stream, which is not written yet.
+		// Skip the user's filter function, Config.Pick. It may expect a link to this event, and no link exists yet.
 		return f.cfg.Filter == nil || f.cfg.Filter.Match(e.Event), nil
 	}
 
 	opts := []eventstore.ReadOption{f.cfg.Call(), eventstore.RawLinks()}
 	saved, err := f.cfg.Client.LastEvent(ctx, "$projections-"+index.ProjectionOf(f.cfg.Stream)+"-checkpoint", opts...)
-	if err == nil { // the projection's checkpoint only lets us search less of the log, so we can do without it
+	if err == nil { // this checkpoint only shortens our search, so we can do without it
 		s.from, _ = causeOf(saved.Original())
 	}
 
@@ -110,14 +110,15 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		return s, nil
 	case errors.Is(err, eventstore.ErrEventNotFound):
-		// The stream was emptied. Without its last event we cannot tell where to start searching, so search nothing.
+		// The stream was emptied, so no last link tells us how far the server has got. Assume that it is not behind.
 		return scan{}, nil
 	case err != nil:
 		return s, err
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	// If the last entry did not come from $all, assume that an application writes the stream, so it cannot lag.
+	// A link from the server carries a log position. Without one, assume that an application writes the stream
+	// directly.
 	if !hasCause {
 		return scan{}, nil
 	}
@@ -125,15 +126,15 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	return s, nil
 }
 
-// scanOfLog prepares a search of the global log for events that belong in index x. It may match other events too.
+// scanOfLog prepares a search of the global log for the events that index x would list. Its filter may match more.
 func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
 	filter := x.Superset()
 	end, err := f.cfg.EndOf(ctx, eventstore.AllStreams)
 	return scan{stream: eventstore.AllStreams, filter: &filter, end: end}, err
 }
 
-// getsLink reports whether the server, with default settings, would add a pointer to e to the listener's stream. It
-// does that for "$ce-X" if e's stream name starts with "X-", and for "$et-X" if e is a non-system event of type X.
+// getsLink reports whether e belongs in the server-built stream that the listener reads, given default server settings.
+// "$ce-X" gets the events of all streams named "X-...", and "$et-X" gets all non-system events of type X.
 func (f *finder) getsLink(e *eventstore.Event) bool {
 	category, isCategory := strings.CutPrefix(f.cfg.Stream, "$ce-")
 	if isCategory {
@@ -150,8 +151,8 @@ func (f *finder) storedAt(e *eventstore.ResolvedEvent) time.Time {
 	return e.Original().Created
 }
 
-// causeOf returns the log position that the server was processing when it generated e. The server's background jobs
-// read the global log, and put their position in the metadata of each event they write. If e has none, ok is false.
+// causeOf returns the log position of the event that made the server generate e. The server's background jobs store
+// that position in the metadata of the links and checkpoints that they write. ok is false if e has no such position.
 func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
 	tag := struct {
 		Commit  int64 `json:"$c"`

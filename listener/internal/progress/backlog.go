@@ -20,14 +20,14 @@ import (
 type backlog struct {
 	taken  int       // number of events received from the subscription and not handled yet
 	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
-	oldest time.Time // when the oldest unhandled event was written; if not received yet, we use its predecessor's time
+	oldest time.Time // is when the oldest unhandled event was written; until it arrives, the previous event's time
 
 	// first is the position of the oldest unhandled event. While subscribed, we take it from the events that we
 	// receive. Otherwise we ask the server, and use the end of the stream if nothing in it is unhandled.
 	first eventstore.Checkpoint
 	end   eventstore.Checkpoint // the last known end of the stream; the zero value if unknown
 
-	isEmpty bool // while unsubscribed: our last search of the server found no unhandled event
+	isEmpty bool // is true if we found no unhandled event when we last asked the server; unused while subscribed
 }
 
 // Model says which events a read model has.
@@ -75,8 +75,8 @@ func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 }
 
 // describeBacklog fills in the fields of s that say how far behind the listener is, such as Lag, Behind and Progress.
-// If another instance is handling the events, our own progress is stale. So s gets the checkpoint and the pending
-// retries that we last read from the store, if we have read any. t.mu must be locked.
+// While another instance handles the events, our own checkpoint and list of pending retries are stale. We then use the
+// values that we last read from the store, if any. t.mu must be locked.
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
@@ -178,8 +178,8 @@ func (t *Tracker) RecordNoBacklog() {
 	}
 }
 
-// useSource switches the tracker to a new subscription, or to none if sub is nil. Of the backlog it keeps only what
-// Status needs for the lag: the stream's last known end and the oldest unhandled event's time. t.mu must be locked.
+// useSource switches the tracker to a new subscription, or to none if sub is nil. It resets t.backlog, but keeps what
+// Status needs to go on showing the lag: where the stream ends and how old the backlog is. t.mu must be locked.
 func (t *Tracker) useSource(sub settings.Source) {
 	next := backlog{oldest: t.backlog.oldest}
 	hasCaughtUp := t.backlog.isEmpty
@@ -211,8 +211,9 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// To save requests, fetch the end of the stream only while the listener is behind.
-		if t.Status().Behind >= endInterval || t.IsBehind() { // Status alone can overlook buffered events
+		// To save requests, read the end only while we have a backlog. Status.Behind alone does not tell us that,
+		// because it can drop to zero between two handler calls even though more events are buffered.
+		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // turns a panic in a user's client hook into an error
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)
 				return err

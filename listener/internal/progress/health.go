@@ -13,12 +13,12 @@ import (
 const unhealthyAfter = 2 * time.Minute
 
 type lagSample struct {
-	at, left float64       // distance covered and distance to go, in events, or in bytes if reading the global log
+	at, left float64       // are how much of the stream is handled and unhandled, in events (in bytes for $all)
 	age      time.Duration // age of the oldest unhandled event
 }
 
-// recordTrend samples the listener's speed and appends its lag to t.trend, every few seconds. If no unhandled event is
-// as old as that interval, the listener is keeping up, and t.trend is cleared instead. t.mu must be locked.
+// recordTrend is called every few seconds to sample the listener's speed and append its lag to t.trend. If every event
+// is handled within one sampling period, the listener is keeping up, so it clears t.trend. t.mu must be locked.
 func (t *Tracker) recordTrend() {
 	if t.sub == nil {
 		return
@@ -44,8 +44,8 @@ func (t *Tracker) hasLagGrown() bool {
 	return len(t.trend) > 0 && t.trend[len(t.trend)-1].left > t.trend[0].left
 }
 
-// hasOldEvents reports whether an event has gone unhandled for at least one sampling period. Events that were postponed
-// after a handler failure do not count. t.mu must be locked.
+// hasOldEvents reports whether an event has been waiting for the handler for at least endInterval. Events that are set
+// aside for a later retry do not count. t.mu must be locked.
 func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {
 	// A listener that is not busy may just be between two handler calls. It is idle only if nothing is buffered either.
 	isIdle := stats.Live && stats.Buffered == 0 && !t.backlog.isBusy

@@ -106,8 +106,8 @@ func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 	if e == nil {
 		return
 	}
-	// Check that this entry really is the event that was replayed. The lookup above may have matched only an event
-	// number, and events can be renumbered when they are migrated to a new server.
+	// If we found the entry only by its number in the listener's stream, it may be another event, because a migration
+	// to a new server can renumber that stream. So compare the event's original stream and number too, if we have them.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
 	wasUnresolved := e.stream == 0
 	if received.Stream != r.stream || hasThisTarget || wasUnresolved {
@@ -166,8 +166,8 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 
 // matcher returns a predicate that recognizes an event in the ring buffer, given its stream and number.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
-	// An event can have two addresses: its position in the listener's stream, and its number in the stream to which it
-	// was first written. The ring buffer stores both, so compare whichever the caller has given.
+	// The caller may name the event by its number in the listener's stream, or by the stream and number under which it
+	// was first written. Each entry stores both, so compare whichever the caller has given.
 	if name.Stream == r.stream {
 		position := eventstore.At(name.Number)
 		return func(e *entry) bool { return e.position == position }

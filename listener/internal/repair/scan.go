@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// maxUnread is how stale our view of the log may be when we lock the listener's checkpoint. The listener is blocked
-// while we catch up with the log under that lock, so if our view is older, we do most of that reading beforehand.
+// maxUnread keeps the time for which we lock the listener's checkpoint short. Under that lock we must read all events
+// that are new in $all. So if our last read of $all is older than maxUnread, we read it again just before locking.
 const maxUnread = 20 * time.Millisecond
 
 var (
@@ -29,9 +29,9 @@ var (
 )
 
 // scan works out which events the listener has applied to the read model, so that a repair can reapply exactly those.
-// An event is not applied if it comes after the listener's checkpoint, or was skipped or postponed after a failure.
-// Finding these takes many reads, so one scan serves all the streams that we repair. It is valid for one connection
-// only, because the next connection may lead to another node or a restored backup.
+// They are the events before the checkpoint, except any that were skipped or postponed after a failure. Finding them
+// takes many reads, so all streams of a repair share one scan. After a reconnect we need a new scan, because we may
+// then be talking to another node or to a restored backup.
 type scan struct {
 	cfg        *settings.Settings
 	stateStore *states.StateStore
@@ -48,17 +48,17 @@ type scan struct {
 	searchedTo eventstore.Checkpoint // how far back we have searched $all; zero once we have searched all of it
 }
 
-// part is a partition, or the whole listener if it has no partitions. Each stream belongs to one part. While we
-// recompute a stream's rows in the read model, we lock that part's checkpoint to keep the listener from changing them.
+// part is one partition of the listener, or the entire listener if there are no partitions. Each part has a checkpoint.
+// We lock that checkpoint while we recompute a stream's rows, to keep the listener from changing those rows.
 type part struct {
 	name string
-	// expected is the checkpoint as we first loaded it. It lets us notice if the listener is rewound while we work.
+	// expected is the checkpoint at the start of the scan. If we later find an earlier one, the listener was rewound.
 	expected states.Expected
 	held     *held.Log
 }
 
-// heldEvents loads the list of events that await a retry after a handler error; ref says where it is stored. If the
-// list is missing, we assume that we are reading from a replica that lags, and return errNodeLags.
+// heldEvents loads the list of events that await a retry. The list is always written before a checkpoint refers to it.
+// So if the server does not have the list, we assume that it is a lagging replica, and return errNodeLags.
 func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.Set, error) {
 	set, err := p.held.NamedNow(ctx, ref)
 	if errors.Is(err, held.ErrRecordMissing) {
@@ -78,9 +78,9 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
 	}
 
-	// If the listener may skip events that its handler fails on, ask the cluster's leader where the log ends. Each skip
-	// is recorded in the log, some time after the event. A lagging replica could show us the event without that record.
-	// We would then take the event for handled, and wrongly apply it to the read model.
+	// A listener that skips a failed event writes a record of the skip later in the log. A lagging replica may have the
+	// event but not yet that record, and we would then apply an event that the listener has skipped. So if the listener
+	// may skip events, ask the cluster's leader where the log ends.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
 	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
@@ -90,7 +90,7 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 	switch {
 	case err != nil:
 		return nil, err
-	case whole.Missing != nil: // perhaps a mistyped name; we would rebuild from zero events, deleting all rows
+	case whole.Missing != nil: // a repair deletes rows and reapplies events up to the checkpoint, so it needs one
 		return nil, fmt.Errorf("%w; check Config.Name, or run the listener first", whole.Missing)
 	}
 	s.layout = whole.Layout
@@ -118,9 +118,9 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// Require each partition to have saved its checkpoint since the listener was partitioned. If a database
-		// failover undoes the partitioning, that save is lost too, which is how we notice.
-		// See "Partitions: epochs" in docs/maintainers/listener.md.
+		// We lock only the partition's checkpoint, so that checkpoint must reveal whether a database failover has
+		// undone the partitioning. It does so only if the partition has saved it since, because a failover that loses
+		// one commit loses all later ones too. See "Partitions: epochs" in docs/maintainers/listener.md.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -140,7 +140,8 @@ func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.
 
 	p := part{name: cfg.CheckpointName(), expected: own.Expected(), held: held.NewLog(cfg)}
 	s.parts = append(s.parts, p)
-	// This call only warms a cache. We need the result again while we block the listener, which must be brief.
+	// Cache the list of events that await a retry now. Later we lock the checkpoint, and a read would block the
+	// listener.
 	_, err = p.heldEvents(ctx, own.Held)
 	return err
 }
@@ -164,8 +165,8 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	if err != nil {
 		return err
 	}
-	// A checkpoint that is a raw log offset may validly point past the last event, into the server's hidden records.
-	// Count those as part of the log, or we would mistake this server for a lagging replica.
+	// A checkpoint that is a plain log offset may lie beyond the last event, among the server's internal records. So
+	// compare it with the end of those records, or we would mistake an up-to-date server for a lagging replica.
 	if !at.Checkpoint.Exclusive() {
 		end, err = log.End(ctx, at.Checkpoint)
 		if err != nil {
@@ -185,7 +186,7 @@ func (s *scan) checkConnection() error {
 	return nil
 }
 
-// partOf returns the part to which a stream belongs.
+// partOf returns the partition that handles a stream, or the entry for the whole listener if it has no partitions.
 func (s *scan) partOf(stream string) *part {
 	if !s.layout.IsSplit() {
 		return &s.parts[0]
@@ -193,7 +194,7 @@ func (s *scan) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// readNew records the events written since the last call, and the streams in which the listener has skipped an event.
+// readNew reads the events added to $all since the previous call, and brings s.tail and s.skipped up to date.
 func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
 	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)
@@ -215,7 +216,7 @@ func (s *scan) readNew(ctx context.Context) error {
 	return nil
 }
 
-// prepareLock reads the log's new events before we lock the checkpoint, so that we block the listener only briefly.
+// prepareLock catches up with $all before we lock the listener's checkpoint, so little is left to read under the lock.
 func (s *scan) prepareLock(ctx context.Context) error {
 	if time.Since(s.endReadAt) > maxUnread {
 		err := s.readNew(ctx)
@@ -236,22 +237,22 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	return err
 }
 
-// appliedEvents returns those events of a stream that the listener has applied to the read model. The caller must have
-// locked the checkpoint. It returns an error if the listener has skipped or postponed any event of this stream after a
-// handler failure. Such an event lies before the checkpoint, so it would be mistaken for an applied one.
+// appliedEvents returns the events of a stream that lie before the listener's checkpoint, and so are in the read model.
+// The checkpoint also moves past events that were skipped or postponed after a failure, although those were never
+// applied. So it returns an error if the stream has such an event. The caller must have locked the checkpoint.
 func (s *scan) appliedEvents(
 	ctx context.Context, events *streamEvents, stored checkpoints.State,
 ) ([]eventstore.ResolvedEvent, error) {
 	p := s.partOf(events.stream)
-	// Fail if the listener was rewound or reset since we loaded its checkpoint, or we could apply too many events.
+	// Fail if the checkpoint has moved back since the scan began, as we count all events before the old one as applied.
 	err := states.Expected{Layout: p.expected.Layout, At: p.expected.At, Held: stored.Held}.Check(stored)
 	if err != nil {
 		return nil, err
 	}
 
-	// Refresh the list of skipped events, and do so before reading any rows. Despite our lock, the user may be
-	// replaying a skipped event, which updates the rows and then takes the event off the list. In this order, we see
-	// either the event on the list or its effect on the rows.
+	// The user may be replaying a skipped event right now, because our lock does not prevent that. A replay first
+	// updates the rows, and then takes the event off the list of skipped events. So refresh that list before we read
+	// any rows. If the event is no longer listed, the rows that we read are sure to include its effect.
 	err = s.readNew(ctx)
 	if err != nil {
 		return nil, err

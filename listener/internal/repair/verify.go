@@ -66,7 +66,8 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
 	for {
-		// Before we read, note where $all ends and which connection we are using. The latter reveals a reconnect below.
+		// A scan tells us where $all ends. It also remembers the connection, so we can detect a reconnect after the
+		// read.
 		var first *scan
 		err := v.withScan(ctx, func(s *scan) error {
 			first = s
@@ -87,7 +88,8 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			if !v.streams.has(e.Original().Stream) {
 				v.streams.add(e.Original().Stream)
 			}
-			// Remember that this event is in the log, which saves searching for it when we verify its stream.
+			// Verifying a stream requires proof that its events are in $all. Recording e now saves a search for it
+			// later.
 			v.streams.record(&e)
 
 			if v.isLogDue() {
@@ -97,7 +99,7 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			}
 		}
 
-		// If the client has reconnected, a lagging node may have ended the read early, so we loop and read on.
+		// After a reconnect we may be on a lagging node, whose log ends too early. In that case, read on from here.
 		if first.checkConnection() == nil {
 			return nil
 		}

@@ -9,12 +9,12 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// gaps is a detector that warns if the server deleted events before the listener could read them. It looks for jumps in
-// the event numbers, so it works only if we receive all events of one stream. The check does not belong in package
-// subscription, where starting from an event that is long deleted is often intended.
+// gaps warns if the server deleted events before the listener could read them. It looks for jumps in the event numbers,
+// so it works only if we receive all events of one stream. The subscription itself does not warn, because outside a
+// listener it is common to start at a deleted event on purpose.
 type gaps struct {
 	cfg      *settings.Settings
-	next     int64             // expected number of the next event; 0 at the stream's start, where no gap is reported
+	next     int64             // is the event number that we expect next; if it is 0, any number is accepted
 	reminder throttle.Reminder // limits warnings: on a size-capped stream, a slow reader loses events constantly
 }
 

@@ -10,7 +10,6 @@ type readyQueues struct {
 	lastSequence int64
 }
 
-// nextSequence returns a sequence number that is higher than all earlier ones, so its event is served last.
 func (r *readyQueues) nextSequence() int64 {
 	r.lastSequence++
 	return r.lastSequence
@@ -20,9 +19,9 @@ func (r *readyQueues) len() int            { return len(r.queues) }
 func (r *readyQueues) add(queue *keyQueue) { heap.Push(&r.queues, queue) }
 func (r *readyQueues) next() *keyQueue     { return heap.Pop(&r.queues).(*keyQueue) }
 
-// addRetry makes a queue wait for a worker again after its first event has failed. Workers take the oldest event first.
-// The first retry keeps that priority, because most failures happen only once. Later retries count as new events, or a
-// few events that keep timing out would occupy all workers.
+// addRetry puts a queue back in line for a worker, to retry its first event. On the first retry, the event keeps its
+// old place in line, because most failures happen only once. On later retries it goes to the back. Otherwise a few
+// events that keep timing out would always be first in line, and would occupy all workers.
 func (r *readyQueues) addRetry(queue *keyQueue) {
 	first := queue.events[0]
 	if first.step.attempts > 1 {

@@ -18,7 +18,7 @@ import (
 // is not an error: the listener just waits for the stream to get there.
 type pastEndError struct {
 	checkpoint  eventstore.Checkpoint
-	wasCaughtUp bool // we had caught up earlier, so the checkpoint was within the stream then
+	wasCaughtUp bool // is true if we caught up before this error, which restarts the timeout in recheckPastEnd
 }
 
 func (pastEndError) Error() string { return subscription.ErrBeyondEnd.Error() }
@@ -26,9 +26,9 @@ func (pastEndError) Error() string { return subscription.ErrBeyondEnd.Error() }
 // pastEndWatch records when we first found the checkpoint past the end of the stream. It is zero while all is well.
 type pastEndWatch struct{ since time.Time }
 
-// recheckPastEnd decides whether to resubscribe after finding the checkpoint past the end of the stream. A replica may
-// just not have the latest events yet, so it normally waits briefly and returns true. It gives up with an error if the
-// problem lasts for Settings.LagLimit. Errors other than a pastEndError are returned unchanged.
+// recheckPastEnd decides whether to resubscribe when our checkpoint is past the end of the stream. The cause may just
+// be a lagging replica, so we normally wait briefly and return true. If the problem lasts for Settings.LagLimit, we
+// give up with an error. Errors other than a pastEndError are returned unchanged.
 func (r *Runner) recheckPastEnd(ctx context.Context, err error, watch *pastEndWatch) (again bool, _ error) {
 	var pastEnd pastEndError
 	if !errors.As(err, &pastEnd) {

@@ -32,13 +32,14 @@ func (r *Runner) Replay(ctx context.Context) (handled int, err error) {
 type replay struct {
 	*Runner
 	sink           sink
-	point          history.Point // how far we have got in the stream that lists skipped events
+	point          history.Point // is our position in the list of skipped events, which is itself a stream
 	next           int64         // the number of the record that is expected next
 	handled        int
 	unsaved        int   // entries replayed since we last saved our position
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
-	// hasForeign is set once we have read another listener's record. Listeners can share the stream in which they
-	// record skipped events. We must then not truncate it past that record.
+	// hasForeign is true once we have read an entry that another listener wrote, as listeners can share a list of
+	// skipped events. From then on we must not truncate the list any further, or we would delete the other listener's
+	// entries.
 	hasForeign bool
 }
 
@@ -79,7 +80,8 @@ func (r *replay) run(ctx context.Context) (err error) {
 			return errors.Join(err, r.saveAndTruncate(ctx))
 		}
 
-		// An event that fails again gets a new record. An interrupted replay can leave the old one behind.
+		// An event that fails again is appended to the list again. If that replay was interrupted before it deleted the
+		// old entry, the event is now listed twice. Replay only its newest entry.
 		isReplaced := record.Event.Link.Number < newest[identify(&record.Failure)]
 		err = r.replayNext(ctx, &record, record.IsObsolete || isReplaced)
 		if err != nil {
@@ -115,8 +117,9 @@ func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 // is a pointer to an event in another stream.
 type failedEvent struct{ received, target eventinfo.Name }
 
-// identify returns a map key for a failed event. A link and its target are both part of it, because neither is unique.
-// Two links can share a target, and copying a stream to a new server can renumber its links.
+// identify returns a map key for a failed event. If the event came through a link (a pointer in another stream), the
+// key names both. The event alone is not unique, because two links can point to it. The link's number is not unique
+// either, because copying a stream to a new server can renumber its links.
 func identify(f *skipped.Failure) failedEvent {
 	return failedEvent{received: eventinfo.Name{Stream: f.Stream, Number: f.Number}, target: eventinfo.Target(&f.Event)}
 }
@@ -135,11 +138,11 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 	return newest, nil
 }
 
-// passedByListener returns a function that says, for each partition, up to which position we may retry skipped events.
+// passedByListener returns a function that gives, for a partition, the position up to which we may retry events.
 //
-// A listener can skip an event and then crash before saving its checkpoint. After the restart it receives that event
-// again, so retrying it here would apply it twice. For a transactional handler, the limit is therefore the checkpoint.
-// Other handlers must tolerate repeats anyway, so they have no limit.
+// A listener can skip an event and crash before saving its checkpoint. It then gets the event again after the restart,
+// so a retry here would apply the event twice. To prevent that, the limit is the saved checkpoint. Handlers without
+// transactions must tolerate repeats anyway, so they have no limit.
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
 	stored := []eventstore.Checkpoint{eventstore.End}
 	var err error
@@ -152,12 +155,12 @@ func (r *replay) passedByListener(ctx context.Context) (func(partition string) e
 				return at
 			}
 		}
-		return stored[0] // the event failed before the listener was partitioned, so any checkpoint will do
+		return stored[0] // the event was skipped before partitions existed, and they all began at one checkpoint
 	}, err
 }
 
-// warnOfOrder warns that a replayed event may have overwritten the effects of newer ones. It stays quiet only if the
-// listener orders events per stream, and this is still the last event of its stream.
+// warnOfOrder warns that a replayed event may have overwritten the effects of newer events. We can rule that out only
+// if order matters just within each stream (the default Config.Key), and the event is still the last in its stream.
 func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 	name := eventinfo.Target(&f.Event)
 	end, err := r.cfg.EndOf(ctx, name.Stream)
@@ -211,7 +214,7 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 		}
 
 		if s.result.handled > 0 {
-			if f.Event.Event != nil { // nil if the event is gone and the handler got only the failure record
+			if f.Event.Event != nil { // Event is nil if the skipped event has since been deleted from the server
 				failed := identify(f)
 				r.tracker.Recent().RecordReplayed(failed.received, failed.target)
 			}
@@ -231,8 +234,8 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 	return r.saveAndTruncate(ctx)
 }
 
-// saveAndTruncate saves our progress and deletes the replayed entries from the list of skipped events, even if ctx is
-// done. Listeners may share that list, so it stops deleting at the first entry that belongs to another listener.
+// saveAndTruncate saves our position in the list of skipped events, and deletes the entries that we have replayed. It
+// runs even if ctx is done. If listeners share the list, deletion stops at the first entry of another listener.
 func (r *replay) saveAndTruncate(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
@@ -242,8 +245,9 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// We cannot truncate the stream past another listener's record. So mark the failure records that we are done
-		// with as obsolete instead, and they are ignored from now on.
+		// Another listener shares this stream of failure records, and truncating it would delete that listener's
+		// records too. So we mark the records that we have replayed as obsolete instead, which makes readers ignore
+		// them.
 		if r.hasForeign {
 			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {

@@ -25,24 +25,25 @@ func (r *run) split(ctx context.Context) error {
 		return err
 	}
 
-	// Old partitions may still be running, for example if a failover made the store forget about them. To fence them
-	// off, give ours a higher generation number, or epoch. Each partition increments its epoch on its first start, and
-	// an old one may be just about to do so. Adding two keeps us ahead even then.
+	// Old partitions may still be running, for example if a failover made the store forget them. To fence them off, the
+	// new partitions get an epoch (a fencing token) that no old partition can have. A partition increments its epoch
+	// once, when it first starts, so an old partition may yet reach the stored maximum plus one. We therefore add two.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
 	}
 	epoch := slices.Max(epochs) + 2
 
-	// If the store has no leases, two instances can get here at once. Check that the other one has not partitioned the
-	// listener already, or we would overwrite the progress of its partitions.
+	// If the store has no leases, nothing stops two instances from creating the partitions at the same time. Check that
+	// the other instance has not finished first, or we would overwrite the progress of its partitions.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
 		return stored == unsplit || isUnsaved
 	}
-	// Keep this check after the read of the partitions' generation numbers. Otherwise another instance could create the
-	// partitions in between, and we would pick a higher number and overwrite them.
+	// This write fails if the partitions exist already, and must come after we read the epochs. Otherwise another
+	// instance could create partitions between the two steps, and we would pick an epoch above theirs and so overwrite
+	// them.
 	err = r.sink.replace(ctx, states.Entry{State: unsplit, Fingerprint: r.point.Fingerprint}, isUnsplit)
 	if err != nil {
 		return err
@@ -106,18 +107,19 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch makes sure that a new partition stops if a database failover undoes the split into partitions. Otherwise
-// its events would be applied twice. See docs/maintainers/listener.md, "Partitions: epochs".
+// raiseEpoch increments the epoch (a fencing token) of a new partition, to stop the partition if a failover erases the
+// record that the partitions exist. They would then be recreated at the old position, and whatever this partition had
+// committed would be applied twice. See docs/maintainers/listener.md, "Partitions: epochs".
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
-	// Increment the generation number in our checkpoint, and from now on commit only while the database has it. A
-	// failover that loses the split into partitions also loses this later write, which stops us.
+	// From now on, we can commit only while the store has the new epoch. A failover loses the newest writes first. So
+	// if it loses the older record that the partitions exist, it loses the new epoch too, and our commits fail.
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
 	err := to.replace(ctx, own.Expected().Next(own.At, own.Held), isUnchanged)
 	if err != nil {
 		return states.Own{}, err
 	}
-	// The database has a separate record that says the listener has partitions. A failover just before the write above
-	// may have lost that record. Read it again, so that the caller stops this partition if it is gone.
+	// The write above does not protect us from an earlier failover, which may already have erased the record that the
+	// partitions exist. Reload the state, so that the caller stops this partition if that record is missing.
 	return r.loadOwn(ctx, store)
 }

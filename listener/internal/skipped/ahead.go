@@ -49,7 +49,8 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	}
 
 	for _, record := range behind {
-		// Skip a record that ReplayFailed has already handled, but did not get to remove before it stopped.
+		// Ignore an event that ReplayFailed has already retried. Its entry is still listed if that call was
+		// interrupted.
 		if record.Event.Link.Number < ordering.NextNumber(replayed) {
 			continue
 		}
@@ -72,18 +73,19 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter reads the listener's stream from the given checkpoint on, looking for the event that each failure record
-// names. It returns the records whose event never turns up. A listener that resumes there will not see those events.
+// notAfter takes records of skipped events, and returns those whose event is not after the given checkpoint. A listener
+// that resumes there will not receive those events again. To find them, we read the stream from the checkpoint on.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil
 	}
 
-	// Identify each event by its stream and number. If it is a link to another event, use those of its target, because
-	// links can be renumbered when a stream is copied to another server.
+	// Identify each event by its stream and number. For a link (a pointer to an event), use the event that it points
+	// to. The link's own number is unreliable, because the stream may have been copied from another server and
+	// renumbered.
 	isAll := l.cfg.Stream == eventstore.AllStreams
 	nameOf := func(r *Record) eventinfo.Name {
-		if isAll { // the global log contains both a link and its target, so they need different keys
+		if isAll { // the global log delivers a link and its target as separate events, so we must tell them apart
 			return eventinfo.Name{Stream: r.Stream, Number: r.Number}
 		}
 		return eventinfo.Target(&r.Event)
@@ -93,7 +95,7 @@ func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records 
 		missing[nameOf(&records[i])] = true
 	}
 
-	// This read is usually short. After a crash, the events that we look for come soon after the last checkpoint.
+	// We stop once all the events are found. That is usually soon, as a crash sets the checkpoint back only a little.
 	for e, err := range l.cfg.Client.ReadStream(ctx, l.cfg.Stream, from, l.cfg.PageOptions()...) {
 		if errors.Is(err, eventstore.ErrStreamNotFound) && !isAll {
 			break

@@ -15,14 +15,14 @@ import (
 
 // This file keeps a skipped event from being applied twice.
 //
-// A listener records each event that it skips, so that Listener.ReplayFailed can apply it later. If the listener
-// restarts from a checkpoint before that event, it receives the event again, and both would apply it. So the listener
-// first cancels the record. If the event fails again, it gets a new one.
+// A listener writes a failure record for each event that it skips, so that Listener.ReplayFailed can apply the event
+// later. If the listener restarts from a checkpoint before the event, the listener and ReplayFailed would each apply
+// it. So the listener first marks the record as obsolete. If the event fails again, the listener writes a new record.
 
-// invalidationsKey is the stream metadata key that says which records of skipped events must not be replayed.
+// invalidationsKey is the stream metadata key that says which entries in the list of skipped events are obsolete.
 const invalidationsKey = "voidFailures"
 
-// invalidation crosses entries off the list of skipped events that await a replay, so that they are not applied twice.
+// invalidation marks a range of entries in the list of skipped events as obsolete, so that we do not retry them.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`             // only entries numbered below this, not newer ones
@@ -37,13 +37,11 @@ func (v *invalidation) concerns(listener, partition string) bool {
 
 type invalidationList []invalidation
 
-// invalidationsOf decodes the invalidations in the metadata of a stream of skipped events. The result may be empty.
 func invalidationsOf(m *eventstore.StreamMetadata) (list invalidationList) {
 	_ = json.Unmarshal(m.Custom[invalidationsKey], &list) // ignore the error, because the key is usually missing
 	return list
 }
 
-// readInvalidations reads the invalidations from the metadata of a stream of skipped events.
 func readInvalidations(
 	ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption,
 ) (invalidationList, error) {
@@ -61,15 +59,14 @@ func readInvalidations(
 	return invalidationsOf(&m), nil
 }
 
-// covers reports whether r, the failure record with the given number, is marked obsolete and must not be retried.
 func (list invalidationList) covers(r *metadata, number int64) bool {
 	return slices.ContainsFunc(list, func(v invalidation) bool {
 		return v.concerns(r.Listener, r.Partition) && number < v.Before && r.isAfter(v.After)
 	})
 }
 
-// end returns a high-water mark for the failure records that a listener or partition has canceled. A result of 8 means
-// that it has canceled no record numbered 8 or higher.
+// end returns the number at which the obsolete entries of a listener or partition end. No entry with this number or a
+// higher one has been marked as obsolete. The result is 0 if nothing was marked.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -82,11 +79,11 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if another instance may have canceled the failure record that we just wrote.
+// checkNotInvalidated returns ErrObsolete if the entry that we just wrote for a skipped event may have been canceled.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
-	// An instance that starts up cancels the failure records of events that it will handle itself. To notice that,
-	// check whether the high-water mark of canceled records has moved since just before our write.
+	// An instance that starts up cancels the entries of events that it will receive again, which extends the canceled
+	// range. So check that the range still ends where it did just before we wrote our entry.
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {
 		err = ErrObsolete
 	}

@@ -53,8 +53,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// If the stored checkpoint is already past the failed event, there is nothing left to check. Whoever moved it
-		// there has either handled the event or made sure that it is recorded for a retry.
+		// If the stored checkpoint is already past the failed event, it no longer matters whether our entry is still
+		// valid. Whoever moved the checkpoint has either handled the event or made sure that it is listed for a retry.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -62,14 +62,14 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}, nil
 }
 
-// append writes a failure record for e to the log's stream. The record is a pointer to e, called a link, with the
-// details of the failure as metadata. If e is itself a link, we point to its target, as the server follows only one.
+// append adds e to the list of skipped events. The entry is a link (a pointer to e), with the details of the failure as
+// metadata. If e is itself a link, we point to its target, because the server does not resolve a link to a link.
 func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEvent, m metadata) (err error) { //nolint:gocritic // it is only encoded
 	record := eventstore.EventData{ID: id, Type: eventinfo.LinkType, Data: []byte(eventinfo.Target(e).String())}
 	if e.Event == nil {
-		record.Data = e.Link.Data // copy the link verbatim; it may be malformed, and parsing it would lose its text
+		record.Data = e.Link.Data // e is a link without a target; copy its text unparsed, as it may be malformed
 	}
-	// Do not write a link to a deleted event, because that can break the built-in projections of old servers.
+	// A link to a deleted event can break built-in projections on old servers, so store the entry as an ordinary event.
 	if l.isRemoved(ctx, eventinfo.Target(e)) {
 		record.Type = checkpoints.RemovedType
 	}
@@ -94,7 +94,7 @@ func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 		return false
 	}
-	return page.Last >= name.Number // a stream that ends before the event may just be a replica that lags
+	return page.Last >= name.Number // if the stream ends before the event, we may just be reading a lagging replica
 }
 
 // describe returns the details to store about a failed event. An event that was skipped earlier can fail again during
@@ -119,8 +119,9 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 // idOf returns the ID under which to log e's failure. The same failure normally gets the same ID, and the server
 // ignores a write that repeats an ID. So resending the write after a lost reply does not log the failure twice.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
-	// If the event fails again after its log entry was deleted, retried or marked obsolete, it needs a new ID. So mix
-	// in truncateBefore, replayed and invalidatedEnd, which change in those three cases.
+	// The same event can fail again after its old entry was deleted, replayed or marked as obsolete. It then needs a
+	// new ID, or the server would drop the write as a duplicate. So we hash in a value that changes in each of those
+	// cases.
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())
 	switch {

@@ -47,8 +47,8 @@ type slots struct {
 	users int           // counts the transactions that run or wait; guarded by slotsMu
 }
 
-// slotsOfPool has one semaphore for each pool, shared by all stores on that pool. An entry exists only while a
-// transaction holds or waits for one of its slots.
+// slotsOfPool maps each database connection pool to the semaphore that limits its transactions, so that all Store
+// values on one pool share the limit. An entry exists only while a transaction holds or waits for the semaphore.
 var (
 	slotsMu     sync.Mutex
 	slotsOfPool = make(map[any]*slots)
@@ -78,7 +78,6 @@ func (s *Store[T]) slotCount() int {
 	return max(cmp.Or(limit, math.MaxInt32)-1, 1)
 }
 
-// joinSlots returns the pool's semaphore and registers a user. The first user creates the semaphore, with count slots.
 func joinSlots(pool any, count int) *slots {
 	slotsMu.Lock()
 	defer slotsMu.Unlock()

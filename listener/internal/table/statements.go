@@ -23,20 +23,20 @@ type statements struct {
 	// startTime queries only the server's start time, for roles that lack permission for full crash detection. It
 	// reveals a restart or a failover, but not PostgreSQL's recovery from the crash of one of its processes.
 	startTime        string
-	mayIdentify      string // asks whether our database role may run the full crash detection query
+	mayIdentify      string // asks whether our database role may run statements.server
 	mayDelete        string // asks whether our database role may delete rows
-	isLocked         string // tests whether a row is locked by trying to lock it, with a limit on holding that lock
+	isLocked         string // asks whether a row is locked; it locks a free row, so it also sets the idle timeout
 	terminateStalled string // ends a stalled session that has locked a row, and reports whether it did
 
 	// These statements run only after the transaction has locked the row:
 	save, saveWithID string // save a checkpoint, without or with its event ID, and renew the lease if it is ours
-	forget, clean    string // forget sets the checkpoint to NULL; clean deletes the row if it was never leased
+	forget, clean    string // clear a checkpoint, and delete its row unless the row has a fencing token
 	acquire, renew   string
 	release          string
 }
 
-// endedByHandler is the error text for a handler that has itself committed or rolled back our SQL transaction.
-// PostgreSQL quotes this text when the checkpoint save then fails, which is how we recognize that error.
+// endedByHandler is the error text for a handler that has itself committed or rolled back our transaction. Plain SQL
+// cannot raise errors, so the save statement casts this text to a number. PostgreSQL's error then quotes the text.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
 var (
@@ -65,14 +65,15 @@ func newStatements(quoted string, isSQLite bool) statements {
 		for n := 1; !isSQLite && strings.Contains(text, "?"); n++ {
 			text = strings.Replace(text, "?", "$"+strconv.Itoa(n), 1)
 		}
-		return strings.ReplaceAll(text, "{table}", quoted) // last, so that a "?" in a schema name is left alone
+		return strings.ReplaceAll(text, "{table}", quoted) // do this after numbering the "?", as a schema name may have one
 	}
 
 	const (
 		columns = `SELECT checkpoint, owner, token, expires, {now}`
 		named   = ` FROM {table} WHERE name = ?`
-		// A save must fail if the handler has ended our transaction. PostgreSQL then reports another transaction ID.
-		// Plain SQL has no RAISE, so in that case we force an error by casting the error text to a number.
+		// A save must fail if the handler has ended our transaction, so the statement below checks that the transaction
+		// ID is unchanged. Plain SQL has no RAISE. To fail on a mismatch, the statement casts a non-numeric string to
+		// BIGINT.
 		insert = `INSERT INTO {table} AS stored (name, checkpoint, expires)
 			VALUES (?, ?, CAST(CASE WHEN {transaction} = ? THEN '0' ELSE '` + endedByHandler + `' END AS BIGINT))`
 		orUpdate = ` ON CONFLICT (name) DO UPDATE SET checkpoint = excluded.checkpoint,
@@ -93,7 +94,8 @@ func newStatements(quoted string, isSQLite bool) statements {
 		readRow: in(columns + named),
 		insert:  in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
 		lock:    in(columns + `, {transaction}, {idle limit}` + named + `{lock}`),
-		// A restart or failover changes the start time. Recovery from a backend's crash only resets the statistics.
+		// A restart or failover changes the start time. A backend crash does not, so we also read when the statistics
+		// were last reset, which happens during crash recovery.
 		server: in(`SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ',
 			extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()))`),
 		startTime:   in(`SELECT extract(epoch FROM pg_postmaster_start_time())::text`),
@@ -108,7 +110,7 @@ func newStatements(quoted string, isSQLite bool) statements {
 		save:       in(insert + orUpdate),
 		saveWithID: in(insert + `, (?, ?, 0)` + orUpdate),
 		forget:     in(`UPDATE {table} SET checkpoint = NULL WHERE name = ? AND checkpoint IS NOT NULL`),
-		clean:      in(`DELETE` + named + ` AND token = 0`), // keeps the fencing token of a row that was leased
+		clean:      in(`DELETE` + named + ` AND token = 0`), // a row that was ever leased must keep its fencing token
 		acquire:    in(`UPDATE {table} SET owner = ?, token = ?, expires = {now} + ? WHERE name = ?`),
 		renew:      in(`UPDATE {table} SET expires = {now} + ? WHERE name = ?`),
 		release:    in(`UPDATE {table} SET owner = '', expires = 0 WHERE name = ?`),

@@ -11,7 +11,7 @@ const (
 	// pauseTime is how long the store pauses its writes to let other writers in. A writer that waits for SQLite's lock
 	// sleeps up to 100 ms between tries, so the pause must be longer than that.
 	pauseTime = 120 * time.Millisecond
-	// workPerPause is the ratio of the time that a store may spend writing to the time that it must pause.
+	// workPerPause makes a store pause for 1 ms per 4 ms of writing, so that other writers can get SQLite's only lock.
 	workPerPause = 4
 )
 
@@ -27,8 +27,8 @@ type writeLock struct {
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock acquires the mutex. If we have been writing with too few pauses, it then sleeps, which holds up all our writers.
-// If ctx is done first, it returns an error and the mutex is not held.
+// lock acquires the mutex. If our writes have kept SQLite busy for too long, it then sleeps while holding the mutex, so
+// that the application can write. If ctx is done first, lock returns an error and the mutex is not held.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
 	case w.isLocked <- struct{}{}:
@@ -48,7 +48,6 @@ func (w *writeLock) lock(ctx context.Context) error {
 	return nil
 }
 
-// unlock releases the mutex, and adds to the pause that we owe.
 func (w *writeLock) unlock() {
 	w.owed += time.Since(w.since) / workPerPause
 	w.since = time.Now()

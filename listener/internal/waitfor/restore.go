@@ -18,27 +18,29 @@ import (
 // before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
 // checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed finds the WaitFor calls whose event the listener's checkpoint has passed. It returns those that cannot
-// succeed until we have verified that checkpoint with the server.
+// recordPassed finds the WaitFor calls whose event the listener has passed, and sets their passedBy field. It returns
+// the calls that must wait until the server confirms that no restore from a backup has invalidated the checkpoint.
 func (g *waitScope) recordPassed(list []*waiter, fingerprint history.Fingerprint) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// WaitFor cannot return until the server's log reaches the checkpoint that we record here. So keep the earliest
-		// one: a lagging replica might never catch up with a checkpoint that keeps moving.
+		// A server can confirm a checkpoint only once its log reaches that far. So keep the earliest checkpoint that is
+		// past the awaited event. If we always took the latest, a lagging replica might never be able to confirm it.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
-			// A zero fingerprint means that we do not ask the server for the listener's last event. Either that event
-			// is unknown, or it was read on the current connection, which a restore from a backup would have closed.
+			// To detect a restored backup, we will ask the server for the listener's last event. fingerprint is zero if
+			// that event is unknown, or if the connection that delivered it is still open, which rules out a restore.
 			w.fingerprint = fingerprint
 		}
-		if w.at == g.cfg.From { // the user chose this start, so trust it even beyond the end of the stream
+		// The user chose Config.From, so it is valid even beyond the stream's end. Set w.end so that isOver accepts it.
+		if w.at == g.cfg.From {
 			w.end = w.at
 		}
 		if !w.isOver() || !w.fingerprint.IsZero() {
-			// Clearing w.end keeps WaitFor from returning until we have checked the checkpoint with the server.
+			// The database may have been restored from a backup. Clear w.end to keep the call waiting until we have
+			// checked.
 			w.end = eventstore.Start
 			unchecked = append(unchecked, w)
 		}
@@ -46,11 +48,11 @@ func (g *waitScope) recordPassed(list []*waiter, fingerprint history.Fingerprint
 	return unchecked
 }
 
-// checkWithinStream makes sure, for each call in the list, that the server has the last event before the checkpoint.
+// checkWithinStream verifies that each waiter's checkpoint is still valid, which it may not be after a backup restore.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFingerprintRead map[history.Fingerprint]bool) error {
 	byMark := make(map[history.Fingerprint][]*waiter)
 	for _, w := range list {
-		if isFingerprintRead[w.fingerprint] { // we have just read the event, so there is no need to ask the server for it
+		if isFingerprintRead[w.fingerprint] { // the search found the checkpoint's last event, so the checkpoint is valid
 			w.end = eventstore.End
 		} else {
 			byMark[w.fingerprint] = append(byMark[w.fingerprint], w)
@@ -59,8 +61,8 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFin
 
 	marks := slices.Collect(maps.Keys(byMark))
 	errs := make([]error, len(marks))
-	// The callback returns nil, because an error would cancel the other calls. A lagging replica may fail to confirm
-	// the newest checkpoint every time, and that must not keep us from confirming the older ones.
+	// The callback returns nil, because an error would cancel the other checks. A lagging replica may lack the events
+	// needed to verify the newest checkpoint, and yet be able to verify the older ones.
 	_ = observe.InEach(ctx, len(marks), func(ctx context.Context, i int) error {
 		errs[i] = g.checkWaiters(ctx, byMark[marks[i]], marks[i])
 		return nil
@@ -68,8 +70,8 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFin
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies that the listener's checkpoint is still valid, so that the given WaitFor calls can rely on it.
-// It asks the server for the last event before the checkpoint, which fingerprint identifies.
+// checkWaiters verifies that no restore from a backup has invalidated the checkpoint that the given WaitFor calls rely
+// on. The checkpoint is valid if the server still has the last event before it, which fingerprint identifies.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, fingerprint history.Fingerprint) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
@@ -82,13 +84,15 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, fingerprin
 	switch result {
 	case history.Changed:
 		for _, w := range list {
-			w.passedBy = eventstore.Start // discard this invalid checkpoint, so that we can pick up a corrected one
+			// Forget the invalid checkpoint, or we would keep checking it even after the user has stored a corrected
+			// one.
+			w.passedBy = eventstore.Start
 		}
 		return fmt.Errorf("%w; %s", err, advice)
 	case history.Same:
 		end = eventstore.End
 	case history.Gone:
-		// We cannot compare the listener's last event with the server's copy: it was deleted, or we have no ID for it.
+		// We cannot look up the last event that the listener read, because that event was deleted or we lack its ID.
 		// Settle for a weaker check, that the checkpoint is not beyond the end of the stream.
 		end, err = stream.End(ctx, at)
 	case history.Unknown, history.Unreached:
