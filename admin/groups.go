@@ -79,7 +79,7 @@ type GroupSettings struct {
 	Strategy        string // "RoundRobin", "DispatchToSingle", "Pinned", "PinnedByCorrelation"
 }
 
-// longestTimeout is the message timeout that package persistent sends to the server for persistent.Never.
+// longestTimeout is what package persistent sends as the message timeout when the user asks for no timeout.
 const longestTimeout = math.MaxInt32 * time.Millisecond
 
 // ForCreate converts the settings for [persistent.Create] and [persistent.Update], so that you can recreate a group on
@@ -98,7 +98,7 @@ func (s GroupSettings) ForCreate() persistent.Settings {
 
 	timeout, checkpointAfter := s.MessageTimeout, s.CheckpointAfter
 	if timeout == 0 || timeout == longestTimeout {
-		timeout = persistent.Never // older versions of package persistent sent 0 for Never
+		timeout = persistent.Never // groups created by older releases of this library use 0 for "no timeout"
 	}
 	if checkpointAfter == 0 {
 		checkpointAfter = persistent.Never
@@ -173,12 +173,12 @@ type settings struct {
 	Strategy        string `json:"namedConsumerStrategy"`
 }
 
-// eventNumber returns an event number from the server's statistics, or -1 if there is no such event.
+// eventNumber returns an event number from a group's statistics, or -1 if the server means "there is no such event".
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
-	// Newer servers send the number both as an integer and as a string. If there is no such event, the integer is a
-	// misleading 0, and the string is null.
+	// Newer servers send the number twice, as an integer and as a string. When they have no event to report, the
+	// integer is a misleading 0, so we look at the string, which is then null.
 	for _, text := range texts {
-		if string(text) == "null" && g.Stream != eventstore.AllStreams { // $all has no event numbers, so keep the 0
+		if string(text) == "null" && g.Stream != eventstore.AllStreams { // -1 does not apply to $all, which has no numbers
 			return -1
 		}
 	}

@@ -68,7 +68,7 @@ type measurement struct {
 	where        eventstore.Filter     // the server-side filter of a group on $all
 	origin       eventstore.Checkpoint // where to start counting the backlog; eventstore.End if unknown
 	writtenAt    time.Time             // when the checkpoint was written; zero if there is none
-	hasWrittenAt bool                  // we know when the checkpoint was written, or that there is none
+	hasWrittenAt bool                  // is true if we could read the checkpoint, or learned that there is none
 }
 
 // measure fills in a group's lag, checkpoint, filter and the time of its oldest waiting event. If a read fails, the
@@ -78,7 +78,7 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	start, countable := m.readSettings()
 	m.readCheckpoint(ctx, start)
 
-	// The server does not report how far a group has read its stream, so infer that from the group's state.
+	// The server does not say how far a consumer group has read its stream, so we infer that from other statistics.
 	known, hasKnown := g.lastKnown()
 	switch {
 	case !countable:
@@ -87,8 +87,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	case g.isLive(): // the group has caught up, so it has read every event
 		m.findOldest(ctx, known)
 	case hasKnown && g.LiveBuffer == 0 && g.Settings.LiveBuffer > 0:
-		// The group is catching up, and no new appends are buffered for it. In this state, the server's "last known
-		// event" statistic shows how far the group has read, so count everything after it as unread.
+		// The consumer group is catching up on old events, and no new event waits in its buffer on the server. In this
+		// case, the server's "last known event" statistic is the last event that the group read. The rest are unread.
 		unread := m.span(ctx, known, eventstore.End, backlog.DefaultLimit)
 		g.lag = lagRange{lower: g.inMemory() + unread.count, upper: g.inMemory() + unread.count, hasUpper: unread.complete}
 		m.findOldest(ctx, known)
@@ -96,10 +96,11 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 			g.OldestWaiting = unread.created(0)
 		}
 	case hasKnown && g.LiveBuffer > 0:
-		// After an append, the server's "last known event" is the end of the stream, not how far the group has read.
-		// Estimate the backlog by counting the events between the group's checkpoint and that end.
+		// New events are buffered for the consumer group, so the server's "last known event" is the newest of them, not
+		// the last event that the group read. Estimate the backlog by counting from the checkpoint to that newest
+		// event.
 		m.fromCheckpoint(ctx, known)
-	default: // nothing shows the group's progress, for example before its first read of the stream
+	default: // we cannot tell how far the consumer group has read, for example because it has not started reading
 		m.fromCheckpoint(ctx, eventstore.End)
 	}
 }
@@ -112,7 +113,7 @@ func (m *measurement) readSettings() (start eventstore.Checkpoint, countable boo
 	}
 
 	stored := m.reader.config(m.Group)
-	if stored == nil { // without the settings, we cannot tell which events of the global log the group filters out
+	if stored == nil { // on $all, we cannot count the backlog without knowing which events the group's filter selects
 		return eventstore.End, m.Stream != eventstore.AllStreams
 	}
 	if m.summary {
@@ -157,37 +158,38 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpoint) {
 	from, hasOrigin := m.origin, !m.origin.IsEnd()
 	if !hasOrigin {
-		// The consumer group's starting point is unknown. Count only the recent appends that the server has buffered
-		// for the group, since those are known to come after its start.
+		// We do not know where the consumer group started, so count only the events that the server has buffered for
+		// it. Those were appended after the group was created, so they cannot precede its start.
 		from = m.newest(ctx, end, m.LiveBuffer)
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
 	if !hasOrigin && m.hasWrittenAt && m.writtenAt.IsZero() && m.Processed == 0 {
-		// This group subscribed to new events only, and has delivered none. The server buffers them for it, so the
-		// oldest buffered event marks where the group started. A full buffer may have lost that event.
+		// This consumer group began at the end of the stream and has delivered nothing, so the server's buffer holds
+		// its whole backlog. Our count of that buffer is then exact, unless the buffer is full and may have dropped
+		// events.
 		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
 	}
 
 	finished, inOrder := m.maxFinished(), m.maxFinishedInOrder(s)
-	// The server advances the checkpoint after each batch of processed events, unless an earlier event is still
-	// pending. So if nothing is pending, less than one batch can have been processed since the checkpoint.
+	// If no message awaits an ack or a retry, the processed events form one unbroken run after the checkpoint. That run
+	// has at most inOrder events, because a longer run would have made the server advance the checkpoint.
 	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() {
 		finished = min(finished, inOrder)
 	}
 	m.lag.lower = s.count - finished
 
-	// With a filter, the server can move the checkpoint past unprocessed events. Counting from the checkpoint would
-	// miss those, so a filtered group gets no upper bound on its backlog.
+	// For a consumer group with a filter, the server can save a checkpoint beyond events that are still unprocessed. We
+	// count from the checkpoint and would miss those events, so the real backlog may be larger than our count.
 	m.lag.hasUpper = hasOrigin && s.complete && m.Filter == ""
-	// Deleted events are still delivered if the server had already loaded them, so allow for them in the upper bound.
+	// Our count omits deleted events, but those that are already in the server's memory may still add to the backlog.
 	m.lag.upper = s.count + min(s.hidden, m.inMemory())
 	switch {
 	case !m.lag.hasUpper:
 	case m.summary:
 		m.lag.hasUpper = s.hidden == 0 && !m.mayHaveReplayed(ctx)
 	case m.unfinished() > 0 && (m.Processed == 0 || m.mayHaveReplayed(ctx)):
-		// Requeued dead letters can be older than the checkpoint, so counting from the checkpoint misses them. Raise
-		// the backlog's upper bound as if every unacknowledged message were such a dead letter.
+		// Dead letters may have been requeued. We count from the checkpoint, so we miss those that are older. Any of
+		// the unacknowledged messages could be such a dead letter, so add them all to the backlog's upper bound.
 		m.lag.upper += m.unfinished()
 	}
 
@@ -202,16 +204,16 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 }
 
-// maxFinished returns a high estimate of how many events after the checkpoint are acknowledged or dead-lettered.
+// maxFinished estimates, erring high, how many events a consumer group has acked or dead-lettered since its checkpoint.
 func (m *measurement) maxFinished() int64 {
-	// A group can pin each event to one consumer. While that consumer is busy, server 26.1 keeps the event in the retry
-	// queue, undelivered. Processed counts only deliveries, so do not subtract that queue from it.
+	// If each event must go to a fixed consumer, server 26.1 also uses the retry queue for events whose consumer is
+	// busy. m.Processed counts only deliveries and so excludes those events. Do not subtract the retry queue from it.
 	if m.isPinned() && m.Processed > 0 {
 		return m.Processed - int64(m.InFlight)
 	}
-	// Processed counts the deliveries since the group last resumed from its checkpoint. Assume that all of them
-	// succeeded, except those still in flight or queued for a retry.
-	// The result can be negative, because requeued dead letters join that queue before they count as deliveries.
+	// m.Processed is the number of deliveries since the consumer group last resumed from its checkpoint. We assume that
+	// they all succeeded, except those in flight or queued for a retry. The result can be negative, because requeued
+	// dead letters join the retry queue without counting as deliveries yet.
 	return m.Processed - m.unfinished()
 }
 
@@ -222,18 +224,18 @@ func (m *measurement) isPinned() bool { return strings.HasPrefix(m.Settings.Stra
 // checkpointDelay is how long we allow a server to write a checkpoint that is due: its one-second timer plus a margin.
 const checkpointDelay = 2 * time.Second
 
-// maxFinishedInOrder returns an upper bound on how many consecutive events right after the checkpoint have been
-// processed. The given span must begin at the checkpoint.
+// maxFinishedInOrder returns how many events in a row, at most, a consumer group can have processed since its last
+// checkpoint. s describes the events that follow the checkpoint.
 func (m *measurement) maxFinishedInOrder(s span) int64 {
 	if m.Settings == (GroupSettings{}) {
 		return s.count
 	}
 
-	// The server writes a new checkpoint as soon as the next MaxCheckpoint events are all processed. It has not done so
-	// yet, so at most MaxCheckpoint-1 events in a row have been processed since the last checkpoint.
+	// The MaxCheckpoint setting is a number of events. Once that many in a row are processed, the server writes a new
+	// checkpoint. So fewer than that many in a row can have been processed since the latest checkpoint.
 	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
 	if m.hasWrittenAt && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
-		// Once the checkpoint interval has passed, MinCheckpoint events are enough for the server to write one.
+		// The checkpoint interval has passed, so the server now needs only MinCheckpoint events to write a checkpoint.
 		limit = min(limit, m.Settings.MinCheckpoint)
 	}
 	return int64(max(limit-1, 0))
@@ -251,7 +253,7 @@ func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error)
 	return m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
 }
 
-// useReplayTime sets OldestWaiting to when dead letters were last requeued, for a backlog that holds nothing else.
+// useReplayTime sets OldestWaiting for a backlog that consists of requeued dead letters, using the time of the requeue.
 func (m *measurement) useReplayTime(ctx context.Context) {
 	replay, _ := m.lastReplay(ctx)
 	if replay != nil {
@@ -259,8 +261,8 @@ func (m *measurement) useReplayTime(ctx context.Context) {
 	}
 }
 
-// findOldest sets OldestWaiting by estimating when the oldest unprocessed message in the server's memory was written.
-// The end parameter is the position up to which the group has read its stream.
+// findOldest sets OldestWaiting to the estimated write time of the oldest event that the server has loaded for a
+// consumer group, but that is still unprocessed. The caller passes in end how far the group has read its stream.
 func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint) {
 	waiting := m.inMemory()
 	if waiting == 0 {
@@ -271,12 +273,12 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 		return
 	}
 
-	// Check whether the checkpoint is ahead of what the group has read. That happens if a settings change restarts the
-	// group while a checkpoint is still being written.
+	// A settings change restarts the consumer group from its stored checkpoint. If a newer checkpoint was still being
+	// written at that moment, the newer checkpoint ends up ahead of what the group has read. Check for that.
 	order, _ := m.origin.Compare(end)
 	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
-		// Without a reliable checkpoint to count from, we have to guess. If 10 messages are unprocessed, assume that
-		// they are the last 10 events that the group read, and use the timestamp of the oldest.
+		// We have no reliable checkpoint to count from. So if n events are waiting, guess that they are the last n
+		// events that the consumer group has read, and use the timestamp of the first of them.
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
 	}
@@ -286,8 +288,8 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	s := m.span(ctx, m.origin, end, limit)
 	switch {
 	case s.complete && s.count+s.hidden == 0:
-		// The group has unprocessed messages, yet the stream has no events after its checkpoint. So the messages must
-		// be older events that were dead-lettered and then requeued.
+		// Messages are waiting, but the stream has no events after the consumer group's checkpoint. So the messages
+		// cannot be new events, and must be old dead letters that were requeued.
 		m.useReplayTime(ctx)
 	case s.complete || s.count >= enough:
 		m.OldestWaiting = s.created(max(min(s.count-waiting, m.maxFinishedInOrder(s)), 0))

@@ -29,7 +29,7 @@ func (s span) created(i int64) time.Time {
 	return s.read(i)
 }
 
-// span counts the events between two checkpoints. The end must be eventstore.End or an "after event X" checkpoint.
+// span counts the events between two checkpoints. end must be eventstore.End, or come from After or AfterPosition.
 func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint, limit int64) span {
 	switch {
 	case from.IsEnd(): // the starting point is unknown, so nothing can be counted
@@ -98,7 +98,7 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 	return span{count: int64(len(times)), complete: err == nil && !b.IsLowerBound, read: func(i int64) time.Time { return times[i] }}
 }
 
-// newest returns the position from which to read the last n events before end, or eventstore.End if that is unknown.
+// newest steps back n events from the given checkpoint and returns that position. It returns eventstore.End on failure.
 func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n int64) eventstore.Checkpoint {
 	if n <= 0 || end.IsEnd() {
 		return eventstore.End

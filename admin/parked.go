@@ -184,7 +184,7 @@ func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count i
 			EventID:     e.EventID,
 			EventType:   e.EventType,
 		}
-		if e.StreamID == "" { // the event does not exist any more, and the entry has only a title
+		if e.StreamID == "" { // the original event was deleted, so we have only its name, in the Title field
 			m.Number = -1
 			if next, err := a.nextNumber(op, stream, page); err == nil {
 				m.Number = next - 1 - int64(i)
@@ -203,7 +203,7 @@ func (a *Admin) ParkedCount(ctx context.Context, stream, name string) (int64, er
 	return max(next-oldest, 0), err
 }
 
-// parkedPage is the server's JSON for a page of parked messages.
+// parkedPage is the server's JSON for a page of a consumer group's dead letters, which it calls parked messages.
 type parkedPage struct {
 	ETag    string `json:"eTag"` // "number;hash", with the newest message's number; set only on the newest page
 	Entries []struct {
@@ -287,8 +287,8 @@ func (a *Admin) parkedRangeOverHTTP(ctx context.Context, op, stream, name string
 	return metadata.TruncateBefore, next, err
 }
 
-// viewParkedRange finds the range of parked message numbers on a server that does not serve streams over HTTP. Such a
-// server does not report the oldest number, so this pages through all messages.
+// viewParkedRange returns the event numbers of a consumer group's oldest and next dead letter, for servers that cannot
+// read streams over HTTP. They do not report the oldest number, so we have to page through all the dead letters.
 func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
 	page, err := a.viewParked(ctx, op, stream, name, "head", maxParked, "")
 	if errors.Is(err, ErrNotFound) {

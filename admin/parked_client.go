@@ -118,7 +118,7 @@ func (r *reader) parkedRange(ctx context.Context, stream, name string) (oldest, 
 		return 0, 0, err
 	}
 	last, err := r.event(ctx, ParkedStream(stream, name), lastEvent)
-	if last == nil { // the read failed, or a replay has emptied the dead-letter stream since the first read
+	if last == nil { // the read failed, or all dead letters were requeued after we read the oldest
 		return 0, 0, err
 	}
 	return first.Number, last.Number + 1, nil

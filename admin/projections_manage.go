@@ -114,8 +114,9 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 		return a.doProjection(ctx, r)
 	}
 
-	// The caller left Emit nil, so the projection's permission to write events must stay unchanged. Over HTTP, omitting
-	// the permission keeps it. Over gRPC that revokes it, so read the current value first and send it along.
+	// The caller did not say whether the projection may emit events, so that setting must not change. If an update
+	// omits the setting, the HTTP API keeps it but the gRPC API disables it. So for gRPC, read the setting and send it
+	// back.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
 			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+
@@ -125,7 +126,7 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 			Emit bool `json:"emitEnabled"`
 		}
 		err := leader.do(ctx, request{op: op, method: http.MethodGet, path: r.path + query("config", "yes"), into: &present})
-		// Sending the field no_emit_options instead should mean "leave unchanged", but the server takes it as "off".
+		// The gRPC API has an option for "leave unchanged", no_emit_options, but the server treats it as "off".
 		r.rpcOptions = wire.AppendBool(r.rpcOptions, 3, present.Emit)
 		return err
 	}
@@ -196,10 +197,11 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 		return err
 	}
 
-	// A "Faulted" projection either crashed while running or has a query that did not compile. Version 2 of the
-	// projection engine reports Epoch 0 after a crash. A compile error gives -1, and only version 1 goes above 0.
+	// The status "Faulted" means either a crash or a query that never compiled. We want only crashes on version 2 of
+	// the server's projection engine, which report Epoch 0. A compile error reports -1, and only version 1 goes above
+	// 0.
 	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
-	// In these states, the server has loaded the projection, so engine 1 would have set Position by now.
+	// p has no Position. Version 1 of the projection engine sets one on loading, so if p is loaded, it uses version 2.
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
 		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, "+
 			"which keeps its state after a reset and after a delete; create it under a new name instead", ErrUnsupported))

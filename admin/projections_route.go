@@ -52,7 +52,7 @@ func checkProjectionName(name string) error {
 	return nil
 }
 
-// misread matches names that all servers mistake for other names, as they normalize a URL path and unescape it twice.
+// misread matches names with a %XX escape or a dot segment. All servers unescape URL paths twice and normalize them.
 var misread = lazy.Regexp(`%[[:xdigit:]]{2}|(^|/)\.\.?(/|$)`)
 
 // isPlain reports whether a projection name is safe in a URL path on every server version.
@@ -87,7 +87,7 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return unsupported("engine 2", "26.1")
 	case isPlain(r.name) && !r.hasMetadata:
 		return a.do(ctx, r.request)
-	case info.IsAtLeast(22, 10, 0): // use gRPC, since HTTP cannot carry metadata or may garble the name
+	case info.IsAtLeast(22, 10, 0): // use gRPC: HTTP cannot carry projection metadata, and may garble the name
 		return a.callLeader(ctx, r, info)
 	}
 

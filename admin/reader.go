@@ -97,7 +97,7 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 			r.own, err = a.connect(ctx)
 			return r.own, err
 		}
-		if state := given.State(); state.Phase != eventstore.Connected { // its calls would wait for the connection
+		if state := given.State(); state.Phase != eventstore.Connected { // fail now rather than wait for a reconnect
 			return nil, fmt.Errorf("the client is %s", state)
 		}
 		return given, nil

@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// foldedWeight is the cost of one cached FoldedStore state. Config.CacheSize is measured in events, so this is too.
+// foldedWeight is how many events one cached state counts as, because Config.CacheSize is measured in events.
 const foldedWeight = 50
 
 func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConfig[any, any]) (anyScopes, error) {
@@ -49,7 +49,7 @@ func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConf
 	return s, nil
 }
 
-// readEarlier rebuilds a repeated request's result: the events that it first stored, and the state right after them.
+// readEarlier answers a retry of a request that already succeeded. It loads the stored events and the state after them.
 func (r *request) readEarlier(ctx context.Context) (err error) {
 	r.stored = nil
 	span := engine.Span{First: r.earlier.First, Until: r.earlier.Last}

@@ -52,8 +52,8 @@ func checksum(description string) string {
 
 // hasStateType reports whether a snapshot was made from the current state type.
 func (s *scopes) hasStateType(v snapshotVersion) bool {
-	// A snapshot identifies its state type by a checksum that includes type names. Older releases of this library, when
-	// built with Go 1.27, hashed json.RawMessage under its new name, jsontext.Value. Accept that checksum too.
+	// The checksum of a state type covers the names of the types in it. Go 1.27 renamed json.RawMessage to
+	// jsontext.Value, and older releases of this library hashed the new name. Accept their checksum too.
 	return v.State == s.version.State || v.State == checksum(jsonshape.WithV2Names(jsonshape.Describe(s.stateType)))
 }
 
@@ -61,11 +61,11 @@ func (s *scopes) snapshotStream(scope string) string { return s.snapshots + "-" 
 
 func (s *scopes) logger() *slog.Logger { return s.server.Client.Logger() }
 
-// foundSnapshot is the result of loading a stream's latest snapshot. At most one field is set.
+// foundSnapshot says whether a stream's latest snapshot is usable, a fallback, or unsafe. At most one field is set.
 type foundSnapshot struct {
-	exact      *scopeState // the snapshot's state, if it is as good as replaying the events
+	exact      *scopeState // is set if replaying the events with the current code would give the same state
 	lastResort *scopeState // the snapshot's state, if from another code version; used only if the events are gone
-	isPersonal bool        // true if the snapshot is unusable because it may hold personal data in plaintext
+	isPersonal bool        // is true if the snapshot may hold plaintext personal data, and so must be erased
 }
 
 // loadSnapshot reads a stream's latest snapshot, and checks whether the current code can use it.

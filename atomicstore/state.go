@@ -23,16 +23,17 @@ type scopeState struct {
 	isPartial bool              // an event was skipped or could not be decoded
 	progress  *snapshotProgress // tracks when the next snapshot is due; shared by all copies of this state
 
-	// earlierStates keeps a few older states. When a caller retries a request that already succeeded, its original
-	// result is recomputed from one of them.
+	// earlierStates keeps a few older states. If a caller retries a request that already succeeded, we must return the
+	// state as of that request, so we take an older state and replay events up to that point.
 	earlierStates engine.EarlierStates[*scopeState]
 }
 
 // snapshotProgress holds what is needed to decide when a stream's next snapshot is due, and to compute it.
 type snapshotProgress struct {
 	atomic.Int64 // the number of the last event that is in a snapshot, or -1
-	// read points to the state from which the next snapshot is computed. The cached state will not do, because it has
-	// local timestamps for the events that we appended, and a snapshot needs the server's timestamps.
+	// The read field holds a state built only from events that we read from the server. We compute the next snapshot
+	// from it, because a snapshot needs the server's timestamps, and events that we appended are cached with local
+	// ones.
 	read atomic.Pointer[scopeState]
 }
 
@@ -53,8 +54,8 @@ func (p *scopeState) copy() scopeState {
 func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) {
 	for _, e := range events {
 		s.add(p, e, true)
-		// The state may have kept a slice, map or pointer from the event. Mark the state as shared, so that later
-		// updates cannot modify an event that we still have to return to the caller or use in a retry.
+		// The state may now point to a slice or map inside the event. The event must not change, because we will return
+		// it to the caller or use it in a retry. Clearing ownsState makes the next update copy the state first.
 		if s.guard != nil && engine.HasReferences(e.Value) {
 			p.ownsState = false
 		}
@@ -67,11 +68,12 @@ func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
 		older := *p
 		older.earlierStates = engine.EarlierStates[*scopeState]{}
-		// A state can hold personal data, and is evicted from the cache when that data is erased. This older copy, kept
-		// to answer retried requests, must be evicted too, so store it inside the current state.
+		// Keep the older state so that we can answer retried requests. We store it inside the current state, because
+		// the cache must evict both together when someone erases personal data that they contain.
 		p.earlierStates.Add(&older)
-		// The current state now shares its slices with the older one. Mark it as shared, so that a later slices.Insert
-		// by the application reallocates instead of shifting the older state's elements.
+		// p now shares its slices with older, so a slices.Insert in the application's code could shift older's
+		// elements. Clearing ownsState makes the next update clip p's slices first, which forces Insert to allocate a
+		// new array.
 		p.ownsState = false
 	}
 
@@ -107,11 +109,11 @@ func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) 
 	return s.cache.Load(ctx, stream, func(known *scopeState) (*scopeState, error) {
 		p, err := s.stateAt(ctx, scope, known, engine.End)
 		if p != nil {
-			s.cache.Replace(stream, known, p) // even after an error, so that the next call resumes from there
+			s.cache.Replace(stream, known, p) // cache partial progress too, so the next call need not redo it
 		}
 
-		// Deleting events does not change a stream's version, so an append based on a stale cache would still succeed.
-		// If this read found events missing, make the next request reread the stream before it appends.
+		// If events were deleted, make the next request reread the stream. A stale cached state normally shows up as a
+		// version conflict when we append, but deleting events does not change the stream's version.
 		if engine.IsDeletion(err) {
 			s.cache.Invalidate(stream, func(cached *scopeState) *scopeState {
 				next := cached.copy()
@@ -122,14 +124,14 @@ func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) 
 	})
 }
 
-// These are the starting points for computing a state, in order of preference. One is skipped if the events that follow
-// it are no longer in the stream.
+// To compute a stream's state, we take a base state and replay the later events onto it. These are the possible bases,
+// in order of preference. We try the next base if the events that we would have to replay were deleted.
 const (
 	fromCache = iota
 	fromSnapshot
 	fromFirstEvent
-	fromLastResort // a possibly inexact snapshot, for when old events were deleted and cannot be replayed
-	fromRecreation // an empty state, for a stream that was deleted and starts over
+	fromLastResort // start from a snapshot that another version of the application wrote
+	fromRecreation // start from an empty state, because the stream was deleted and begins anew
 )
 
 // stateAt computes a stream's state up to and including the given event number. The caller may pass an earlier state,
@@ -156,15 +158,15 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 			return nil, err
 		}
 
-		// The application's Fold callback may have been caught modifying a shared state in place. If so, the cached
-		// state may be corrupt, and we must not start from it.
+		// A buggy Fold callback can corrupt cached states by modifying them in place. Once we have detected that bug,
+		// we must not start from the cached state.
 		isCorrupted := func() bool { return start == known && s.cache.Purity.IsBroken() }
 		if start == nil || start.Last > until || isCorrupted() {
 			continue
 		}
 
 		p, err := s.advance(ctx, scope, start, until)
-		// Someone can recreate a deleted stream between two of our reads. In that case, try once more.
+		// We found the stream deleted, but it now has events, so someone recreated it between our reads. Try once more.
 		onlyLookedDeleted := source == fromRecreation && start.isDeleted && errors.Is(err, engine.ErrOtherEvents)
 		if isCorrupted() || onlyLookedDeleted {
 			continue
@@ -216,12 +218,12 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, un
 	return &p, err
 }
 
-// firstKey is a metadata key that marks the first event written after a stream was deleted. Without it, a recreated
-// stream could not be told from a truncated one, because the server reports both in the same way.
+// firstKey is a metadata key that marks the first event written after a stream was deleted. A recreated stream starts
+// from an empty state, whereas a truncated stream has lost part of its state, but the server does not tell them apart.
 const firstKey = "atomicStoreFirst"
 
-// afterDeletion returns the empty state from which a stream starts over after it was deleted. It fails with
-// ErrTruncated if the stream was only truncated.
+// afterDeletion finds out why a stream's first events are missing. If the whole stream was deleted, it returns the
+// empty state from which the stream starts over. If the stream was only truncated, it returns ErrTruncated.
 func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, error) {
 	stream := s.stream(scope)
 	page, failed := history.ReadPage(ctx, s.server.Client, stream, eventstore.End, 1, s.server.Calls, eventstore.Backward())
@@ -245,8 +247,9 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	p.Last = page.Last
 	if len(page.Events) > 0 {
 		p.Last = page.Events[0].Original().Number - 1
-		// Check whether the oldest event is flagged as the first one after a deletion. Another program may have written
-		// metadata that we cannot decode, so treat a decoding error as "not flagged".
+		// When we recreate a deleted stream, we put firstKey in its first event's metadata. If the oldest event lacks
+		// that mark, the stream was only truncated. Metadata that we cannot decode, from another program, counts as
+		// unmarked.
 		_, _ = typed.Metadata(page.Events[0], firstKey, &isFirst)
 	}
 	if !isFirst {

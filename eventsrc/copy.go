@@ -91,7 +91,7 @@ func copyBetweenServers(ctx context.Context, to, from clientStorage, category st
 
 // checkAndCopy copies a stream to the new storage, but fails if the two storages disagree about an event.
 func (j joined) checkAndCopy(ctx context.Context, stream string) error {
-	// Comparing every event is too slow to do on each append, but must happen once before the old storage is retired.
+	// Routine copies compare only one event, for speed. Compare them all now, before the old storage is retired.
 	var older eventstore.Page
 	hasEvents := false
 	for e, err := range engine.Events(ctx, j.to, stream, 0) {
@@ -119,7 +119,7 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	if err := j.copy(ctx, stream); err != nil || !hasEvents {
 		return err
 	}
-	return j.copyMetadata(ctx, stream) // the copy above skips the metadata if no event was missing
+	return j.copyMetadata(ctx, stream) // j.copy skips the metadata if the new storage already had every event
 }
 
 // Streams finds the streams by reading $all, which requires permission to do so.

@@ -29,8 +29,8 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 			return fmt.Errorf("copy the metadata to the new storage: %w", err)
 		}
 	case joined:
-		// Joins can be nested, so that a stream moves from storage A through B to C. Copying never overwrites a
-		// metadata value, so copy B to C first, or A's outdated values would win.
+		// The destination is itself migrating: the stream moves from storage A to B, and from B to C. The first value
+		// copied to C wins, so copy B's newer metadata before A's.
 		if err := to.copy(ctx, stream); err != nil {
 			return err
 		}
@@ -70,8 +70,8 @@ func (s clientStorage) addMetadata(ctx context.Context, stream string, old event
 			return err
 		}
 
-		// If the destination stream already has metadata and events, it was copied earlier. Leave it alone, or we would
-		// bring back settings that someone has since removed on purpose.
+		// We copy metadata before events, so a destination stream that has both was copied earlier. Do not copy the
+		// metadata again, because that would restore settings that someone has since removed on purpose.
 		if own.Version != eventstore.NoStream {
 			if page, err := s.ReadPage(ctx, stream, 0, 1); err != nil || page.Last >= 0 {
 				return err

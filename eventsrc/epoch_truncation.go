@@ -10,11 +10,10 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// viewOfStream is a reader that computes a state from a stream, possibly in another program. Old events may be deleted
-// only when every such reader has a permanent snapshot that covers them.
+// viewOfStream is a view that computes a state from a stream's events. It may run in another program. We may delete old
+// events only once every view has a permanent snapshot that includes them.
 type viewOfStream interface {
-	// epochs yields the reader's usable epochs for one stream, newest first. An epoch is a snapshot that is kept
-	// permanently, so that the events before it can be deleted.
+	// epochs yields the permanent snapshots that this view can load for one stream, newest first.
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
 }
 
@@ -57,16 +56,16 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 		return max(oldest, 0), err
 	}
 
-	// Every view has a permanent snapshot that reaches this event number, so delete the events before it. The event
-	// itself must stay, because a view uses it to verify that its snapshot matches the stream.
+	// Every view of the stream has a snapshot that includes event number oldest, so no view needs the events before it.
+	// That event itself must stay, because views use it to verify that a snapshot matches the stream.
 	if err := v.stream.storage.TruncateBefore(ctx, v.stream.name(streamKey), oldest); err != nil {
 		return fail(err)
 	}
 	return oldest, nil
 }
 
-// oldestEpoch returns the event number up to which every reader of the stream has a usable permanent snapshot. It
-// returns -1 if some reader has none.
+// oldestEpoch returns the event number before which a stream can be truncated, or -1 if a view has no usable permanent
+// snapshot. Each view needs the events from its newest such snapshot on, so the view furthest behind sets the number.
 func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	var views []viewOfStream
 	for _, view := range v.stream.allViews() {
@@ -87,7 +86,7 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	return oldest, nil
 }
 
-// lastEpoch returns the event number of a view's newest usable epoch. The view does not need the events before it.
+// lastEpoch returns the event number of the view's newest usable epoch (a snapshot that allows truncation), or -1.
 func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
 	for epoch, err := range view.epochs(ctx, key) {
 		if err != nil {
@@ -102,7 +101,7 @@ func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStrea
 			return epoch.Sequence, nil
 		}
 	}
-	return -1, nil // the view has no usable epoch, so it needs every event
+	return -1, nil // the view has no usable permanent snapshot, so no event may be deleted
 }
 
 // hasEventOf reports whether the stream still contains the last event that a snapshot includes.

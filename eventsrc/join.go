@@ -44,8 +44,8 @@ func (j joined) Append(
 	return j.to.Append(ctx, stream, expected, events)
 }
 
-// copy appends to the new storage the events of a stream that only the old storage has. Several programs can do this
-// concurrently: the event IDs and the expected version ensure that each event is stored once.
+// copy migrates a stream's remaining events from the old storage to the new one. Several programs can do this
+// concurrently, because the event IDs and the expected version ensure that each event is stored only once.
 func (j joined) copy(ctx context.Context, stream string) error {
 	for first := true; ; first = false {
 		older, err := j.from.ReadPage(ctx, stream, 0, 1)
@@ -112,8 +112,8 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 		return fmt.Errorf("%w: the old storage has more events in %q, but event %d, which precedes them, cannot be compared",
 			ErrTruncated, stream, number)
 	}
-	// One of the storages has deleted the event that we wanted to compare. We can do without the comparison here,
-	// because the old storage has no later events that would need to be copied.
+	// One storage has deleted the event that we wanted to compare. We compare only to avoid copying events onto a
+	// different history. The old storage is not ahead of the new one, so nothing will be copied, and we can go on.
 	return nil
 }
 
@@ -184,15 +184,16 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 		}
 
 		compared := false
-		// The context may carry the ID of the caller's last event, so that a storage can detect that it has lost data.
-		// Remove the ID: if only the old storage has that event so far, the new one would raise a false alarm.
+		// ctx may carry the ID of the last event that the caller read, and Follow reports data loss if that event is
+		// missing. But the event may simply not be migrated to the new storage yet, so remove the ID from ctx.
 		unloaded := lastLoaded{}.in(ctx)
 		for e, err := range j.to.Follow(unloaded, stream, from) {
-			// The storages can diverge while we wait for new events. For example, we read event 5 from the old one, and
-			// someone then writes a different event 5 to the new one. Check for that when the first event arrives.
+			// We are migrating from an old storage to a new one, and they can diverge while we wait: we read event 5
+			// from the old one, and someone writes a different event 5 to the new one. So compare them when the first
+			// event arrives.
 			if err == nil && !compared {
 				compared = true
-				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil { // this method compares both storages
+				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil { // fails if it finds that the storages differ
 					e = eventstore.ResolvedEvent{}
 				}
 			}

@@ -56,7 +56,7 @@ func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, e
 	if o.atLeast >= 0 {
 		en := v.cache.Get(key)
 		// The server can report an event's number before the event is readable, as when a deleted stream is recreated.
-		// A state cached at that moment lacks the event, which we can tell from its nil event ID.
+		// A state cached at that moment has the number but not the event. Its ID is nil, and we must not use it.
 		hasEvent := en != nil && en.Last >= o.atLeast && en.ID != uuid.Nil
 		if hasEvent && en.Connection == v.stream.engine.Streams.Connection() {
 			return en, nil
@@ -65,7 +65,7 @@ func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, e
 	return v.latest(ctx, key)
 }
 
-// getStored returns the snapshot that the options select, without applying later events.
+// getStored returns a stored snapshot as it is, without bringing it up to date. o says which snapshot to pick.
 func (v *viewCore) getStored(ctx context.Context, key string, o getOptions) (*entry, error) {
 	if v.cfg.Snapshots == nil {
 		return nil, fmt.Errorf("%w: the view stores no snapshots: set ViewConfig.Snapshots", eventstore.ErrArgument)
@@ -225,7 +225,7 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 	}
 }
 
-// startEntry loads the state onto which History and Follow replay a stream's events, starting at event number first.
+// startEntry loads the initial state for History or Follow, which then apply the events from number first onward.
 func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (*entry, int64, error) {
 	isTruncated := false
 	if v.cfg.AllowTruncated {
@@ -236,17 +236,17 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 		if len(page.Events) > 0 {
 			oldest := page.Events[0].Original().Number
 			isTruncated = oldest >= first
-			first = max(first, oldest) // tell the caller to start after the deleted events
+			first = max(first, oldest) // if the stream was truncated, start at its oldest remaining event
 		}
 	}
 
 	if first == 0 {
 		return v.emptyEntry(stream), first, nil
 	}
-	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1)) // the state just before the first event to report
+	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1)) // is the state before event number first
 
-	// If the earlier events were deleted, we cannot replay them. The application may have saved a snapshot exactly at
-	// the first event to report, so try to start from that.
+	// If the events before number first were deleted, we cannot replay them. But the application may have saved a
+	// permanent snapshot (an epoch) at exactly that number, so try to start from the snapshot.
 	mayNeedEpoch := isTruncated || errors.Is(err, ErrTruncated)
 	if mayNeedEpoch && v.cfg.Keys == nil {
 		epoch, epochErr := v.entryAt(ctx, stream, v.spanUntil(first))
@@ -279,8 +279,8 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 		}
 
 		// The server can report an event's number before the event is readable. A state loaded at that moment lacks the
-		// event and has a nil event ID, so rebuild it from the start of the stream.
-		// The ID is also nil if the state is empty or its last events were really deleted.
+		// event and has a nil ID, so we rebuild it from the start of the stream. The ID is also nil if the stream is
+		// empty or its newest events were deleted, and we treat those cases the same way.
 		if en.ID == uuid.Nil {
 			en = v.emptyEntry(stream)
 		}
@@ -311,13 +311,14 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 				return
 			}
 
-			// Applying an event calls the application's Evolve function. Skip that if Evolve is known to modify its
-			// argument and other goroutines may be using the same state.
+			// If the application's Evolve function was caught modifying states in place, do not run it on a state that
+			// other goroutines may share. The event is not lost, because renew below then reloads the state from the
+			// storage.
 			if !it.mayBeCorrupt() {
 				v.add(en, stream, e)
 			}
 			if en.Last >= first && v.affectsKey(e, key) {
-				// If we skipped any events above, this call catches up by reloading the state.
+				// Reload the state if we skipped events above, or if personal data in it has been erased.
 				if err := it.renew(ctx, en); err != nil {
 					yield(State[any]{Sequence: -1}, v.wrapError("follow", key, err))
 					return
@@ -335,9 +336,9 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 // detects when that state must be reloaded, for example because personal data in it has been erased.
 type iteration struct {
 	view     *viewCore
-	key      string         // which stream to reload from, such as "42" for the stream "order-42"
-	trace    *erasure.Trace // the encryption keys of the personal data in the state
-	isShared bool           // the state in memory may share maps or slices with cached states
+	key      string         // is the ID part of the stream's name, such as "42" for "order-42"
+	trace    *erasure.Trace // records which encryption keys the state depends on, so we notice if one is erased
+	isShared bool           // is true if the state that we are building may share maps or slices with the cache
 }
 
 func (v *viewCore) startIteration(ctx context.Context, key string) (context.Context, *iteration) {
@@ -345,8 +346,8 @@ func (v *viewCore) startIteration(ctx context.Context, key string) (context.Cont
 	return ctx, &iteration{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
 }
 
-// mayBeCorrupt reports whether other goroutines may have overwritten parts of the state that we are building. They can
-// if it shares memory with the cache and the application's Evolve function modifies its argument.
+// mayBeCorrupt reports whether the state that we are building is unsafe to use. It is unsafe if it shares memory with
+// the cache and the application's Evolve modifies states in place, because other goroutines then write to that memory.
 func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
 // renew reloads a state from the storage if it may be corrupt, or may hold personal data that has since been erased.
@@ -367,7 +368,7 @@ func (it *iteration) renew(ctx context.Context, en *entry) error {
 	if again.Last != en.Last {
 		return engine.ErrOtherEvents
 	}
-	*en = *again.copy() // overwrites the entry, so no other goroutine may be using it
+	*en = *again.copy() // the caller must not have shared en with other goroutines
 	return nil
 }
 

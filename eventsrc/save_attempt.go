@@ -13,8 +13,8 @@ import (
 
 // operation is the non-generic form of Operation: some events to append, and the precondition for storing them.
 type operation struct {
-	// decide is declared as any to keep users' builds fast. Its real type refers to generic types, which Go would
-	// compile again in every package that uses this struct; see docs/maintainers/aggregates.md.
+	// decide has type any, because its real type refers to generic types. Go compiles all their methods again in each
+	// user package that can reach them, which slows builds; see docs/maintainers/aggregates.md.
 	decide      any  // a decideFunc, which returns the events to append
 	isBlind     bool // the events do not depend on what the stream contains
 	makesEvents bool // an application function computes the events from the current state
@@ -43,8 +43,8 @@ func (o operation) With(opts ...WriteOption) operation {
 
 // insert returns an operation that appends events unconditionally.
 func insert(events func() []any) operation {
-	// The application can create an operation, change its slice of events, and only then run it. So get the events when
-	// the operation runs, in order to store the slice's final contents.
+	// Call events() only when the operation runs. The application may still modify the slice of events after it has
+	// created the operation, and we want to store the events as modified.
 	return operation{isBlind: true, decide: func(context.Context, *attempt) ([]any, error) { return events(), nil }}
 }
 
@@ -55,8 +55,9 @@ func ifSequence(sequence int64, events func() []any) operation {
 			return nil, fmt.Errorf("%w: the sequence must be at least -1, got %d", eventstore.ErrArgument, sequence)
 		}
 
-		// One write can combine several operations. The caller chose the expected number on the assumption that all
-		// earlier operations succeed, so count their events too.
+		// One Save can hold several operations, and the expected event number assumes that those before this one
+		// succeed. So count all their events, even if a precondition failed, or this operation would report a false
+		// mismatch.
 		earlier := int64(len(a.data) + a.rejected)
 		if a.turn.Last() == engine.Unknown {
 			if err := a.turn.Guess(ctx, sequence-earlier); err != nil {
@@ -79,11 +80,11 @@ func (s *streamCore) Save(ctx context.Context, key string, operations ...operati
 	return a.result, err
 }
 
-// round is the state of a batch of concurrent calls that share one append. Each call adds to it and passes it on.
+// round is the state of a batch of concurrent Save calls that share one append. The calls add to it one after another.
 type round struct {
 	events []typed.Event[any] // the events to append, decoded as a reader would see them
-	expiry *erasure.Expiry    // how long the personal data in these events may be used
-	views  []*viewUse         // the cached states that the calls have read, to be updated after the append
+	expiry *erasure.Expiry    // says when to drop the decrypted events, as their keys may have been erased
+	views  []*viewUse         // has the cached state of each view used, so that commit can update the cache
 }
 
 // commit brings the cached states up to date after a batch of events was stored.
@@ -97,8 +98,8 @@ func commit(_ string, r round) func(context.Context) {
 	if len(due) == 0 {
 		return nil
 	}
-	// Return the slow work of saving snapshots as a function, which must finish before the next write to this stream
-	// starts. Otherwise that write would find the same snapshots still due, and save them again.
+	// Saving snapshots is slow, so return it as a function. The engine runs that function before the next write to this
+	// stream, which would otherwise find the same snapshots still due and save them again.
 	return func(ctx context.Context) {
 		for _, v := range due {
 			v.saveSnapshot(ctx)
@@ -106,7 +107,7 @@ func commit(_ string, r round) func(context.Context) {
 	}
 }
 
-// attempt holds the arguments of one Save call, and the outcome of the latest run of its operations.
+// attempt holds the arguments of one Save call, and the events or errors from the call's most recent try.
 type attempt struct {
 	stream     *streamCore
 	key        string
@@ -116,11 +117,11 @@ type attempt struct {
 
 	turn     *engine.Turn[round]
 	keysRead *erasure.Trace // the encryption keys of the personal data that was read; nil without encryption
-	// Concurrent Save calls on one stream are batched into a single append. round holds that batch so far.
+	// Concurrent Save calls on a stream share one append. round has the events that they have contributed so far.
 	round
-	data     typed.NewEvents // only this call's events, encoded
+	data     typed.NewEvents // holds this call's encoded events, without those of other calls in the batch
 	reasons  []error         // the errors of the conditions that were not met
-	rejected int             // counts the events that were left out because their condition was not met
+	rejected int             // counts the events of those operations whose precondition failed
 	earlier  *engine.Earlier // set if an earlier call with the same request ID has stored the events
 }
 
@@ -149,8 +150,8 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 	}
 
 	switch {
-	// A precondition was not met, but perhaps only because our cached state was stale. An error kept us from finding
-	// out, so we cannot report a definite rejection.
+	// A precondition failed, but we checked it against a cached state, which may be stale. The attempt to confirm that
+	// state with the storage failed too, so we cannot tell the caller that the write was definitely rejected.
 	case err != nil && len(a.reasons) > 0:
 		return a, fmt.Errorf("store in %q: the condition was not met (%s), but the stream may have newer events: %w",
 			a.request.Stream, a.reasons[0].Error(), err)
@@ -174,8 +175,8 @@ func (a *attempt) check() (err error) {
 		if err != nil {
 			return err
 		}
-		// A write that is retried with the same RequestID must return its original result, even after later writes.
-		// This flag makes us cache past versions of a stream's state too, from which we can recompute that result.
+		// A call that repeats a RequestID must return the state as it was after the original call, even if more events
+		// have been written since. Tell the cache to keep some older states, from which we can compute that state.
 		if len(o.ids) > 0 && !o.isOnce {
 			a.stream.usesIDs.Store(true)
 		}
@@ -237,17 +238,19 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		events, err := o.decide.(decideFunc)(ctx, a)
 		switch {
 		case err != nil || len(events) == 0:
-		// This operation's precondition has just failed. Leave its events out, so later operations do not see them.
+		// An operation reports a failed precondition by appending to a.reasons. Its events are then not stored.
 		case len(a.reasons) > reasons:
-			// Count the dropped events, or later operations that expect a certain event number would fail too.
+			// Count the dropped events, or a later IfSequence that expects to follow them would report a false
+			// mismatch.
 			a.rejected += len(events)
 		case o.makesEvents:
-			// A callback computed these events from a state that may hold personal data. ctx tracks that data, so that
-			// we can run the callback again if the data has been erased meanwhile.
+			// A callback computed these events, and may have copied personal data from the state. ctx records which
+			// keys decrypted that state. If add finds that one of the keys has been erased, we rerun the callback.
 			err = a.add(ctx, events, o.options, nil)
 		default:
-			// The application built these events in advance, so a retry could not remove erased personal data from
-			// them. Encode them with the caller's context, because with ctx an erasure would cause that retry.
+			// The application built these events in advance, so a retry would produce the same erased personal data
+			// again. Pass the caller's context, because with ctx an erased encryption key would cause that useless
+			// retry.
 			err = a.add(caller, events, o.options, read)
 		}
 		if err != nil {
@@ -255,12 +258,12 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		}
 	}
 
-	// The Once option recognizes a repeated call by an ID stored in its events. A call that looks at the state and then
-	// stores nothing would leave no record of its decision, so reject it.
+	// The Once option promises that a call takes effect only once, by storing an ID with the call's events. Without
+	// events no ID is stored, so a repeated call could see a newer state and decide differently. Reject such a call.
 	hasOutcome := len(a.data) > 0 || len(a.reasons) > 0
 	if a.request.Once && !hasOutcome && slices.ContainsFunc(a.operations, operation.needsState) {
-		// Record this as a failed precondition, because returning an error would be final. We may have looked at a
-		// stale cached state, and a failed precondition is retried if the stream has changed.
+		// The call may have produced no events only because the cached state was stale. So report a failed
+		// precondition, which is retried if the stream has newer events. A returned error would never be retried.
 		a.reasons = []error{errNoOutcome}
 	}
 	if len(a.reasons) > 0 {
@@ -269,7 +272,7 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 	return a.finish(), nil
 }
 
-// finish passes the updated state on to the next call in the batch, and returns this call's events.
+// finish returns the events of one Save call, and records the resulting state for the next Save that shares the append.
 func (a *attempt) finish() []eventstore.EventData {
 	for i, v := range a.views {
 		a.views[i] = v.with(a.numbered(), a.expiry)
@@ -282,9 +285,9 @@ func (a *attempt) finish() []eventstore.EventData {
 func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, unchecked *erasure.Trace) error {
 	encoded, err := engine.Encode(ctx, &a.stream.engine, &a.request, a.stream.events, events, options)
 	if err == nil {
-		// The events may repeat personal data that we decrypted earlier and that has since been erased. Erasing deletes
-		// the data's encryption key, so check that the keys we decrypted with still exist.
-		// Encode has done that for the keys that ctx tracks. unchecked holds any others, and may be nil.
+		// Personal data is erased by deleting its encryption key, and the new events must not store erased data again.
+		// So check that the keys we decrypted with earlier still exist. Encode has checked the keys recorded in ctx. If
+		// we decrypted with another context, the caller passes that context's keys as the last argument.
 		err = unchecked.CheckEncoded(ctx, encoded.Expiry)
 	}
 	if err != nil {
@@ -299,7 +302,7 @@ func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, 
 
 // numbered returns all events of the pending append, each with the event number that it will be stored under.
 func (a *attempt) numbered() []typed.Event[any] {
-	// Our own events come last. Renumber them if they were added before we knew where the stream ends.
+	// This call's events are last in the batch. Their numbers may have been set before we knew the stream's length.
 	own := a.events[len(a.events)-len(a.data):]
 	if first := a.turn.Last() + 1; len(own) > 0 && own[0].Event.Number != first {
 		for i := range own {

@@ -29,7 +29,7 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 	case err == nil && en.ID != uuid.Nil:
 		err = v.replaceSnapshots(ctx, stream, en)
 	case err == nil || errors.Is(err, ErrTruncated) || errors.Is(err, eventstore.ErrStreamDeleted):
-		// The stream is empty or events were deleted, so we cannot build a new snapshot. Just clean up the old ones.
+		// A new snapshot needs a replay of all events, but there are none or some were deleted. So only clean up.
 		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeLegacy(ctx, stream, true)); failed != nil {
 			// Return only the cleanup failure. If we joined it with ErrStreamDeleted, a caller that expects the stream
 			// to be deleted would ignore both errors.
@@ -72,8 +72,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 		v.warn(ctx, "store", key, encodeErr)
 	}
 
-	// Besides automatic snapshots, a stream can have permanent ones, called epochs, which only the application may
-	// introduce. Find out whether there are any to replace, so that we do not create one unasked.
+	// An epoch is a permanent snapshot, and only the application may create a stream's first epoch. So find out whether
+	// this stream already has epochs. If it has none, we must not write one below.
 	hasEpochs := false
 	for _, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 		hasEpochs = true
@@ -96,8 +96,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 			default:
 				errs = append(errs, v.remove(ctx, name, func(s Snapshot) (bool, error) {
 					isOwn, err := v.stream.hasEventOf(ctx, key, s)
-					// Older releases of this library could store the snapshots of two views under one name. A snapshot
-					// whose event is not in our stream may belong to the other view, so keep it.
+					// Older releases could store the snapshots of two views under one name. If the last event that a
+					// snapshot includes is not in our stream, the snapshot may belong to the other view, so keep it.
 					return !isOwn, err
 				}))
 			}
@@ -106,11 +106,11 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 	return errors.Join(errs...)
 }
 
-// removeUnused removes a stream's snapshots, even permanent ones, once all the events they were taken at are gone.
+// removeUnused removes a stream's snapshots, even permanent ones, once the last event of each has been deleted.
 func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
-	// A stream that still has events has lost only its older ones. A snapshot may be the only remaining copy of their
-	// data, which we want to preserve unless it may be personal data.
+	// If a stream was truncated but still has events, a snapshot may be the only record of the deleted events. We then
+	// keep the snapshots. The exception is a view with personal data, which must not stay behind in snapshots.
 	mayBeOnlyRecord := len(page.Events) > 0 && !v.isPersonal
 	mustKeep := err != nil || mayBeOnlyRecord
 	if mustKeep && !errors.Is(err, eventstore.ErrStreamDeleted) {
@@ -171,8 +171,8 @@ func (v *viewCore) removeLegacy(ctx context.Context, key string, always bool) er
 	}
 
 	for _, name := range v.names(kindSnapshot, key) {
-		// Find out whether there are snapshots in the old format. Looking at the newest is enough, because we remove
-		// all such snapshots before we store a new one.
+		// Look for snapshots in the old format. Checking the newest is enough, because we run this cleanup before we
+		// store a snapshot in the new format.
 		s, err := v.newest(ctx, name)
 		isOld := s.Event != uuid.Nil && strings.Count(s.Version, ".") < strings.Count(v.snapshotVersion, ".")
 		isNeeded := false
@@ -203,8 +203,8 @@ func (v *viewCore) newest(ctx context.Context, name string) (Snapshot, error) {
 	return Snapshot{}, failed
 }
 
-// isOnlyRecord reports whether deleting a snapshot would lose data, because its state could not be rebuilt.
-// It always reports false for a view that tolerates deleted events.
+// isOnlyRecord reports whether a snapshot is needed to rebuild the state, because events that it covers were deleted.
+// With AllowTruncated no snapshot is needed, since the application accepts a state built from the remaining events.
 func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bool, error) {
 	if has, err := v.stream.hasEventOf(ctx, key, s); !has || v.cfg.AllowTruncated {
 		return false, err
@@ -215,8 +215,8 @@ func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bo
 		return false, err
 	}
 
-	// The stream's first events are gone, so a rebuild would have to start from a permanent snapshot, called an epoch.
-	// If there is none, lastEpoch returns -1 and the state cannot be rebuilt.
+	// The stream's first events were deleted, so only a snapshot can supply their effect. We need s for that, unless
+	// the stream also has a permanent snapshot (an epoch). lastEpoch returns -1 if it has none.
 	last, err := v.stream.lastEpoch(ctx, key, v)
 	return last < 0, err
 }

@@ -8,8 +8,8 @@ import (
 type states struct {
 	base   map[string]State[any] // the bulk of the states; never modified
 	recent map[string]State[any] // the states that have changed since base was built
-	// shared makes the next write clone the map of recent changes. After copying this struct, set it on whichever of
-	// the two will be written to.
+	// shared is true if s.recent may also belong to another states value, so that set must clone the map before
+	// writing. Copying this struct does not copy its maps, so set the flag on whichever of the two you will modify.
 	shared bool
 }
 
@@ -23,8 +23,8 @@ func (s *states) get(key string) State[any] {
 // set stores the state of a key, or removes the key if its state has no value.
 func (s *states) set(key string, state State[any]) {
 	if s.shared || s.recent == nil {
-		// The map of recent changes is cloned below, so keep it small. Merge it into the large map once its size
-		// reaches about the square root of the total.
+		// We clone s.recent for every copy that is modified, so it must stay small. But merging it into s.base copies
+		// all states. Merging when it reaches about the square root of len(s.base) balances the two costs.
 		if n := len(s.recent); n*n > len(s.base)+1000 {
 			joined := make(map[string]State[any], len(s.base)+n)
 			s.all(func(key string, state State[any]) { joined[key] = state })

@@ -54,7 +54,7 @@ func newStream(storage Storage, category string, events *typed.Registry[any], op
 		Commit:      commit,
 		Requests:    engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
 		AllRequests: engine.NewAllRequests(requestKey, engine.DefaultCacheBytes),
-		// Updates of one stream take turns, so one nested in another would deadlock without this timeout.
+		// An update waits for the stream's previous update. If that one called it, only this timeout ends the deadlock.
 		CallTimeout: time.Second,
 	}
 	return s

@@ -70,7 +70,7 @@ func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 
 	a = &attempt{stream: v.stream, key: key, keysRead: tx.keysRead}
 	decide := func(ctx context.Context, _ *engine.Turn[round]) ([]eventstore.EventData, error) {
-		// Check the encryption keys again, because a person's data may have been erased since Emit encoded the events.
+		// A person may have been erased since we encrypted these events. If so, retry or fail rather than store them.
 		return a.finish(), engine.AgainIfErased(tx.keysRead, tx.keysRead.CheckEncoded(ctx, a.expiry))
 	}
 	a.request = engine.Request[round]{Stream: name, Decide: decide}

@@ -28,7 +28,7 @@ type updateResult struct {
 	before, after State[any]
 	reason        error // the error that the application's function returned; if set, nothing was stored
 	retries       int
-	earlier       *engine.Earlier // set if the call repeated an earlier request; the before field is then unset
+	earlier       *engine.Earlier // locates the events if an earlier call stored them; u.before is then unset
 }
 
 func (v *viewCore) update(
@@ -40,8 +40,8 @@ func (v *viewCore) update(
 	switch {
 	case err != nil:
 		u.after = State[any]{Sequence: -1}
-	// An earlier call has already stored these events, possibly long ago. Rebuilding that call's result would mean
-	// replaying the stream, so return a recent state instead.
+	// An earlier call with the same Once ID has stored the events, possibly very long ago. Computing that call's result
+	// would mean replaying the stream, so return a recent state that includes those events instead.
 	case a.earlier != nil && a.request.Once && v.tail == 0:
 		u.after, err = v.Get(ctx, key, AtLeast(a.earlier.Last))
 		if err != nil {
@@ -57,7 +57,7 @@ func (v *viewCore) update(
 		used := a.views[v.indexIn(a)]
 		now := used.now
 		if len(a.data) > 0 {
-			// The state may depend on the events' sequence numbers, so recompute it if the server chose higher ones.
+			// The application may use event numbers in its state, so recompute it if the server stored higher numbers.
 			if events := engine.Renumbered(a.events, a.result.Sequence); events != nil {
 				now = (&viewUse{v, used.key, used.stored, used.stored}).with(events, a.expiry).now
 			}
@@ -73,7 +73,7 @@ func (v *viewCore) repeated(ctx context.Context, key string, sequence int64) (St
 	stream := v.streamKey(key)
 	en := v.cache.Get(stream)
 	var err error
-	if en == nil || en.Last < sequence { // fill the cache first, to speed up further duplicate requests
+	if en == nil || en.Last < sequence { // fill the cache, or each duplicate would load the state again
 		_, err = v.latest(ctx, stream)
 	}
 
@@ -93,7 +93,7 @@ func (v *viewCore) Decide(key string, decide func(State[any]) ([]any, error)) op
 	return v.decide(key, decide, new(State[any]))
 }
 
-// decide returns a write operation that shows the current state to a callback, and appends the events that it returns.
+// decide returns a write operation that passes the current state to a callback and appends the callback's events.
 func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), before *State[any]) operation {
 	return operation{makesEvents: true, decide: func(ctx context.Context, a *attempt) (events []any, err error) {
 		now, err := v.use(ctx, a, key)
@@ -101,7 +101,7 @@ func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), be
 			return nil, err
 		}
 
-		*before = now // tell our caller which state the decision was based on
+		*before = now
 		now.Value = v.guard.ForDecision(now.Value)
 		var reason error
 		a.turn.Call(func() { events, reason = decide(now) })
@@ -112,7 +112,7 @@ func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), be
 	}}
 }
 
-// viewUse holds the state computed from a stream's events, both with and without the events about to be appended.
+// viewUse holds two states of a view during a write: the stored state, and the state with the new events applied.
 type viewUse struct {
 	view        *viewCore
 	key         string
@@ -124,11 +124,12 @@ func (v *viewCore) indexIn(a *attempt) int {
 	return slices.IndexFunc(a.views, func(u *viewUse) bool { return u.view == v })
 }
 
-// maxUnread limits how many events we append to a stream before we read them back. An append does not return their
-// timestamps, so until that read the cached state has only estimates from the local clock.
+// maxUnread limits how many events we append before we read the stream again. An append does not return the server's
+// timestamps, so the cached state uses our local clock for those events until a read supplies the real times.
 const maxUnread = engine.PageSize - 1
 
-// use returns the state on which a write bases its decision. That includes events already queued for the same append.
+// use returns the view's state, from which a write computes its events. Concurrent writes share one append, so the
+// state also includes the events that earlier writes have added to that append, although they are not stored yet.
 func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any], err error) {
 	if v.stream != a.stream {
 		return s, fmt.Errorf("%w: view %q was created from another Stream value: use the one that you passed to NewView",
@@ -162,10 +163,10 @@ func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any
 	return v.state(now, key), nil
 }
 
-// knownEntry returns the state of the stream being written, or nil if finding it out would take a read.
+// knownEntry returns the view's state for the stream being written if we know it without a read, and otherwise nil.
 func (v *viewCore) knownEntry(a *attempt) *entry {
 	en := v.cache.Get(a.key)
-	// With the Once option, we have already read the stream to look for a duplicate request, so we know if it is empty.
+	// A call with the Once option has already searched the stream for duplicates, so -1 means that it is empty.
 	isNewStream := a.request.Once && a.turn.Last() == -1
 	if en != nil || !isNewStream {
 		return en
@@ -175,7 +176,7 @@ func (v *viewCore) knownEntry(a *attempt) *entry {
 	return en
 }
 
-// with returns the view's state with all the given pending events applied. It does not modify u.
+// with takes all events that are not stored yet, and returns a viewUse that has them applied. It does not modify u.
 func (u *viewUse) with(events []typed.Event[any], expiry *erasure.Expiry) *viewUse {
 	events = events[u.now.Last-u.stored.Last:]
 	if len(events) == 0 {

@@ -11,10 +11,10 @@ import (
 // valuesCore is the non-generic implementation of Values.
 type valuesCore struct{ view *viewCore }
 
-// newValues turns a view into a key-value store.
+// newValues returns the implementation of Values, a key-value store that reads each key's stream through the view.
 func newValues(of anyView) anyValues {
 	view := of.(*viewCore)
-	view.tail = 1 // each event must hold the whole value, so reading the last one is enough
+	view.tail = 1 // each event replaces the key's whole value, so we read only the last event
 	view.setGuard(nil)
 	return valuesCore{view}
 }
@@ -50,9 +50,9 @@ func (s valuesCore) Save(
 			err = engine.NoResult(s.view.stream.name(key), err)
 		case !u.after.Exists():
 			kind = Deleted
-		// The key had been written before and was not deleted, so this was an update.
+		// The write was an update if the key's stream already had events, and the last of them was not a deletion.
 		case u.before.Status != StatusDeleted && u.earlier.First > 0:
-			kind = Updated // even if we cannot see the old value, because its event was truncated away
+			kind = Updated // the old value may have been truncated away, so we cannot test u.before.Exists()
 		default:
 			kind = Inserted
 		}

@@ -28,18 +28,18 @@ type viewCore struct {
 	cache     engine.Cache[*entry]
 	tail      int64 // how many of the last events determine the value; 0 means all
 	outage    outage
-	yielded   atomic.Int64 // counts the states that iterators gave the application, to enforce maxCheckedStates
+	yielded   atomic.Int64 // counts the states that History and Follow yield, to limit the slow mutation checks
 
 	// version identifies the format of saved values. It is ViewConfig.Version plus a checksum of their type definition.
 	version string
-	// oldVersion is the label that earlier releases of this library put on snapshots. It lets us keep using those.
+	// oldVersion is the Snapshot.Version that earlier releases wrote. We need it to recognize their snapshots.
 	oldVersion string
 	// snapshotVersion labels automatic snapshots, so that we notice when a change to the application outdates them.
 	snapshotVersion string
-	// formerVersion is the version string as earlier releases of this library computed it on Go 1.27. We accept it too,
-	// so that their snapshots stay readable.
+	// formerVersion is what earlier releases computed for v.version when built with Go 1.27. That Go release changed
+	// the type name of json.RawMessage, and so the type's checksum. We accept it to keep those snapshots readable.
 	formerVersion string
-	isPersonal    bool // the view stores snapshots, and its events may contain personal data
+	isPersonal    bool // is true if snapshots are enabled and personal data from the events could end up in them
 }
 
 func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) anyView {
@@ -99,7 +99,7 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 		v.version = fmt.Sprintf("%d.%s", cfg.Version, shape)
 		v.formerVersion = fmt.Sprintf("%d.%s", cfg.Version, formerShape)
 		// During a rolling upgrade, old instances may ignore new event types and save snapshots that lack those events.
-		// Hash the type names into the version, so that new instances do not trust such snapshots.
+		// Hash the names of the known event types into the version, so that new instances see a mismatch and skip them.
 		types := append(stream.events.Names(), typePath)
 		v.oldVersion = fmt.Sprintf("%s.%08x", v.version, crc32.ChecksumIEEE([]byte(strings.Join(types, "\n"))))
 		v.snapshotVersion = v.oldVersion + "." + stream.events.Checksum()
@@ -152,14 +152,14 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 	if known != nil && !v.changesInPlace() { // we have a cached state, and it is safe to build on
 		next, err = v.advance(ctx, key, known, v.spanUntil(engine.End))
 	}
-	if v.changesInPlace() { // a callback was caught mutating a state, perhaps just now, so distrust the cache
+	if v.changesInPlace() { // the application modifies states in place, so the cached state may be corrupt
 		known, err = nil, engine.ErrOtherEvents
 	}
 
 	if errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated) {
 		if known != nil {
-			// On finding events missing, the read above replaced the cached entry with a copy marked as stale. Fetch
-			// that copy, to use as the expected value in the compare-and-swap below.
+			// When v.advance finds that events are missing, it replaces the cached entry with a copy marked as stale.
+			// v.cache.Replace below is a compare-and-swap, so it needs that copy as the old value.
 			known = v.cache.Get(key)
 		}
 		next, err = v.load(ctx, key, v.spanUntil(engine.End))
@@ -195,8 +195,8 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 		return next, truncated
 	}
 
-	// Events were deleted, so only a snapshot can replace them. Try several times, because another process may store a
-	// newer snapshot and delete more events between our reads.
+	// The stream's oldest events were deleted, so we must start from a snapshot. Retry a few times, because after we
+	// read a snapshot, another process may store a newer one and delete the events in between.
 	var err error
 	for range 5 {
 		next, err = v.loadStored(ctx, key, s, toReplaceEvents)
@@ -211,7 +211,7 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 		return v.advance(ctx, key, v.emptyEntry(key), s)
 	case err == errNoSnapshot || errors.Is(err, errEpochVersion): //nolint:errorlint // only the unwrapped error
 		return nil, fmt.Errorf("%w, and %w", truncated, err)
-	default: // the snapshot storage has failed, and may recover
+	default: // reading the snapshots failed, which may be temporary, so let the caller retry
 		return nil, fmt.Errorf("%v, and %w", truncated, err) //nolint:errorlint // ErrTruncated would look permanent
 	}
 }

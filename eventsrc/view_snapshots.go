@@ -24,7 +24,7 @@ import (
 // snapshotAge tracks the count, size and age of the events since the last snapshot, to decide when the next is due.
 type snapshotAge struct {
 	events, bytes int
-	first         time.Time // when the oldest of these events was stored
+	first         time.Time // is when the first event after the last snapshot was stored
 }
 
 func (a *snapshotAge) add(e *eventstore.Event) {
@@ -66,7 +66,7 @@ func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *ent
 	}
 
 	saved := en.copy()
-	saved.age = snapshotAge{} // restart the count now, so that a failed write is not retried on every call
+	saved.age = snapshotAge{} // no snapshot is due now even if saving fails, or every call would retry it
 	// If several goroutines get here, only the one that updates the cache stores the snapshot.
 	if !v.cache.Replace(key, en, saved) {
 		return en
@@ -90,20 +90,20 @@ func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep
 	switch {
 	case kind == kindSnapshot:
 		if keep > 1 && v.removeLegacy(ctx, key, false) != nil {
-			// We failed to delete old snapshots that may hold personal data. Have the storage drop them with this
-			// write, because later cleanups inspect only the newest snapshot.
+			// We failed to delete old-format snapshots, which may hold personal data. Have the storage drop them now.
+			// Later cleanups check only the newest snapshot, so they would overlook old ones behind the one we write.
 			keep = 1
 		}
 		s.Version = v.snapshotVersion
 	case v.isPersonal:
-		// This stream's events can hold personal data, so a reader will suspect that the snapshot does too. Mark it as
-		// clean, which the snapshotOf method verified when it built the snapshot.
+		// When events can hold personal data, we distrust a permanent snapshot unless its version has this suffix.
+		// Adding the suffix is safe, because snapshotOf refuses to encode a state that has personal data.
 		s.Version += notPersonal
 	}
 	return v.writeSnapshot(ctx, v.names(kind, key)[0], s, keep)
 }
 
-// notPersonal is appended to a permanent snapshot's version to certify that the snapshot holds no personal data.
+// notPersonal is a suffix of Snapshot.Version. It marks an epoch (a snapshot kept forever) as free of personal data.
 const notPersonal = ".clear"
 
 // outage is a circuit breaker for the snapshot storage. For some seconds after a timeout, the view skips all optional
@@ -140,8 +140,8 @@ func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, k
 	return withTimeoutCause(ctx, v.cfg.Snapshots.Store(ctx, name, s, keep))
 }
 
-// withTimeoutCause marks an error from the snapshot storage as a timeout, if that is why ctx was canceled.
-// Do not use it for a failed read of events, because the message would blame the wrong storage.
+// withTimeoutCause adds errSnapshotTimeout to err if SnapshotTimeout has canceled ctx. Use it only for errors from the
+// snapshot storage, because the message says that the snapshot storage did not respond.
 func withTimeoutCause(ctx context.Context, err error) error {
 	switch {
 	case err == nil || !errors.Is(context.Cause(ctx), errSnapshotTimeout) || errors.Is(err, errSnapshotTimeout):
@@ -213,7 +213,7 @@ func (v *viewCore) checkRestored(key string, en *entry, s Snapshot) error {
 	return nil
 }
 
-// A storage keeps only the newest few snapshots under each name, so permanent snapshots need a name of their own.
+// Each kind of snapshot is stored under its own name, so that pruning old automatic ones never removes a permanent one.
 const (
 	kindSnapshot = "snapshot" // saved automatically, to speed up loading
 	kindEpoch    = "epoch"    // saved on request and kept permanently, to stand in for deleted events
@@ -226,8 +226,8 @@ func snapshotNames(category, view, kind, key string) []string {
 	if !strings.Contains(category, "_") && !strings.Contains(view, "_") {
 		return []string{name + "-" + key}
 	}
-	// Category "a_b" with view "c" would collide with category "a" with view "b_c", so add the category's length.
-	// Earlier releases did not, so list their ambiguous name too.
+	// The name "a_b_c" could mean category "a_b" with view "c", or category "a" with view "b_c". Add the category's
+	// length to tell them apart. Also return the name without the length, under which earlier releases wrote.
 	return []string{name + strconv.Itoa(len(category)) + "-" + key, name + "-" + key}
 }
 
@@ -239,9 +239,9 @@ func (v *viewCore) names(kind, key string) []string {
 type purpose int
 
 const (
-	toSaveTime      purpose = iota // to load a state faster than by replaying all its events
-	toShow                         // to return the snapshot itself to the application
-	toReplaceEvents                // to recover a state whose events were deleted
+	toSaveTime      purpose = iota // we read a snapshot only to avoid replaying all events
+	toShow                         // we read a snapshot to return its state, without applying later events
+	toReplaceEvents                // we read a snapshot because the events that it covers were deleted
 )
 
 // storedEntries decodes a stream's snapshots and yields their states, in the order in which the caller should try them.
@@ -276,8 +276,8 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 				continue
 			}
 
-			// Early releases of this library did not record which event struct definitions a snapshot was built from.
-			// Assume the current ones, unless a more recent snapshot was built from different definitions.
+			// Snapshots from early releases do not say which definitions of the event structs they were built with. We
+			// assume the current definitions, unless a newer snapshot shows that the definitions have changed.
 			isTrustedOld := isOld && !hasChanged && v.wasExact(s)
 			switch {
 			case s.Version == v.snapshotVersion || isTrustedOld:
@@ -301,10 +301,10 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 	}
 }
 
-// yieldEpochs yields the states in permanent snapshots, which an application saves so that it can delete old events.
+// yieldEpochs yields the state in each epoch, a permanent snapshot that lets the application delete older events.
 func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry, error) bool) bool {
 	for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
-		// Earlier releases let personal data into permanent snapshots, so suspect any whose version lacks this suffix.
+		// Earlier releases allowed personal data in epochs, so assume the worst unless the version says otherwise.
 		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal)
 		isForbidden := isPersonal && why != toReplaceEvents
 		isSkipped := s.Sequence > until || isForbidden
@@ -317,7 +317,7 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 			en, err = v.restore(key, s)
 		}
 		if err == nil && isPersonal {
-			// This state may hold personal data, so keep it out of new snapshots. Any non-nil Expiry has that effect.
+			// en may hold personal data. Give it an Expiry, because we never save a snapshot of an entry that has one.
 			en.Expiry = new(erasure.Expiry)
 		}
 		if !yield(en, err) {
@@ -327,8 +327,8 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 	return true
 }
 
-// wasExact reports whether a snapshot is sure to decode to the values that were saved. Earlier releases of this library
-// did not verify that when they wrote one.
+// wasExact reports whether a snapshot from an earlier release is sure to decode to the values that were saved. Those
+// releases did not check that the values survive a JSON round trip.
 func (v *viewCore) wasExact(s Snapshot) bool {
 	for key, saved := range s.Values {
 		if strings.ContainsRune(key, utf8.RuneError) || !jsonshape.WasExact(v.valueType, saved.Value) {
@@ -344,8 +344,8 @@ func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kin
 		for i, name := range v.names(kind, key) {
 			for s, err := range v.readWithTimeout(ctx, limit, name) {
 				isOwn := s.Event != uuid.Nil
-				// Earlier releases stored snapshots under a name that two views could share by accident. So a snapshot
-				// found under that old name counts as ours only if its last event is in our stream.
+				// Names after the first come from earlier releases, where two views could get the same name. To tell
+				// whether such a snapshot is ours, check that our stream has the event at which the snapshot was taken.
 				if err == nil && isOwn && i > 0 {
 					isOwn, err = v.stream.hasEventOf(ctx, key, s)
 				}
@@ -394,8 +394,8 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 
-	// A stream's events may not have given the state a value yet, in which case s.Values is empty. The application can
-	// still read the state's event number and time, so restore those separately.
+	// The application can read State.Sequence and State.Time even if no event has produced a value yet. In that case
+	// s.Values is empty and the loop below restores nothing, so set both fields here.
 	if v.cfg.Keys == nil { // the stream has a single state, not one per key
 		en.one.Sequence = s.Sequence
 		en.one.Time = s.Time
@@ -439,6 +439,6 @@ func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any,
 	return v.cfg.ConvertEpoch(old, data)
 }
 
-// errEpochVersion means that an epoch, a snapshot that can stand in for old events, has an outdated format.
-// This matters only if those events were deleted.
+// errEpochVersion means that a permanent snapshot (an epoch) has an outdated format. That is harmless as long as the
+// stream still has all its events, because we can replay them instead.
 var errEpochVersion = errors.New("the epoch was stored before the view was changed")

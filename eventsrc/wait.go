@@ -37,17 +37,16 @@ func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	var followed []Token
 	for _, t := range result.Tokens {
-		// Ask whether the read model subscribes to this stream. With the event number -1, the call does not wait.
+		// With the number -1, WaitFor does not wait. It only tells us whether the read model follows this stream.
 		err := model.WaitFor(ctx, t.Stream, -1)
 		if !errors.Is(err, listener.ErrNotFollowed) {
-			// A read model can subscribe to a single event type. If our event has another type, keep its token anyway,
-			// so that the wait below reports the mismatch.
+			// The read model may still exclude this event's type. The real wait below then returns ErrNotFollowed.
 			followed = append(followed, t)
 		}
 	}
 
 	if len(followed) == 0 {
-		// The caller chose a read model that receives none of these streams. Let WaitFor report that as an error.
+		// The read model follows none of the transaction's streams. Pass them all, so that WaitFor returns its error.
 		followed = result.Tokens
 	}
 	return WaitFor(ctx, model, followed...)

@@ -21,7 +21,7 @@ type ClusterServer struct {
 	network   Network
 	identity  *localcert.Identity // nil without TLS
 	overGRPC  bool
-	gossipTLS bool // the HTTP ports, where clients discover the nodes, use TLS too
+	gossipTLS bool // is true if the nodes serve gossip over HTTPS instead of plain HTTP
 }
 
 // readyTimeout limits how long a test waits for the cluster to elect a leader or become ready.

@@ -104,7 +104,7 @@ func (cfg *config) serverOfOption() (*external, error) {
 		return nil, fmt.Errorf("%s: the option TLS cannot add TLS to gRPC; remove it, or name a server with TLS", e)
 	}
 
-	// Take a missing HTTP address from the environment, unless its variables name a server other than this test's.
+	// The environment names a test server's TCP and HTTP addresses. Use the latter only if it may be the same server.
 	named := strings.TrimSpace(testenv.TCP.Get())
 	isOfThisServer := named == "" || named == *cfg.external
 	if e.http == "" && isOfThisServer {

@@ -70,7 +70,7 @@ func (s *Server) tlsOfGRPC() (target.TLS, error) {
 		return target.TLS{}, err
 	}
 
-	// Take the TLS settings from the server's HTTP URL, and fill any gaps from its database connection string.
+	// Prefer the TLS settings in the HTTP URL. If it lacks a CA or a user certificate, use the connection string's.
 	settings, named := tlsOf(&web), tlsOf(&direct)
 	if settings.CA == "" && !settings.SkipVerify {
 		settings.CA = named.CA

@@ -21,10 +21,10 @@ type Option interface{ apply(*config) }
 type config struct {
 	network     Network
 	server      server.Config
-	now         func() time.Time // overrides server.Now unless it is nil
-	newID       func() uuid.UUID // overrides server.NewID unless it is nil
+	now         func() time.Time // overrides server.Now, unless it is nil
+	newID       func() uuid.UUID // overrides server.NewID, unless it is nil
 	projections bool             // enables projections even if server.Projections is false
-	noAuth      bool             // disables authentication even if server.NoAuth is false
+	noAuth      bool             // disables authentication, even if the server.Config enables it
 	useTLS      bool
 	dev         bool
 

@@ -54,7 +54,7 @@ type forwardingReader struct{ p *pump }
 func (k forwardingReader) Read(b []byte) (int, error) {
 	p := k.p
 
-	// The read below may block, so first forward all bytes that no interceptor needs to see.
+	// The read below may block, so first forward the buffered bytes, except those that interceptors have yet to see.
 	upTo := p.parsed // hold back a partial frame, because interceptors decide on whole frames
 	if p.forwarded > p.parsed || len(p.interceptors()) == 0 {
 		upTo = len(p.buffer) // send a partial frame too, or a slow transfer would look like a dead connection
@@ -147,7 +147,7 @@ func (p *pump) forwardFrames() bool {
 		interceptors := p.interceptors()
 		if len(interceptors) == 0 || p.forwarded > start {
 			p.trace(&f, pass)
-			continue // leave the frame in the buffer; the next socket read first sends all buffered frames at once
+			continue // buffered frames are forwarded together, just before we next read from the socket
 		}
 		if !p.forward(start) {
 			return false
@@ -234,8 +234,8 @@ func (p *pump) decide(interceptors []*interceptor, f *messages.Frame) Fault {
 	return Pass
 }
 
-// apply does to a frame what the test has asked for, such as dropping, delaying or replacing it.
-// Its second result is true if it has closed the source connection, so that no input is left to discard.
+// apply drops, delays or otherwise treats a frame as the test has asked. It returns more as false if forwarding must
+// stop. The caller must then discard the rest of p.from's input, unless isComplete reports that p.from is closed.
 func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComplete bool) {
 	switch fault.kind {
 	case drop:
@@ -272,12 +272,12 @@ func (p *pump) cut(last []byte) bool {
 		_, _ = p.to.Write(last)
 	}
 	// End with EOF rather than a TCP reset, which could destroy data that the receiver has not read yet.
-	closeWrite(p.to.Conn) // the goroutine for the other direction discards whatever the receiver still sends
+	closeWrite(p.to.Conn) // our read side stays open, and the opposite pump discards what still arrives
 	<-p.to.writeLock
 	return true
 }
 
-// makeFrame encodes a frame that the test injects, either in place of a real frame or as a fake reply to it.
+// makeFrame encodes the fake frame that a fault describes. The frame gets f's correlation ID, to replace or answer f.
 func (p *pump) makeFrame(f *messages.Frame, credentials []byte, fault Fault) []byte {
 	b := messages.AppendFrameStart(nil, fault.command, f.ID, credentials)
 	b, err := messages.EndFrame(append(b, fault.body...), 0)
@@ -295,7 +295,7 @@ func (p *pump) handleReadError(err error) bool {
 
 	switch {
 	case errors.Is(err, errNotForwarded):
-		return false // the source may still be sending, so the caller must read and discard its input
+		return false // false tells the caller to read and discard whatever p.from still sends
 	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		if !p.forward(len(p.buffer)) { // the buffer may still hold an incomplete frame
 			return false
@@ -309,7 +309,7 @@ func (p *pump) handleReadError(err error) bool {
 		p.record(err.Error())
 		p.link.sever()
 	}
-	return true // the source is closed, so no input is left to discard
+	return true // the source connection has ended, so the caller need not drain it
 }
 
 // forwardBytes forwards bytes without looking for frames, and returns the error that stops it.
@@ -323,8 +323,8 @@ func (p *pump) forwardBytes() error {
 		n, err := p.read(b)
 		p.buffer = append(p.buffer[:0], b[:n]...)
 		p.forwarded = 0
-		// A test can make the proxy send fake replies, and one sent between these unparsed bytes could split a frame.
-		// The forward method keeps other writers out until a frame is complete, so pretend that this one never is.
+		// We no longer know where frames end, so there is no safe point for a test to inject a fake reply. With -1,
+		// p.forward never reaches the end of a frame, so it never releases the write lock that an injection needs.
 		p.parsed = -1
 		if err != nil {
 			return err

@@ -46,7 +46,7 @@ func (cfg *config) useIdentity(id *localcert.Identity) {
 		return
 	}
 	cfg.server.TLS = id.Server
-	if !cfg.server.Dialect.TLS { // TLS needs its own port, unless the dialect requires TLS on every port
+	if !cfg.server.Dialect.TLS { // open an extra port for TLS, unless the normal ports already require TLS
 		cfg.server.Secure = cmp.Or(cfg.server.Secure, "127.0.0.1:0")
 	}
 }

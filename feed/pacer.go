@@ -14,8 +14,8 @@ type pacer struct {
 	rate float64 // documents per second; 0: no limit
 
 	mu sync.Mutex // guards the fields below
-	// The first bucket is charged only for ordinary updates to the search index. The second is also charged for the
-	// writes that rebuild the index.
+	// live is charged only for writes to the index that serves searches. all is charged for every write, including
+	// those that fill a replacement index during a rebuild.
 	live, all tokenBucket
 }
 
@@ -39,8 +39,8 @@ func (p *pacer) wait(ctx context.Context, isLive *atomic.Bool, n int) (waited bo
 		if d == 0 {
 			break
 		}
-		// A rebuilt index gets a larger share of the rate limit once it goes live, which can happen at any moment. So
-		// sleep in short steps, and compute the wait again after each.
+		// An index that is being rebuilt gets only the spare part of the rate limit, until it starts to serve searches.
+		// That can happen while we sleep, so sleep in short steps and compute the wait again after each.
 		if err := pause.For(ctx, min(d, 50*time.Millisecond)); err != nil {
 			return true, err
 		}
@@ -61,7 +61,7 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 
 	from := &p.all
 	if isLive {
-		// Ordinary updates wait on a token bucket of their own, so that a rebuild of the index cannot hold them up.
+		// The index that serves searches has its own bucket, so that the writes of a rebuild cannot delay its updates.
 		from = &p.live
 	}
 	if missing := min(n, capacity) - from.tokens; missing > 1e-6 { // the threshold allows for rounding errors
@@ -71,8 +71,8 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 	if isLive {
 		p.live.tokens -= n
 	}
-	// A rebuild of the index waits on this bucket. Charge every write to it, so that a rebuild gets only the spare
-	// capacity: with a limit of 100 documents per second and 30 updates per second, it gets 70.
+	// Every write takes tokens from p.all, but only a rebuild of the index waits for them. So a rebuild gets the spare
+	// capacity: if the limit is 100 documents per second and the index in use takes 30, the rebuild gets 70.
 	p.all.tokens -= n
 	return 0
 }

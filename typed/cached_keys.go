@@ -83,7 +83,8 @@ func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, 
 	return known.key, &erasure.Expiry{Until: known.until, Erasures: &c.erasures, Seen: erased}, nil
 }
 
-// remember caches a key, unless an erasure has happened since the caller read the count of erasures.
+// remember caches a key. The erased argument is the value of c.erasures from before the caller fetched the key. If the
+// counter has changed, the key may have been erased since, so we do not cache it.
 func (c *cachedKeys) remember(id personKeyID, k cachedKey, erased int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -103,11 +104,11 @@ func hashOf(person string, value []byte) uint64 {
 	return maphash.Comparable(valueSeed, [2]uint64{maphash.String(valueSeed, person), maphash.Bytes(valueSeed, value)})
 }
 
-// recordValue remembers which key decrypted a piece of personal data. This lets us stop an application from writing the
-// value back after that key was deleted to erase it.
+// recordValue remembers which key decrypted a piece of personal data. If the application later writes the same value,
+// we can then check whether that key was deleted in order to erase the person's data, and if so refuse the write.
 func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 	switch string(value) {
-	case `""`, "0", "false", "[]", "{}": // an empty value reveals nothing personal, so there is no need to track it
+	case `""`, "0", "false", "[]", "{}": // an empty value reveals nothing, so it may be written again after an erasure
 		return
 	}
 
@@ -121,7 +122,7 @@ func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 	c.origins[hash] = id
 }
 
-// originOf returns the ID of the key that decrypted this value earlier for this person, if that key is still cached.
+// originOf returns the ID of the key with which we decrypted this value earlier, if that key is still in the cache.
 func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool) {
 	hash := hashOf(person, value)
 	c.mu.Lock()
@@ -143,7 +144,7 @@ func (c *cachedKeys) forget(person string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.erasures.Add(1) // expires all cached application state that was decrypted with any of our keys
+	c.erasures.Add(1) // state built from decrypted data remembers this count, and expires when the count changes
 	for id := range c.known {
 		if id.person == person {
 			delete(c.known, id)

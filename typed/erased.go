@@ -37,7 +37,7 @@ func (r *Registry[E]) tracked(ctx context.Context) context.Context {
 	return TrackKeys(ctx)
 }
 
-// erasedError rejects a write because personal data that the caller read to prepare it has since been erased.
+// erasedError rejects a write that may contain personal data which was erased after the caller had read it.
 type erasedError struct{ cause error }
 
 func (e erasedError) Error() string { return e.cause.Error() }
@@ -83,29 +83,30 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 
 	k, found := e.byPerson[person]
 	if !found {
-		// Deleting a person's key must erase all their data, even what the caller has read and now writes again. So if
-		// this value may be a copy of their earlier data, fetch their existing key instead of creating one.
+		// We erase a person's data by deleting their key. If this value may be a copy of data that the caller has read,
+		// do not create a key yet. The old key may have been deleted, and a new one would make the erased data readable
+		// again.
 		if isCopy || trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
 			}
 		}
-		// Fail if the caller has read data with a key that has since been deleted. Storing that data under another key
-		// would undo its erasure. Checking before the lookup above would miss a key that is deleted between the two
-		// steps.
+		// A person's data is erased by deleting their key. If the caller has read data with a key that is now deleted,
+		// fail, because storing the data under a new key would make it readable again. This check must come after the
+		// call of e.existing, or we would miss a key that is deleted between the check and that call.
 		if err := trace.Check(ctx, person, e.stored); err != nil {
 			return k, err
 		}
 	}
 
 	if isCopy && (!found || k.id() != origin) {
-		// The value was decrypted with a key that is now deleted, so storing it would undo the erasure.
+		// The value's original key was deleted to erase it. Encrypting it with a new key would make it readable again.
 		cached.forget(person)
 		return k, &erasure.Error{Person: person}
 	}
 
 	if !found {
-		// Create the key only now, so that a write that fails with ErrErased above leaves no new key behind.
+		// Create the key after the checks for erased data, so that a write which they reject leaves no new key behind.
 		if k, err = e.create(ctx, person); err != nil {
 			return k, err
 		}

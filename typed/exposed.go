@@ -39,11 +39,11 @@ type reference struct {
 	hidden  bool
 }
 
-// elementIndex is a dummy field path for values inside a map, slice, array or interface. A "personal" tag does not
-// cause encryption there, so this path matches no encrypted field.
+// elementIndex stands in for the field path of a value inside a map, slice, array or interface. We never encrypt those
+// values, even if they have a "personal" tag. No real path contains -1, so isEncrypted is false for this one.
 var elementIndex = []int{-1}
 
-// in returns the name of a personal field within v that would be stored unencrypted, or "" if there is none.
+// in returns the name of a field in v that is tagged "personal" but would be stored unencrypted, or "" if none is.
 func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 	if !v.IsValid() || !mayHaveTags(v.Type()) || s.visited(v, index, hidden) {
 		return ""
@@ -56,8 +56,8 @@ func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 	case reflect.Pointer:
 		return s.in(v.Elem(), index, hidden)
 	case reflect.Interface:
-		// Stop searching unexported fields here, because reading them could be a data race. An interface may hold an
-		// object that other goroutines are changing, such as a logger.
+		// Reset hidden to false, so that we skip unexported fields inside the interface. It may hold an object that
+		// other goroutines are changing, such as a logger, and reading those fields could be a data race.
 		return s.in(v.Elem(), elementIndex, false)
 	case reflect.Struct:
 		for i := 0; i < v.NumField() && name == ""; i++ {
@@ -92,8 +92,8 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	r := reference{t: v.Type(), hidden: hidden}
 	switch v.Kind() {
 	case reflect.Pointer:
-		// If two fields point to the same struct, it is serialized twice, and perhaps only one copy gets encrypted. Do
-		// not count a visit to the encrypted copy, or our search for unencrypted personal data would skip the other.
+		// If two fields point to the same struct, it is serialized twice, and perhaps only one copy is encrypted. So do
+		// not mark a pointer as searched if it leads to an encrypted field, or we would skip the unencrypted copy.
 		leadsTo := func(f personalField) bool {
 			return len(index) < len(f.index) && slices.Equal(f.index[:len(index)], index)
 		}
@@ -204,7 +204,7 @@ func without(v reflect.Value, index []int) reflect.Value {
 }
 
 func sameOtherKeys(blank any, fields []personalField, all map[string]json.RawMessage) bool {
-	defer func() { _ = recover() }() // MarshalJSON may panic on a nil field, and the result is then false
+	defer func() { _ = recover() }() // MarshalJSON may panic on a nil field. After recovering, we return false.
 
 	var rest map[string]json.RawMessage
 	if data, err := json.Marshal(blank); err != nil || json.Unmarshal(data, &rest) != nil {

@@ -34,7 +34,7 @@ type lookup struct {
 	keys Keys            // nil if the registry has no key store
 }
 
-// All registries without a key store share these values, which are never modified.
+// A registry that has no store for encryption keys uses noKeys and noEncryption. They are shared, so never modify them.
 var (
 	noKeys       keyring   = lookup{}
 	noEncryption encrypter = new(encryption)
@@ -65,8 +65,8 @@ func (l lookup) base() context.Context {
 	return l.ctx
 }
 
-// logger returns the logger for problems with personal data. If the keys are stored in event streams, it borrows the
-// logger of the client that reads them.
+// logger returns the logger for problems with personal data. If the encryption keys are stored in event streams, that
+// is the logger of the key store's client. Otherwise it is the default logger.
 func (l lookup) logger() *slog.Logger {
 	keys := l.keys
 	if cached, ok := keys.(*cachedKeys); ok {
@@ -92,7 +92,7 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		k, expiry, err = cached.findID(ctx, person, id)
 		found = expiry != nil
 	} else {
-		// Callers may cache decrypted data only as long as its key is cached. With no key cache, it expires at once.
+		// Callers may cache decrypted data only as long as its key is cached. We have no key cache, so they must not.
 		expiry = &erasure.Expiry{Until: time.Now()}
 		k, found, err = findStored(ctx, l.keys, person, id)
 	}
@@ -103,8 +103,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		return k, false, nil
 	}
 
-	// The caller may decrypt personal data with this key and later copy it into a new event. If the context tracks
-	// keys, record this one. Such a write can then be refused once the key has been deleted to erase the data.
+	// If the context tracks which keys the caller has used, add this one. The caller may copy the decrypted data into a
+	// new event. If the key has been deleted by then, we refuse that write, because it would bring back erased data.
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
 		read := erasure.Key{
 			Person:   person,
@@ -119,8 +119,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	return k, true, nil
 }
 
-// decrypted notes which key a value was decrypted with, if there is a cache to keep the note in. Personal data is
-// erased by deleting its key, and the note lets us refuse to store the value again after that.
+// decrypted records in the key cache, if there is one, which key decrypted a value. If that key is later deleted to
+// erase the person's data, the record lets us refuse to store the value again, which would undo the erasure.
 func (l lookup) decrypted(person string, id keyID, value []byte) {
 	if cached, ok := l.keys.(*cachedKeys); ok {
 		cached.recordValue(person, id, value)

@@ -24,8 +24,9 @@ const personalTag = "personal"
 type personalField struct {
 	name, key string // the encrypted field's name in Go and in JSON
 	person    string // the JSON key of the field with the person's ID
-	// ownPerson lets us reject a tag that could mean two people. An embedded struct and its outer struct may both have
-	// the ID field that the tag names. Then ownPerson is the inner ID's JSON key, and person is the outer ID's.
+	// ownPerson is the JSON key of the ID field in the same struct as the encrypted field. It differs from person if
+	// that struct is embedded and an outer field shadows its ID field. Encoding fails if they identify different
+	// people.
 	ownPerson       string
 	index           []int        // the path to the field, for reflect.Value.FieldByIndex
 	personIndex     []int        // the path to the field with the person's ID
@@ -42,8 +43,8 @@ type secret struct {
 // sealedMarker occurs in the JSON of every event that has encrypted values.
 var sealedMarker = []byte(`"$sealed"`)
 
-// escapedMarker replaces "$sealed" in application data that only looks encrypted, so that readers do not try to decrypt
-// it. It is the same string once the JSON is decoded.
+// escapedMarker is "$sealed" with the $ written as a JSON escape, so it decodes to the same string. We write it where
+// the application's own data looks like an encrypted value. Readers search the raw bytes, so they do not decrypt it.
 var escapedMarker = []byte(`"\u0024sealed"`)
 
 // secretIn parses a JSON value as an encrypted value, and reports whether it has exactly that form.

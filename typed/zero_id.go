@@ -38,7 +38,7 @@ func isZeroID(id reflect.Value, encoded json.RawMessage) bool {
 
 	person := personIn(encoded)
 	if id.IsZero() {
-		// A wrapper around a number may marshal itself as 0, which can be a real ID.
+		// A zero struct or array is an unset ID, unless its JSON encoding is 0, because that can be a real numeric ID.
 		return person != "" && person != "0"
 	}
 	return person == zeroUUID // a non-zero struct can still hold the zero UUID: uuid.NullUUID{Valid: true}

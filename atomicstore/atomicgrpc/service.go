@@ -144,7 +144,7 @@ func resultMessage(r *atomicpb.ResultProto) *atomicpb.AtomicStoreMessageProto {
 	return &atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_Result{Result: r}}
 }
 
-// answer passes the client's decision to the validation that waits for it. It ignores a decision that is too late.
+// answer hands the client's verdict on an event to the goroutine that asked for it. It drops a verdict that is late.
 func (c *conversation) answer(m *atomicpb.ValidationResponseProto) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,7 +154,7 @@ func (c *conversation) answer(m *atomicpb.ValidationResponseProto) {
 	}
 }
 
-// rejection is the error that results when the client, asked to validate an event, says no.
+// rejection means that the client rejected an event. The validation rules run in the client, not in this service.
 type rejection struct{ reason string }
 
 func (r rejection) Error() string { return r.reason }
@@ -186,7 +186,7 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 		if !decision.GetValidationDidPass() {
 			return rejection{decision.GetReason()}
 		}
-		return c.checkAccepted(m, result) // check the size again, now that the result includes Meta
+		return c.checkAccepted(m, result) // result.Meta has just made the reply larger, so check again that it fits
 	}
 
 	var opts []atomicstore.Option
@@ -205,7 +205,7 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 	return err
 }
 
-// ask has the client validate a new event against the events stored before it, and waits for the verdict.
+// ask sends a new event and the earlier events to the gRPC client, which does the validation, and awaits its verdict.
 func (c *conversation) ask(
 	ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto,
 ) (*atomicpb.ValidationResponseProto, error) {
@@ -244,7 +244,7 @@ func (c *conversation) ask(
 	case decision := <-decided:
 		return decision, nil
 	case <-c.halfClosed:
-		if len(decided) > 0 { // the client replied before it closed its side
+		if len(decided) > 0 { // the client sent its verdict just before it half-closed the gRPC stream
 			return <-decided, nil
 		}
 		return nil, errHalfClosed
@@ -265,8 +265,8 @@ func setEvents(r *atomicpb.ResultProto, events []typed.Event[typed.Raw]) {
 	r.StoredEventList, r.StoredEventTypes = make([][]byte, len(events)), make([]string, len(events))
 	for i, e := range events {
 		r.StoredEventList[i], r.StoredEventTypes[i] = e.Value.Data, e.Value.Type
-		// Send a link itself, not its target. The target is in another stream, which was read with the service's
-		// permissions and not the client's.
+		// If the event is a link to an event in another stream, send only the link. We read the linked event with the
+		// service's permissions, so sending it could leak data that the client may not read.
 		if e.Link != nil {
 			r.StoredEventList[i], r.StoredEventTypes[i] = e.Link.Data, e.Link.Type
 		}

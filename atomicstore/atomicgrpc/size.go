@@ -20,8 +20,8 @@ import (
 const (
 	limitHeader  = "max-receive-bytes"
 	defaultLimit = 4 << 20
-	// maxText is the length in bytes to which the strings of an oversized result are truncated. They then fit in
-	// minLimit.
+	// If a reply is too large for the client even without its events, we truncate its strings to maxText bytes. They
+	// then fit in minLimit bytes, which is the smallest size limit that a client may set.
 	maxText  = 2 << 10
 	minLimit = 8 << 10
 )
@@ -49,11 +49,11 @@ func (c *conversation) checkSize(m *atomicpb.AtomicStoreMessageProto) error {
 	return nil
 }
 
-// checkAccepted returns an error if storing the new event would make our reply too large for the client.
+// checkAccepted returns an error if the reply that we would send after accepting the new event in m is too large.
+// r must already hold the events that were stored earlier.
 func (c *conversation) checkAccepted(m *atomicpb.StoreIfValidProto, r *atomicpb.ResultProto) error {
 	return c.checkSize(resultMessage(&atomicpb.ResultProto{
 		WasAccepted: proto.Bool(true), ProspectiveEvent: m.GetEvent(), Meta: r.GetMeta(), ScopeId: m.ScopeId, RequestId: m.RequestId,
-		// The reply lists the events stored earlier, which r must already hold, followed by the new one.
 		StoredEventList:  append(slices.Clip(r.GetStoredEventList()), m.GetEvent()),
 		StoredEventTypes: append(slices.Clip(r.GetStoredEventTypes()), m.GetEventType()),
 	}))

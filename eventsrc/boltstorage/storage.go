@@ -43,8 +43,8 @@ import (
 type Storage struct {
 	db     *bbolt.DB
 	bucket []byte
-	// beginSlot is a semaphore of size one for the goroutine that waits for bbolt's write lock. It keeps such
-	// goroutines from piling up when calls are canceled.
+	// beginSlot lets only one goroutine at a time wait for bbolt's write lock. That wait cannot be interrupted, so
+	// without the limit, each canceled call would leave a blocked goroutine behind.
 	beginSlot chan struct{}
 
 	mu      sync.Mutex

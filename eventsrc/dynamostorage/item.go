@@ -49,7 +49,7 @@ func (e *event) deleted() bool { return e.Type == "" }
 // last returns the number of the last event. For the zero item, which stands for a stream without events, it is -1.
 func (it *item) last() int64 { return it.First + int64(len(it.Events)) - 1 }
 
-// event returns the event with the given number, or nil if it is deleted or not in this item.
+// event returns the event with the given number, or nil if it was deleted or is not in this DynamoDB item.
 func (it *item) event(number int64) *eventstore.Event {
 	if number < it.First || number > it.last() || it.Events[number-it.First].deleted() {
 		return nil
@@ -72,7 +72,7 @@ func (it *item) isSameAppend(other *item) bool {
 	return it.First == other.First && slices.EqualFunc(it.Events, other.Events, func(a, b event) bool { return a.ID == b.ID })
 }
 
-// deleteBefore strips the events before the given number down to their IDs. It reports whether anything changed.
+// deleteBefore erases all but the ID of each event below the given number. It reports whether anything changed.
 func (it *item) deleteBefore(number int64) (changed bool) {
 	// Keep the DynamoDB item even if all its events are deleted, because its primary key blocks a stale append:
 	//  1. Writer A reads that the last event is number 5, and then stalls.

@@ -143,7 +143,7 @@ func (s *Storage) verifyCommit(ctx context.Context, stream string, first int64, 
 		switch {
 		case err == nil && haveSameIDs(ids, events):
 			return nil
-		case err == nil && (last < first || len(ids) > 0): // our events' slots are empty, or hold other events
+		case err == nil && (last < first || len(ids) > 0): // the stream ends before our events, or has others there
 			return fmt.Errorf("nothing was stored: %w", lost)
 		case err == nil:
 			err = errors.New("the events with these numbers were deleted")
@@ -169,7 +169,7 @@ func (s *Storage) lock(ctx context.Context, tx *sql.Tx, stream string) (last int
 	return last, err
 }
 
-// ids returns the IDs already stored in the slots that a batch of events would fill, from the given event number on.
+// ids returns the IDs of the stored events whose numbers are in the range [first, first+len(events)).
 func (s *Storage) ids(
 	ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData,
 ) (ids []string, err error) {

@@ -20,7 +20,7 @@ const DefaultLimit = 20_000
 // their stream, and events can be large.
 const firstPageSize = 64
 
-// lastPageTimeout is how long a filtered read over gRPC may continue after the time for counting events is up.
+// lastPageTimeout is the extra time after Query.Until that a filtered gRPC read in progress gets to return its page.
 const lastPageTimeout = time.Second
 
 // Query selects the events to count.

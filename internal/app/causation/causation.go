@@ -9,8 +9,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// wantsCauses turns on passing the current event to handlers through their context. It is a process-wide switch,
-// because the code that calls a handler cannot tell whether that handler needs the event.
+// wantsCauses is true if a handler's context must carry the event being handled, so that new events can name it as
+// their cause. It is process-wide, because the code that calls a handler cannot tell whether the handler needs that.
 var wantsCauses atomic.Bool
 
 // Enable makes HandlerContext add the event from now on.

@@ -61,10 +61,10 @@ const (
 	tagSeparator = ", "
 
 	epochTag = "epoch %d"
-	// layoutTag ends with a warning for anyone who runs a release of this library that predates partitions. Such a
-	// release cannot parse the tag, and prints it in an error that wrongly advises clearing the checkpoint.
+	// layoutTag ends with a warning to the operator. Releases that predate partitions cannot parse this checkpoint, and
+	// their error message wrongly advises clearing it. That message quotes the checkpoint, so the warning shows up too.
 	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
-	// roundTag marks a checkpoint whose reset has begun but not finished. Its number is the Round field of State.
+	// roundTag marks a checkpoint whose reset has begun but not finished. Its %d is State.Round, the ID of that reset.
 	roundTag   = "reset %d"
 	partialTag = "partly unknown"
 )
@@ -186,7 +186,7 @@ func parseLayout(tag string) (in Layout, round int) {
 	return in, max(round, 0)
 }
 
-// cutSuffix splits a stored checkpoint, such as "after 5 held 17 with epoch 2", into "after 5", "17" and "epoch 2".
+// cutSuffix splits a checkpoint of the form "POSITION held REF with TAG" into those three parts; see State.
 func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, tag string) {
 	rest, tag, _ := strings.Cut(stored.String(), tagWord)
 	position, held, _ := strings.Cut(rest, heldWord)
@@ -197,7 +197,7 @@ func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, ta
 	return at, held, tag
 }
 
-// withSuffix appends text to a checkpoint. The suffix must be one that Checkpoint.UnmarshalText accepts.
+// withSuffix adds a suffix, such as " with epoch 2", to a checkpoint's text. UnmarshalText must accept the result.
 func withSuffix(at eventstore.Checkpoint, suffix string) eventstore.Checkpoint {
 	if suffix != "" {
 		_ = at.UnmarshalText([]byte(at.String() + suffix))

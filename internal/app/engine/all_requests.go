@@ -5,8 +5,7 @@ import (
 	"errors"
 )
 
-// This file supports Request.Once, which detects a duplicate request even if the original is very old. It does so by
-// indexing every request ID in the stream.
+// This file indexes every request ID in a stream, so that a write with Request.Once set is never stored twice.
 
 // NewAllRequests returns Requests that never miss a request. If they need deleted events, the error is ErrTruncated.
 func NewAllRequests(key string, cacheBytes int) *Requests {
@@ -36,14 +35,15 @@ func (r *Requests) IsCached(stream string) bool { return r.cache.Get(stream) != 
 // If it has read the stream and found the ID, it returns that request's events. Otherwise Turn.Repeated has the answer.
 func (r *Requests) Search(ctx context.Context, streams *Streams, stream, id string) (earlier *Earlier, err error) {
 	_, err = r.cache.Load(ctx, stream, func(known *index) (*index, error) {
-		// If the stream had events, a stale cache of request IDs cannot let a duplicate through. An append succeeds
-		// only if we know the latest event, and Turn.Repeated reads the IDs up to that event before we append.
+		// It is safe to use cached request IDs of a non-empty stream, even stale ones. If the stream has newer events,
+		// our append fails its version check, and we read the IDs in those events before we retry.
 		if known != nil && known.Last >= 0 && !known.wasInterrupted {
 			return known, nil
 		}
 
-		// Read the stream even if it was empty last time. Another process may since have stored the same request and
-		// soft-deleted the stream. Our append would not notice, because such a stream looks empty.
+		// If the cache says that the stream is empty, read it anyway. Another process may since have stored this
+		// request and soft-deleted the stream. The version check treats such a stream as empty, so it would allow a
+		// duplicate.
 		in, err := r.read(ctx, streams, stream, known, r.window)
 		if err != nil {
 			return nil, err

@@ -55,8 +55,8 @@ type Cache[S State] struct {
 	used     list.List // holds *item[S], the most recently used first
 	bytes    int
 	weight   int
-	oversize *list.Element       // the one item that alone exceeds the limits; not counted in the totals above
-	loading  map[string]*loading // the reads in progress, by key; a value is nil until someone waits
+	oversize *list.Element       // is the latest item too large for the limits; the totals exclude it
+	loading  map[string]*loading // has the loads in progress; a value is nil until another caller waits for it
 }
 
 type item[S State] struct {
@@ -70,7 +70,7 @@ type item[S State] struct {
 // loading represents a cache miss that one goroutine is filling while others wait for the result.
 type loading struct {
 	done       chan struct{} // closed when the load has finished and hasExpired is set
-	hasExpired bool          // the result has already expired, so each waiting goroutine must load its own
+	hasExpired bool          // is true if the loaded state has already expired, so each waiter must load its own
 }
 
 // size remembers the last measurement of a cached value's memory use, which is too costly to take on every update.
@@ -194,8 +194,8 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	if element != nil {
 		now = element.Value.(*item[S]).size
 	}
-	// Measuring a state is expensive, so do it only after enough new events. In between, assume that the state grows by
-	// the size of its events. This keeps the total cost proportional to the events.
+	// Measuring a state's memory use is expensive, so do it only after enough new events, which spreads the cost over
+	// them. In between, assume that the state grows by the size of its events.
 	if c.Size != nil {
 		now = size{c.Size(next), en.bytes}
 	} else if added := en.bytes - now.at; element == nil || added < 0 || added > min(now.at, now.measured/4) {
@@ -203,9 +203,9 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		bytes, isWhole := sizeOf(next)
 		// If part of the state could not be measured, use the byte size of its events as an estimate for that part.
 		if !isWhole {
-			bytes += min(en.bytes, c.MaxBytes/4) // capped, because a long stream can have a small state
+			bytes += min(en.bytes, c.MaxBytes/4) // cap it, because a state can be far smaller than its events
 		}
-		now = size{bytes, en.bytes} // en.bytes lets a later call tell how many bytes of events are new
+		now = size{bytes, en.bytes} // the growth of en.bytes from here on tells us when to measure again
 		c.mu.Lock()
 		element = c.find(key)
 	}
@@ -272,7 +272,6 @@ func (c *Cache[S]) Invalidate(key string, clone func(S) S) {
 	}
 }
 
-// count sets an item's size and weight, and adjusts the cache's totals to match.
 func (c *Cache[S]) count(element *list.Element, bytes, weight int) {
 	it := element.Value.(*item[S])
 	c.bytes += bytes - it.bytes

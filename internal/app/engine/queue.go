@@ -12,12 +12,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// A round accepts no more callers once it has reached the limit on callers, bytes or time.
+// Concurrent writes to a stream are batched into one append, called a round. These constants limit its size and delay.
 const (
 	maxCallers    = 256
 	maxRoundBytes = 256 << 10
 	maxRoundTime  = 10 * time.Millisecond
-	// roundTimeout is a round's deadline. If a caller is still computing its events then, the round is sent without it.
+	// roundTimeout is how long a batch may wait for a slow Decide callback before we send the batch without that write.
 	roundTimeout = 100 * time.Millisecond
 )
 
@@ -27,7 +27,7 @@ type queue[S any] struct {
 	round   *round[S]
 	waiting list.List   // holds *caller[S], in the order of service
 	fresh   bool        // the last batch of writes failed, so the next must not trust cached states
-	watch   *time.Timer // keeps a slow caller from blocking the queue; nil until a caller has had to wait
+	watch   *time.Timer // periodically lets waiting callers pass a slow one; nil until a caller has had to wait
 	// straggler is a slow caller that missed its batch and is still computing its events. The next batch waits for it.
 	straggler *caller[S]
 }
@@ -37,15 +37,15 @@ type queue[S any] struct {
 type round[S any] struct {
 	progress[S]
 	stream   string
-	queue    *queue[S]  // the stream's queue; nil once this batch no longer blocks the next one
-	admits   uint64     // the sequence number of the last caller that may join this batch
+	queue    *queue[S]  // is the stream's queue, or nil once the stream's next batch may start
+	admits   uint64     // is the highest arrival number that may join; later callers wait for the next batch
 	deciding *caller[S] // the caller that is now computing its events; nil once the append has started
 	members  []member[S]
 	present  int // how many members are still waiting for the result
 	events   []eventstore.EventData
 	bytes    int
-	// isSeen means that the in-memory state, as changed by the batch's first caller, was passed on to a second caller.
-	// The state is then shared, so it is no longer safe to undo those changes if the append fails.
+	// isSeen is true once a second caller has joined the batch, and so has seen the state that the first one computed.
+	// If the append fails, the first caller may then no longer roll that state back, because it is shared.
 	isSeen bool
 	cancel context.CancelFunc // cancels the append if it runs in its own goroutine
 	end    *Watermark         // where the stream ends after this batch; nil unless the batch succeeded
@@ -65,8 +65,8 @@ type phase int
 const (
 	waiting  phase = iota // the write is queued behind others for the same stream
 	deciding              // the caller is computing the events to write
-	decided               // the events are in a batch whose append has not finished yet
-	cleanup               // the events are stored, and the caller runs the function that Engine.Commit returned
+	decided               // the caller has added its events to a batch, and waits for the append
+	cleanup               // the caller runs follow-up work after a successful append, such as saving a snapshot
 	done                  // the caller has its result, or has given up
 )
 
@@ -79,11 +79,11 @@ type callerState[S any] struct {
 	round     *round[S]     // the batch that this caller has joined; not valid while it is queued or finished
 	hasEvents bool          // this caller has added at least one event to its batch
 	conflict  *conflict     // set if its append was rejected and it must back off before it retries
-	// If this caller was too slow to join a batch, its events are kept here for its next attempt.
+	// late holds this caller's events if its batch was sent before they were ready, so that a retry can reuse them.
 	late *late[S]
-	// wasUnseen means that no other caller saw the in-memory changes of the last failed attempt, so they can be undone.
+	// wasUnseen is true if the failed attempt's state was never shared with another caller, so it is safe to roll back.
 	wasUnseen bool
-	isUnused  bool          // this caller may return to the sync.Pool, because no other caller points into it
+	isUnused  bool          // is true if nothing else refers to this struct, so a sync.Pool may recycle it
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
 }
 
@@ -151,14 +151,14 @@ func (e *Engine[S]) startRound(q *queue[S], r *round[S], first *caller[S]) {
 	r.give(first)
 }
 
-// give tells a caller that it may now compute its events for this batch.
+// give wakes a waiting caller, whose turn it now is to run its Decide callback and add the events to this batch.
 func (r *round[S]) give(c *caller[S]) {
 	r.deciding = c
 	c.round = r
 	c.set(deciding)
 }
 
-// release lets a stream's next batch of writes start, without waiting any longer for the batch r.
+// release ends a batch's exclusive use of its stream, so that the next batch of writes can start.
 func (e *Engine[S]) release(r *round[S]) {
 	if q := r.queue; q != nil {
 		r.queue = nil
@@ -184,7 +184,7 @@ func (e *Engine[S]) serve(q *queue[S]) {
 	delete(e.queues, q.stream)
 }
 
-// resume unblocks a queue if it was waiting for the slow caller c to finish computing its events.
+// resume lets a stream's next batch start, if that batch was only waiting for c's slow Decide callback to return.
 func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	if q != nil && q.straggler == c {
 		q.straggler = nil
@@ -194,7 +194,7 @@ func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	}
 }
 
-// await blocks until the caller may compute its events, and returns its turn. It returns nil if the write has finished.
+// await blocks until it is the caller's turn to add events to a batch. It returns nil if the write has finished.
 func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -225,8 +225,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 
 	r := c.round
-	// A caller that misses a batch keeps the events that it computed, to save work on its retry. They are valid only
-	// directly after that batch, so discard them if it failed or if another caller now gets to write first.
+	// c.late holds events that were computed to follow an earlier batch, but missed it. Discard them if another write
+	// is now ahead of them, or if that batch has not succeeded. They are then based on the wrong state.
 	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
 		c.late = nil
 	}
@@ -249,8 +249,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	return &c.turn, nil
 }
 
-// accept adds a caller's new events to the current batch. It returns true if this caller must send the batch itself,
-// which happens only if no other caller shares it.
+// accept adds a caller's new events to the current batch. It returns true if the caller is alone in the batch and must
+// now send it. A batch with several callers is sent by a background goroutine instead.
 func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventData, outdated error) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -260,7 +260,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	if r.deciding == c && c.alone && !t.isFirst {
 		e.sendEarly(r)
 	}
-	// The batch of writes was sent without this caller's events. Keep them, to avoid computing them again if possible.
+	// The batch was sent before c could add its events. Keep those events, so that c's next attempt may reuse them.
 	if r.deciding != c {
 		c.uncounted++
 		if outdated == nil {
@@ -296,7 +296,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	switch {
 	case outdated != nil:
 		e.complete(r, outcome{err: outdated})
-	case t.isFirst && e.next(r) == nil: // nobody else joins this batch, so it needs no background goroutine
+	case t.isFirst && e.next(r) == nil: // no other write joins, so the caller can send the batch itself
 		return true
 	default:
 		e.proceed(r)
@@ -304,7 +304,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	return false
 }
 
-// next returns the first waiting caller if it may join the batch r, and otherwise nil.
+// next returns the write at the front of the stream's queue if it can share r's append, and otherwise nil.
 func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	if r.queue == nil || r.queue.waiting.Len() == 0 || e.Alone || r.members[0].alone {
 		return nil
@@ -348,7 +348,7 @@ func (e *Engine[S]) proceed(r *round[S]) {
 	}()
 }
 
-// sendEarly sends a batch without the caller that was about to join it, and puts that caller back in the queue.
+// sendEarly sends a batch without the caller whose turn it is. That caller is slow or must go alone, and is requeued.
 func (e *Engine[S]) sendEarly(r *round[S]) {
 	e.putBack(r.deciding)
 	r.admits = 0
@@ -361,7 +361,7 @@ func (e *Engine[S]) startWatch(q *queue[S]) {
 	}
 }
 
-// watch runs on a timer. It keeps a caller that is slow to compute its events from blocking other writes to the stream.
+// watch runs on a timer, and lets the other writes to a stream go ahead if one caller's callback takes too long.
 func (e *Engine[S]) watch(q *queue[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -377,8 +377,8 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	case len(r.members) > 0:
 		if time.Since(r.startedAt) >= roundTimeout {
 			r.deciding.alone = true
-			// If CallTimeout is zero, we promise never to run two callbacks for one stream at the same time. This
-			// slow caller's callback is still running, so make the next batch wait for it.
+			// Engine.CallTimeout documents that 0 means that a stream's callbacks never run concurrently. The callback
+			// of r.deciding is still running, so make the next batch wait for it.
 			if e.CallTimeout == 0 {
 				q.straggler = r.deciding
 			}

@@ -18,15 +18,15 @@ const (
 	receiptType   = "$eventsrcTransaction" // readers skip event types that start with $
 )
 
-// receipt records what a transaction has stored, so that a repeat of the request can return the same result.
+// receipt is the stored result of a transaction. A retry with the same request ID gets it instead of writing again.
 type receipt struct {
 	Stored  []Stored `json:"stored"`
 	Checked []string `json:"checked,omitempty"` // the streams that were used but got no events
 	Created []string `json:"created,omitempty"` // the streams' categories, if all streams were new
 }
 
-// errHasReceipt signals that a request is a duplicate, so the application should get the first call's stored result.
-// The application sees this error only if that result can no longer be found, which is why the text says "deleted".
+// errHasReceipt signals that a transaction with this request ID has already committed. Transact then looks up that
+// transaction's stored result (its receipt). Users see this error only if the result is missing, hence the message.
 var errHasReceipt = errors.New("the request's receipt was deleted")
 
 // receiptPart builds the extra write that records the transaction's result under its request ID.
@@ -40,11 +40,11 @@ func (tx *Transaction) receiptPart() *part {
 		}
 	}
 
-	// The result needs its own stream so that a retry can always find it, even if the retry uses different streams.
+	// Store the result in a stream named after the request ID, so that a retry finds it whatever other streams it uses.
 	return &part{
 		stream:  receiptPrefix + tx.id,
 		streams: NewStreams(tx.storage),
-		base:    &Watermark{Last: -1}, // require a new stream, so that the append fails if this request ID was used
+		base:    &Watermark{Last: -1}, // the stream must not exist, as it would if this request ID had been used
 		events:  []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
 	}
 }
@@ -63,26 +63,25 @@ func (tx *Transaction) newCategories() (categories []string) {
 	return slices.Compact(categories)
 }
 
-// createsLike reports whether tx creates the same kinds of streams as the earlier transaction that r describes. If it
-// does, tx is taken to be a retry of that transaction.
+// createsLike reports whether tx and the earlier transaction r create streams with the same name prefixes. A retry may
+// generate a new name, such as "order-43" instead of "order-42", but the prefix "order" stays the same. If the prefixes
+// differ and the two share no stream, we take tx for an unrelated transaction that reuses the request ID by mistake.
 func (tx *Transaction) createsLike(r *receipt) bool {
-	// A retry may generate different stream names, such as "order-43" for "order-42", so compare only the prefixes.
-	categories := tx.newCategories() // nil if any of the streams already exists, which rules out a match
+	categories := tx.newCategories()
 	if slices.ContainsFunc(tx.parts, func(p *part) bool { return len(p.events) > 0 }) {
 		return categories != nil && slices.Equal(categories, r.Created)
 	}
 
-	// This transaction wrote nothing, so it may have returned before it reached all the streams that the original used.
-	// Accept it as a retry if the two have even one kind of stream in common, such as "order".
+	// This transaction writes nothing, so its callback may have returned early, before using all the streams that the
+	// earlier transaction created. We therefore accept it as a retry if even one stream name prefix matches.
 	return slices.ContainsFunc(categories, func(c string) bool { return slices.Contains(r.Created, c) })
 }
 
-// earlier looks up the result that a previous call stored under the same request ID, and returns nil if there is none.
-// Call it after the transaction has run, because a duplicate call may commit in the meantime.
+// earlier returns the result that another call stored under the same request ID, or nil. Call it after the
+// transaction's callback, because the other call may commit while the callback runs. A commit stores the events and the
+// result atomically, so if the callback has seen the other call's events, this lookup is sure to find the result.
 func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	stream := receiptPrefix + tx.id
-	// A call stores its events and its result atomically. So if our transaction has read the events of a duplicate
-	// call, this read is sure to find that call's result.
 	page, err := tx.storage.ReadPage(ctx, stream, 0, 1)
 	if err != nil || len(page.Events) == 0 {
 		return nil, err

@@ -12,13 +12,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/panics"
 )
 
-// check verifies that the transaction saw a consistent snapshot, by confirming that none of its streams has changed
-// since it was read. That is enough, because all the reads came before any of these checks.
+// check verifies that the transaction saw a consistent snapshot, by confirming that no stream has changed since it was
+// read. If none has, then at the moment of the last read, every stream was in the state that the transaction saw.
 func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
-	// Read each stream again, unless the caller has another way to verify its version.
+	// Reread each stream, unless isChecked says that the caller's append or fresh read already verifies the version.
 	errs := inParallel(tx.parts, func(p *part) bool {
-		// Always reread after a reconnect: a server restored from a backup may have other events at the same version.
-		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown means that the read failed
+		// A reconnect overrides isChecked: a server restored from a backup may have different events under the same
+		// numbers.
+		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // skip a stream that we could not load
 	}, func(p *part) error { return p.streams.confirm(ctx, p.stream, p.base, isChecked, nil).err })
 	for i, err := range errs {
 		if errors.Is(err, errOutdated) {
@@ -36,7 +37,8 @@ func (p *part) hasReconnected() bool { return p.base.Connection != p.streams.Con
 // isUnchecked reports whether this stream's state came from the cache, and we do not know yet whether it is stale.
 func (p *part) isUnchecked() bool { return !*p.wasRead && p.changed == unchanged }
 
-// conflictsBeforeCheck is how many conflicts it takes for a transaction to check all its streams for newer events.
+// conflictsBeforeCheck is the number of conflicts after which a transaction checks all its cached streams at once,
+// because some storages report only one stale stream per conflict.
 const conflictsBeforeCheck = 3
 
 // store writes the transaction's events to all its streams atomically, and then updates the cached states.
@@ -96,14 +98,16 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	case IsConflict(err):
 		tx.markConflicts(err)
 		tx.conflicts++
-		// Several of our cached states may be stale, but some storages report only one stream per conflict. Finding
-		// them one retry at a time could exhaust the retry limit, so check all streams now.
+		// Some storages name only one stream in a conflict error, even if our cache is stale for several. Each stale
+		// stream would then cost one retry, and we could reach the retry limit. So check the versions of all streams
+		// now.
 		if tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
-			_ = tx.check(ctx, false) // called only to mark stale streams; a later attempt finds any that it misses
+			_ = tx.check(ctx, false) // only an optimization: if it fails, later conflicts reveal the stale streams
 		}
 	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):
-		// Some storages reject certain transactions, such as one that reads a stream without writing to it. Given fresh
-		// data, the application might choose writes that the storage does support. So retry if our data was stale.
+		// Some storages reject certain transactions, such as one that reads a stream without writing to it. The
+		// application chose its writes from cached data. If that data was stale, the rejected writes may be the wrong
+		// ones, so retry.
 		if outdated := tx.check(ctx, false); errors.Is(outdated, errOutdated) {
 			err = outdated
 		}
@@ -116,7 +120,7 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 // markConflicts records which streams caused a conflict, so that the next attempt reads them again.
 func (tx *Transaction) markConflicts(err error) {
 	eachConflict(err, func(stream string) { tx.markChanged(stream, byAnother) })
-	// If the error names none of our streams, assume that they have all changed.
+	// If no stream got marked, the error did not say which of them had the conflict, so reread them all.
 	if !slices.ContainsFunc(tx.parts, func(p *part) bool { return p.changed != unchanged }) {
 		for _, p := range tx.parts {
 			tx.markChanged(p.stream, byAnother)
@@ -132,8 +136,8 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 			continue
 		}
 		o := p.streams.find(ctx, p.stream, p.base.Last, p.events, cause)
-		// Another writer has taken the event number that our append needs. Even if our request is still in flight, the
-		// server will reject it, so treat this as an ordinary conflict.
+		// Another writer's event is where our first event would be. So our append was not stored, and if it reaches the
+		// server later, it will fail the version check. Treat this as an ordinary conflict.
 		if errors.Is(o.err, errOutdated) {
 			tx.markChanged(p.stream, byAnother)
 		}

@@ -15,10 +15,10 @@ type turns []heldTurn
 // heldTurn is a transaction's lock on one stream. It blocks other writers to that stream, but only in this process.
 type heldTurn struct {
 	stream string
-	// calling lets waiting writers see for how long application code has been running under this lock. It holds the
-	// start time in Unix nanoseconds, or 0 if none is running.
+	// calling is the Unix time in nanoseconds at which the lock's holder entered an application callback, or 0 outside
+	// a callback. Writers that wait for the lock revoke it if the callback runs for longer than Engine.CallTimeout.
 	calling *atomic.Int64
-	isLost  func() bool // reports whether the lock was revoked because application code exceeded Engine.CallTimeout
+	isLost  func() bool // reports whether this stream lock was revoked because a callback exceeded Engine.CallTimeout
 	end     func()
 }
 
@@ -40,7 +40,7 @@ func (e *Engine[S]) takeTurn(ctx context.Context, stream string) (heldTurn, erro
 	return heldTurn{stream, &c.calling, isLost, func() { e.leave(c) }}, nil //nolint:contextcheck // the queue goes on without this caller
 }
 
-// take locks the given streams of a transaction, unless they are all locked already.
+// take locks the given streams for the transaction. It does nothing if the transaction already holds all those locks.
 func (t *turns) take(ctx context.Context, parts []*part) error {
 	isMissing := func(p *part) bool {
 		i, found := slices.BinarySearchFunc(*t, p.stream, func(h heldTurn, stream string) int {
@@ -52,7 +52,7 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 		return nil
 	}
 
-	// Release everything first, so that the locks are always taken in order.
+	// To avoid deadlock, streams must be locked in name order. So release the locks that we hold, and start over.
 	slices.SortFunc(parts, func(a, b *part) int { return strings.Compare(a.stream, b.stream) })
 	t.release()
 	for _, p := range parts {
@@ -65,8 +65,8 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 	return nil
 }
 
-// setCalling starts or stops the clock that limits how long application code may run while a transaction holds its
-// stream locks. After Engine.CallTimeout, other writers stop waiting for those locks.
+// setCalling tells each of the transaction's stream locks whether an application callback is running. If a callback
+// runs for longer than Engine.CallTimeout, the locks are revoked, so that other writers can proceed.
 func (t *turns) setCalling(isCalling bool) {
 	var since int64
 	if isCalling && len(*t) > 0 {

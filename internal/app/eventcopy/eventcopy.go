@@ -8,7 +8,7 @@ import (
 
 // A Cloner allocates memory for many copies at once. These constants limit the size of each allocation.
 const (
-	sharedEvents = 30 // events per block, which makes a block about 4 KiB
+	sharedEvents = 30 // limits the Event structs per allocation; 30 of them take about 4 KiB
 	sharedBytes  = 64 << 10
 )
 
@@ -74,7 +74,7 @@ func (c *Cloner) cloneBytes(b []byte) []byte {
 // because a reference to one frame pins the buffer of the whole burst.
 func Forget(record *messages.ResolvedEvent, d *eventstore.EventDecoder) {
 	*record = messages.ResolvedEvent{HasEvent: true, HasLink: true}
-	// The decoder still points into the network buffer of the last event that it decoded. Make it decode an empty
-	// record, so that the buffer can be garbage collected.
+	// The decoder's fields still point into the network buffer of the last event. Lend overwrites those fields, so
+	// passing it an empty record lets the buffer be garbage collected.
 	d.Lend(record)
 }

@@ -79,7 +79,8 @@ func (x Index) InLog(
 // Superset returns an ordinary filter that selects at least the events of the index.
 func (x Index) Superset() eventstore.Filter {
 	if category := index.Category(x.Name); category != "" && !index.IsName(category) {
-		// The index for "order" covers streams such as "order-42", but also "order" itself, so leave out the dash.
+		// Use the prefix "order", not "order-": besides "order-42", the category's index covers a stream named just
+		// "order".
 		return eventstore.StreamPrefix(category)
 	}
 	if eventType := index.EventType(x.Name); eventType != "" {

@@ -15,7 +15,7 @@ var systemLinks = []string{"$ce-", "$et-", "$bc-", "$streams"}
 // gets the link's target too. The link stays resolved if f names its kind of stream, or the event type of links. f may
 // be nil.
 func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
-	// Leave links that an application wrote as they are. The server's own links have metadata that begins with "$v".
+	// Leave an application's links (pointers to events) unchanged. The server's links have metadata starting with "$v".
 	if !e.All || e.Link == nil || !bytes.HasPrefix(e.Link.Metadata, []byte(`{"$v":"`)) {
 		return
 	}
@@ -33,7 +33,6 @@ func asksForLinks(f *eventstore.Filter, stream string) bool {
 	if f == nil || f.IsZero() {
 		return false
 	}
-	// Look for a filter pattern that mentions the given stream name, such as "$ce", or the event type of links.
 	m, _ := f.Message()
 	return slices.ContainsFunc(m.GetData(), func(text string) bool {
 		return strings.Contains(text, stream) || strings.Contains(text, "$>") // "$>" is the event type of every link

@@ -123,7 +123,7 @@ type entry struct {
 	StartFrom     int64                                 `json:"startFrom"`
 	StartPosition string                                `json:"startPosition"` // written by servers from 21.10 on
 	Filter        *struct{ Context, Type, Data string } `json:"filter"`
-	Log           *struct {                             // the embedded server sets this for a group on $all
+	Log           *struct {                             // holds a $all group's start and filter (embedded server only)
 		Start  eventstore.Position `json:"start"`
 		Filter *Filter             `json:"filter"`
 	} `json:"log"`

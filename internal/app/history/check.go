@@ -73,8 +73,8 @@ func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint)
 	switch {
 	case isPosition && at.Exclusive():
 		at = eventstore.AtPosition(p)
-	// A position from the server may have its Prepare offset unset. A backward read from there would miss the record
-	// that we want, so use the Commit offset for both.
+	// A log position is a pair of offsets, Commit and Prepare, and the server may leave Prepare unset. Such a position
+	// sorts before the record at Commit, so a backward read would miss that record. Use Commit for both offsets.
 	case isPosition:
 		at = eventstore.AfterPosition(eventstore.Position{Commit: p.Commit, Prepare: p.Commit})
 	case isNumber && at.Exclusive():

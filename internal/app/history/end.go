@@ -20,7 +20,7 @@ func (s Stream) End(ctx context.Context, unverified eventstore.Checkpoint) (even
 	}
 
 	page, err := s.Client.ReadPage(ctx, s.Name, eventstore.End, 1, s.options(eventstore.RawLinks(), eventstore.Backward())...)
-	if errors.Is(err, eventstore.ErrStreamNotFound) { // page.Last is valid even then
+	if errors.Is(err, eventstore.ErrStreamNotFound) { // ReadPage sets page.Last even for a missing stream
 		err = nil
 	}
 	return eventstore.At(page.Last + 1), err
@@ -32,8 +32,9 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	switch {
 	case !ordering.Before(confirmed, at):
 		return false, nil
-	// Reject the checkpoint right away only if we know exactly where the stream ends. For the global log of all events,
-	// that takes a protocol with RecordPositions. gRPC lacks them, and may report an end that is too early.
+	// The checkpoint is past the end that the server reported. If it means "after event N", then event N does not
+	// exist. For $all, this holds only if the protocol reports exact log positions, because gRPC may report an end too
+	// early.
 	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
 		return true, nil // for example, the checkpoint is "after event 7" but the last event is number 5
 	case !s.isAll():
@@ -49,7 +50,7 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 func endOfLog(
 	ctx context.Context, c *eventstore.Client, unverified eventstore.Checkpoint, opts []eventstore.CallOption,
 ) (eventstore.Checkpoint, error) {
-	// A forward read from (-1, -1) returns the end of the log. ReadPage cannot send that request.
+	// Position (-1, -1) stands for the end of the log. ReadPage cannot read forward from there, so send a raw request.
 	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
 		// We could not learn where the log ends. Return the highest possible checkpoint, so that the caller does not
@@ -61,8 +62,8 @@ func endOfLog(
 		return eventstore.AtPosition(next), nil // the next event gets this position
 	}
 
-	// gRPC reports only the last event that clients can read, but hidden internal records may follow it in the log. So
-	// a checkpoint beyond that event can still be valid.
+	// We are on gRPC, which reports the last readable event rather than the end of the log. Hidden internal records may
+	// follow that event. A checkpoint up to that event is valid, and a later checkpoint needs a further check.
 	at, _ := unverified.Position()
 	if at.Commit <= next.Commit {
 		return eventstore.AfterPosition(next), nil
@@ -73,8 +74,9 @@ func endOfLog(
 		return eventstore.AfterPosition(next), err
 	}
 
-	// A checkpoint that means "after the record at offset N" needs a record at N. If the log ends exactly at N, the
-	// offset is in range but that record has not been written yet. So check for this case separately.
+	// The read above also succeeds if the checkpoint's offset is exactly the end of the log, where no record exists
+	// yet. An exclusive checkpoint means "after the record at this offset", so it would be invalid there. Check for
+	// that case.
 	if unverified.Exclusive() {
 		// Read from an impossible position on purpose. Newer servers say in their error where the log ends.
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)

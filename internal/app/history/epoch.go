@@ -14,7 +14,7 @@ import (
 // writes its old output again under higher event numbers, and readers must not mistake that for new events.
 // Deleting a projection and creating it again counts as a reset too.
 
-// ErrStartedOver comes with eventstore.ErrHistoryChanged if a projection writes its stream again.
+// ErrStartedOver means that a projection is rewriting its stream. It is wrapped alongside eventstore.ErrHistoryChanged.
 var ErrStartedOver = errors.New("a projection was reset and writes its stream again")
 
 // firstEpoch identifies a projection's first run. Each reset starts another run, with a new number called its epoch.
@@ -25,7 +25,7 @@ func epochOf(e *eventstore.ResolvedEvent) (projection, epoch int) {
 	// A projection starts each event's metadata with `{"$v":"ID:EPOCH:`, where the epoch changes at every reset.
 	version, isStamped := bytes.CutPrefix(e.Original().Metadata, []byte(`{"$v":"`))
 	if !isStamped || e.All {
-		return 0, 0 // not written by a projection, or read from the global log
+		return 0, 0 // no projection wrote the event, or it comes from $all, where we do not detect resets
 	}
 	return parseEpoch(version)
 }
@@ -47,8 +47,8 @@ func MayStartOver(m *Fingerprint, next *eventstore.ResolvedEvent) bool {
 	switch {
 	case projection == 0 || m.IsZero():
 		return false
-	case m.Projection == 0: // we do not know who wrote the previous event, as when an older release did not save that
-		// If the projection was ever reset, that may have happened between the previous event and this one.
+	case m.Projection == 0: // no projection wrote m's event, or an older release did not save which one did
+		// A projection's epoch changes at each reset. If there has ever been a reset, it may have come after m's event.
 		return epoch != firstEpoch
 	default:
 		return projection != m.Projection || epoch != m.Epoch
@@ -66,8 +66,8 @@ func (s Stream) CheckEpoch(ctx context.Context, m *Fingerprint, next *eventstore
 	if err != nil {
 		return err
 	}
-	// The next event may come from another run of the projection. A reset deletes the old output, so assume a reset if
-	// the last event that we saw is gone.
+	// Resetting a projection deletes the events that it has written. So if the last event that the reader received is
+	// no longer in the stream, we assume that the projection was reset.
 	if result != Same {
 		return fmt.Errorf("%w: %w: %q starts over at event %d",
 			eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)

@@ -17,7 +17,8 @@ type Verifier struct {
 	Point
 
 	connection int64 // identifies the connection on which the reader last subscribed
-	// result says whether the last check found the reader's last event on the server. A restored backup may lack it.
+	// result says whether the server still had the reader's last event when we checked. A restore from backup can lose
+	// it.
 	result CheckResult
 }
 
@@ -86,7 +87,7 @@ func (t *Verifier) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) 
 	ctx, cancel := context.WithTimeout(ctx, fingerprintTimeout)
 	defer cancel()
 	m, err := t.fingerprintBefore(ctx, to)
-	// After a reconnect, the reply may come from a server with different events, such as one restored from a backup.
+	// If we reconnected during the read, discard the fingerprint. It may come from a server restored from a backup.
 	if err != nil || t.Reconnected() {
 		return
 	}

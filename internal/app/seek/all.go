@@ -19,7 +19,7 @@ func (f Finder) searchAll(ctx context.Context, t time.Time) (*eventstore.Resolve
 	}
 
 	from := eventstore.End
-	examined, nextSkip := 0, longStream // nextSkip is how many events to scan before trying a binary search
+	examined, nextSkip := 0, longStream // after nextSkip events, we try to skip part of the log (see below)
 	if f.Resume != (eventstore.Position{}) {
 		from = eventstore.AfterPosition(f.Resume)
 	}
@@ -43,10 +43,11 @@ reading:
 				continue
 			}
 
-			// Try a shortcut. Unlike the global log, a single stream can be binary-searched by time.
-			nextSkip = 2 * examined // back off, so that failed shortcuts cost little compared with the scan
+			// This event belongs to a long stream, which, unlike the global log, can be binary-searched by time. Find
+			// that stream's oldest event at or after t. The scan can skip everything in the log that is newer than that
+			// event.
+			nextSkip = 2 * examined // space out the binary searches, so that useless ones add little to the scan's cost
 			if p, ok := f.oldestPosition(ctx, strings.Clone(event.Stream), event.Number, t); ok && p.Compare(e.Position) < 0 {
-				// The event at p is still too new, as are all later ones. Skip them and scan backward from p.
 				from = eventstore.AfterPosition(p)
 				continue reading
 			}
@@ -61,8 +62,8 @@ func (f Finder) oldestPosition(ctx context.Context, stream string, last int64, t
 	// usable reports whether we can start a read of the global log at this event. That takes its position in the
 	// log, which is zero if the server did not send it, as over TCP.
 	usable := func(e *eventstore.ResolvedEvent) bool {
-		// The offsets Commit and Prepare differ only for an event that was written in a transaction. Avoid such events,
-		// because over gRPC a backward read cannot start in the middle of a transaction.
+		// Our caller reads backward from this event, and over gRPC such a read cannot start inside a transaction. So
+		// reject events that were written in a transaction, which are those whose Commit and Prepare offsets differ.
 		return e != nil && e.Position.Commit > 0 && e.Position.Commit == e.Position.Prepare
 	}
 	// This search is only an optimization, so ignore read errors such as a deleted stream or denied access.

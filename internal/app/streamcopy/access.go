@@ -26,7 +26,7 @@ func readers(defaults *access.Settings, stream string, own *access.List, right a
 	return defaults.Of(stream)[right]
 }
 
-// gainedRole returns a role that has a permission after the copy but not before, or "" if there is none.
+// gainedRole compares two lists of permitted roles, and returns a role that only the second list lets in, or "".
 func gainedRole(before, after []string) string {
 	for _, role := range after {
 		if role != eventstore.RoleAdmins && !slices.Contains(before, eventstore.RoleAll) && !slices.Contains(before, role) {
@@ -40,7 +40,7 @@ func (o Others) defaults() *access.Settings {
 	return access.ParseSettings([]byte(o[access.SettingsStream].Data))
 }
 
-// readTarget reads the sink's system streams that determine who may read the copy.
+// readTarget loads the target server's access settings, which determine who will be able to see the copied events.
 func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 	names := []string{access.SettingsStream, "$$" + eventstore.AllStreams, policySettings, "$policies"}
 	names = append(names, systemProjections...)
@@ -58,7 +58,7 @@ func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 	}
 
 	t.cannotReadDefaults = errors.Is(err, eventstore.ErrAccessDenied)
-	// If only administrators may read the system streams, and the read succeeded, the user is an administrator.
+	// The user must be an administrator if the reads succeeded although the ACL lets no other role read system streams.
 	t.IsAdmin = err == nil && gainedRole(nil, p.target.defaults().Of(access.SettingsStream)[access.Read]) == ""
 	if t.cannotReadDefaults {
 		return nil
@@ -66,8 +66,8 @@ func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 	return err
 }
 
-// checkAccess blocks the run if a user could read more in the sink than in the source. With Options.AcceptAccess, it
-// only warns.
+// checkAccess stops the copy if the target server would let a user read data that the source server hides from that
+// user. With Options.AcceptAccess, it only warns.
 func (t *ServerSink) checkAccess(ctx context.Context, p *Plan) error {
 	streams := p.Round
 	if rules := fmt.Sprint(p.Others[access.SettingsStream], p.target); rules != t.checkedRules {
@@ -151,8 +151,8 @@ func (s Server) checksLinks(ctx context.Context) (bool, error) {
 	return !since20, err
 }
 
-// openedByLinks describes how copying to this server would expose protected events through links. A link points to an
-// event in another stream, and some servers follow it without checking that stream's ACL.
+// openedByLinks returns a message for each way in which links would expose protected events on the target server. A
+// link points to an event in another stream, and some servers follow it without checking that stream's ACL.
 func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	checks, err := t.checksLinks(ctx)
 	if checks || err != nil {
@@ -194,7 +194,7 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 	return reasons, nil
 }
 
-// openedByServer lists the ways in which the target server's setup would let unauthorized users read a stream.
+// openedByServer lists how the target server could leak the protected stream: through links, or by requiring no login.
 func (t *ServerSink) openedByServer(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	reasons, err = t.openedByLinks(ctx, p, protected)
 	if err != nil {

@@ -40,7 +40,7 @@ func eventName(s *Stream, number int64) string {
 	return fmt.Sprintf("%q", fmt.Sprint(number, "@", s.Name))
 }
 
-// outOfOrder records that the sink has an event in the wrong order. It returns an error if the run must stop.
+// outOfOrder records that the target's event order differs from the source's. It returns an error if we must stop.
 func (p *Plan) outOfOrder(s *Stream, what string) error {
 	if p.AcceptOrder || p.InUse {
 		p.Note(noteOrder, s.Name)
@@ -52,23 +52,24 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 
 // checkOrder verifies that the target has its events in the same order as the source.
 func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
-	// The full check rereads both sides. Skip it unless the quick check by hash failed or the caller has doubts.
+	// Rereading source and target is slow, so do it only if their order hashes differ or the caller saw signs of
+	// disorder.
 	suspect = suspect || p.inSource != p.inSink
 	p.sequences = sequences{}
 	if !suspect || !p.checksOrder() {
 		return nil
 	}
 
-	// Compare only events that can still be read in the source.
+	// counts reports whether to compare an event. We leave out events that the source can no longer serve.
 	counts := func(s *Stream, number int64) bool {
-		// After a copy, only the newly written events need checking. In that case, the had slice tells us where each
-		// stream ended on the target before the copy began.
+		// If the had argument is not nil, it holds each stream's last event number on the target before we began
+		// writing. Only the events that we have written since then need checking.
 		return s != nil && s.Err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
 	t := p.toServer
 	var failed error
 	next, stop := iter.Pull2(func(yield func(*Stream, int64) bool) {
-		seen := make([]int64, len(p.Round)) // for each stream, the number after the last event seen
+		seen := make([]int64, len(p.Round)) // is each stream's next expected event number, used to skip duplicates
 		failed = t.scan(ctx, t.part, &p.Select, p.Progress.Begin("comparing the order"), func(r *eventstore.ResolvedEvent) error {
 			if s, number := p.ByName[r.Event.Stream], r.Event.Number; counts(s, number) && number >= seen[s.index] {
 				seen[s.index] = number + 1
@@ -82,8 +83,9 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 	defer stop()
 
 	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
-		// A nil event marks the deletion of a stream. Leave deletions out of the comparison: a stream can be deleted
-		// and recreated many times, but we copy only its last deletion.
+		// A nil event marks the deletion of a stream. The source may have deleted and recreated a stream many times,
+		// but we copy only the last deletion. The deletions in the two logs need not match, so do not compare their
+		// order.
 		if e == nil || !counts(s, e.Number) {
 			return nil
 		}

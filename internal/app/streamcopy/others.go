@@ -34,7 +34,7 @@ const (
 	ByCategory     = scope.ProjectionPrefix + "$by_category"
 	ByEventType    = scope.ProjectionPrefix + "$by_event_type"
 
-	// projectedMetadata is the metadata that a system projection writes when it creates a stream, replacing any other.
+	// projectedMetadata is the public ACL with which a built-in projection overwrites the metadata of its new streams.
 	projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 )
 
@@ -47,8 +47,8 @@ var (
 	systemProjections = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
 )
 
-// assumeEnabled marks all built-in projections as running if the server does not say which ones are. The embedded
-// server never says, and it starts them all together.
+// assumeEnabled records all built-in projections as running, unless the server has reported their state. This module's
+// own server (package server) never reports it, but runs either all of them or none.
 func (o Others) assumeEnabled() {
 	if o[ByCategory].Data != "" {
 		return
@@ -58,7 +58,7 @@ func (o Others) assumeEnabled() {
 	}
 }
 
-// add collects a server's configuration, such as default ACLs and user names, from one event of a system stream.
+// add records any server configuration that an event of a system stream contains, such as default ACLs or a user name.
 func (o Others) add(e *eventstore.Event) {
 	name, isMetadata := StreamOf(e)
 	other, kind := Other{Stream: name}, scope.KindOf(name)
@@ -81,7 +81,7 @@ func (o Others) add(e *eventstore.Event) {
 	case kind.Treatment != scope.LeftBehind:
 		return
 	case kind == scope.Definitions && e.Type != "$ProjectionUpdated":
-		return // we report each projection only once, so skip everything except its definition
+		return // ignore a projection's other streams, so that the list of uncopied projections names it only once
 	case e.Number == 0 && (name == scope.UserPrefix+"admin" || name == scope.UserPrefix+"ops"):
 		return // every server creates these two users
 	}
@@ -130,7 +130,7 @@ func (p *Plan) noteLeftBehind() {
 	}
 }
 
-// has reports whether o holds an identical, non-empty copy of the given system stream.
+// has reports whether this server has the same configuration in a system stream as other. Empty contents never match.
 func (o Others) has(other Other) bool {
 	own, found := o[other.Stream]
 	return found && own.Data+own.Metadata != "" &&

@@ -29,14 +29,14 @@ const noteNoPipeline = "the target can reorder pipelined appends, " +
 	"so each switch between streams costs a round trip; for a faster copy, " +
 	"write over gRPC, connect as an admin to server 20.6 or later, or use --unordered"
 
-// pipeline tracks the appends that are sent without waiting for earlier replies.
-// If the process or the connection dies, the target lacks only the most recent appends, so it has no gaps.
+// pipeline tracks the appends that we send to the target server without waiting for earlier replies. They are stored in
+// order, so a crash or a broken connection can lose only the most recent appends, and leaves no gaps.
 type pipeline struct {
 	probed, keepsOrder bool // whether the server was tested, and whether it keeps pipelined appends in order
 
 	chain     *transport.Chain // sends appends in order on one connection; nil at the start of each copy pass
 	inFlight  appendQueue
-	confirmed appendQueue      // recent successes, kept for resending because a failover can lose them
+	confirmed appendQueue      // holds recently acknowledged appends; a failover can still lose them, so we may resend
 	latest    *pipelinedAppend // the confirmed append with the highest position
 }
 
@@ -199,8 +199,8 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 		step.Done.Add(1)
 	}
 
-	// On old servers, a failover can lose even a confirmed append, so keep it for resending. Do that only once per
-	// append, or repeated failures could make us resend the same events forever.
+	// On old servers, a failover can lose an append that was already acknowledged, so keep the append for resending. Do
+	// not keep an append that is itself a resend, or repeated failures could make us resend the same events forever.
 	if a.isStored() && !a.repeated {
 		for t.confirmed.isFull() {
 			t.confirmed.pop()
@@ -218,7 +218,7 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 	return nil
 }
 
-// rewind queues the recently confirmed appends to be sent again, because a leader that stepped down may have lost them.
+// rewind queues the appends in t.confirmed for resending, because a failover can lose even acknowledged appends.
 func (t *ServerSink) rewind() {
 	again := t.confirmed
 	if len(again.appends) == 0 {
@@ -253,8 +253,9 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) e
 		return err
 	}
 
-	// Tie the pipeline to the current connection now, because the write below may reconnect. The pipeline then fails
-	// after any reconnect. That tells us to resend our recent appends, which a new leader may have lost.
+	// A chain sends appends on one connection and fails after a reconnect. That failure tells us to resend recent
+	// appends, which a new leader may have lost. Create the chain before the write below, to notice a reconnect during
+	// it too.
 	t.chain = t.Client.Transport(t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
@@ -284,13 +285,14 @@ func storedOf(appends []*pipelinedAppend) string {
 
 // storeAlone writes one event synchronously, bypassing the pipeline. If the cluster has no leader, it waits for one.
 func (t *ServerSink) storeAlone(ctx context.Context, a *pipelinedAppend) error {
-	// The server checks a new login asynchronously, which lets requests overtake each other. This write gets our login
-	// into the server's cache, so that the pipelined appends that follow stay in order.
+	// The server verifies credentials that it has not cached asynchronously, so requests that use them can be
+	// reordered. This write makes the server cache our credentials, so that the pipelined appends that follow stay in
+	// order.
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	a.position = written.Position.Commit
 	if a.isDelete() && engine.IsConflict(err) {
-		// We tried to delete the stream by writing its metadata, but another copy job changed that metadata first. Try
-		// again based on the current state.
+		// This append was a soft delete, which is a write to the stream's metadata. Another copy process changed that
+		// metadata first, so retry the delete based on the stream's current state.
 		return t.delete(ctx, a.s)
 	}
 	return err

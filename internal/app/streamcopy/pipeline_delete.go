@@ -13,13 +13,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// This file copies stream deletions. A soft delete is only a marker in a stream's metadata, so we can write it
-// ourselves. Unlike the server's delete call, such a write can be pipelined and preserves the other metadata.
+// This file copies stream deletions. A server soft-deletes a stream by setting a special value in its metadata. We can
+// write that value ourselves, which, unlike the server's delete call, can be pipelined and keeps the other metadata.
 
-// deletion holds the special "truncate before" number by which this server marks a stream as soft-deleted.
+// deletion holds what we know about the value that the target server writes to mark a stream as soft-deleted.
 type deletion struct {
-	deletedTB int64 // the marker value, or 0 if we have not had to find it out yet
-	seenTB    bool  // we saw the server itself write this value, rather than inferring it from the server's version
+	deletedTB int64 // is the "truncate before" ($tb) metadata value that means "deleted", or 0 if not yet known
+	seenTB    bool  // is true if we read deletedTB back after a real delete, false if we inferred it
 }
 
 // isPlainDelete reports whether Client.Delete can reproduce the stream's soft delete. It cannot if the stream has other
@@ -49,8 +49,8 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	if !errors.As(err, &conflict) {
 		return p.handleWriteError(p.Round[i], err)
 	}
-	// Servers before 4.0 omit the stream's actual version from the error, which the client reports as Any. Those
-	// servers mark a stream as deleted with MaxInt32 instead of MaxInt64.
+	// Servers before 4.0 mark a stream as deleted with MaxInt32 instead of MaxInt64. We recognize them by their
+	// conflict error, which omits the stream's actual version, so that conflict.Actual is Any.
 	if conflict.Actual == eventstore.Any {
 		t.deletedTB = streammeta.Deleted32
 	}
@@ -87,8 +87,8 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 		return p.handleWriteError(s, err)
 	}
 
-	// The server has just put its "deleted" marker in this stream's metadata. Read the marker, so that we can delete
-	// further streams faster by writing it ourselves.
+	// A soft delete only sets a special "truncate before" value in the stream's metadata. Read the value that this
+	// server used, so that further deletes can be pipelined metadata writes, which are faster.
 	to := NoStream
 	if err := t.readMetadata(ctx, s.Name, &to); err != nil && !transport.IsDeniedByNode(err) {
 		return p.handleWriteError(s, err)

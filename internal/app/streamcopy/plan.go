@@ -20,8 +20,8 @@ type Stream struct {
 	Err          error   // why the stream is not copied
 
 	Repeats    map[int64]*Repeat   // the event numbers that $all of the source has twice in this round
-	deletedAt  eventstore.Position // where the source's log has the stream's delete
-	truncation int64               // the sink's metadata must hide all events before this number
+	deletedAt  eventstore.Position // is the position at which the source server's log deletes this stream
+	truncation int64               // is the lowest "truncate before" value that the copied stream may have
 	linkedBy   *Stream             // a stream that has a link to this stream, or nil
 	deletes    bool                // we still have to repeat the source's delete of this stream on the target
 
@@ -32,10 +32,10 @@ type Stream struct {
 	Stored     int64  // the last event that the sink has, or that is on its way there
 	want       uint64 // the sum of the hashes of the compared events in the source
 	Got        uint64 // the sum of their hashes in the sink
-	sameLastID bool   // the target's last event and the source's event with that number have the same ID
+	sameLastID bool   // is true if the target's last event has the same number and ID as an event in the source
 	waiting    []eventstore.EventData
 
-	prepared eventstore.ExpectedVersion // the version of the stream's metadata on the target, once we have copied it
+	prepared eventstore.ExpectedVersion // is the version of the target's metadata stream after ServerSink.prepare
 }
 
 // Size is the size of an event.
@@ -60,7 +60,6 @@ func (s *Stream) measure(e *eventstore.Event) {
 	}
 }
 
-// compares reports whether an event number is in the range that this round compares between source and sink.
 func (s *Stream) compares(number int64) bool {
 	return s.InRound && number >= s.start && number <= s.From.Last
 }
@@ -163,8 +162,8 @@ func (p *Plan) recordLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)
 	}
-	// A link can expose a protected event to anyone who may read the stream that holds the link. We check only one such
-	// stream for this leak, so prefer the likeliest culprit: one with no metadata, and thus no ACL of its own.
+	// A link can leak its event to users who may read only the link's stream. We later check just one linking stream
+	// for this leak, so prefer a stream without metadata: it has no ACL of its own to keep readers out.
 	if to.linkedBy == nil || from.From.Metadata == nil {
 		to.linkedBy = from
 	}

@@ -26,15 +26,17 @@ func (p *Plan) protections() []Other {
 	})
 }
 
-// protection is user-set metadata, such as an ACL, that must be copied to a stream that a system projection writes.
+// protection is metadata, such as an ACL, that a user set on a projection's output stream. The target needs it too.
 type protection struct {
 	Other
 
-	// Creating this stream resets its metadata, so we are done only once it exists and has the user's metadata.
+	// completed is true once we have set the metadata after the server created the stream, so it will not be
+	// overwritten.
 	completed bool
 }
 
-// checkProtections stops the copy if we cannot carry over user-set metadata, such as ACLs, on server-generated streams.
+// checkProtections fails the run if we must copy user-set metadata to a projection's stream, but that stream has
+// conflicting or unreadable metadata on the target.
 func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	before := t.protections
 	t.protections = make(map[string]*protection)
@@ -78,8 +80,8 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 // checkProjections warns about built-in projections that run in the source but not on the target. We do not copy their
 // output, so the target would be left without it.
 func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool) {
-	// We may have been unable to tell earlier whether a projection runs, because the target had no events for it to
-	// process. Drop those cached answers, so that the final check asks again.
+	// Some servers reveal that a projection runs only through its output, and an empty target produces none. By the
+	// last check the events are copied, so drop the inconclusive answers from the cache and ask again.
 	if isLast {
 		maps.DeleteFunc(t.Projections, func(_ string, state ProjectionState) bool { return state == PerhapsRunning })
 	}
@@ -108,7 +110,6 @@ func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool)
 // overwrites such a stream's ACL when it creates the stream.
 const protectInterval = 250 * time.Millisecond
 
-// protecting runs f while guarding the ACLs of server-generated streams, which the server resets when it creates them.
 func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if err := t.protect(ctx); err != nil {
 		return err
@@ -123,15 +124,15 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if len(t.protections) > 0 {
 		running.Go(func() {
 			for pause.For(during, protectInterval) == nil {
-				_ = t.protect(during) // if the error persists, the final attempt at the end of the copy reports it
+				_ = t.protect(during) // a lasting error is reported by awaitProtections, which retries after the copy
 			}
 		})
 	}
 	return f()
 }
 
-// awaitProtections waits briefly for the target to create its server-generated streams. Creating one resets its ACL, so
-// only afterwards can we set the user's ACL for good.
+// awaitProtections waits briefly for the target server's projections to create their output streams, and sets the
+// users' ACLs on those streams. An ACL that is set any earlier is overwritten when the stream is created.
 func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.Time) error {
 	mayBeCreated := func(o *protection) bool {
 		return t.RunsProjection(ctx, p, scope.ProjectionPrefix+index.ProjectionOf(o.Stream)) != Stopped
@@ -148,7 +149,7 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 		}
 	}
 
-	// Warn about the streams that did not appear in time.
+	// These streams do not exist yet. A projection will overwrite their ACLs when it creates them, so warn the user.
 	for _, o := range t.pendingProtections() {
 		p.NoteEach("a projection makes its stream readable by everyone when it writes the first link; "+
 			"rerun the command once these streams exist on the target, to restore their ACLs", o.Stream)
@@ -156,8 +157,8 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 	return nil
 }
 
-// projectionTimeout limits how long a finished copy waits for the target's projections to create their output streams.
-// It is short because applications may be paused meanwhile, and some streams may never appear.
+// projectionTimeout limits how long we wait, after copying, for the target server to create the streams whose ACLs we
+// must restore. It is short because applications may be paused meanwhile, and some streams may never appear.
 const projectionTimeout = 2 * time.Second
 
 func (t *ServerSink) pendingProtections() (list []*protection) {
@@ -169,24 +170,25 @@ func (t *ServerSink) pendingProtections() (list []*protection) {
 	return list
 }
 
-// protect writes the user's metadata, such as ACLs, to streams that the target server generates. It must be called
-// repeatedly, because the server overwrites that metadata when it creates such a stream.
+// protect copies user-set metadata, such as ACLs, to the output streams of the target's projections. A projection
+// overwrites the metadata when it creates its stream, so call protect repeatedly until the streams exist.
 func (t *ServerSink) protect(ctx context.Context) error {
 	list := t.pendingProtections()
 	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {
 		o, to := list[i], NoStream
-		// First find out whether the server has created this stream yet. Creating it overwrites its metadata with
-		// defaults, so what we write below is final only if the stream already exists.
+		// Check whether the stream exists before we write its metadata. If it does not exist yet, the server will
+		// overwrite our metadata when it creates the stream, and we will have to write it again.
 		link, err := t.Last(ctx, o.Stream)
 		if err == nil {
 			err = t.readMetadata(ctx, o.Stream, &to)
 		}
 		if err == nil && (to.Metadata == nil || !SameRules(to.Metadata, []byte(o.Metadata))) {
-			// Keep the target's truncation point, because this stream's events are numbered differently there.
+			// The target generates this stream itself, with different event numbers, so keep its own "truncate before"
+			// value.
 			metadata := streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore)
 			_, err = t.setMetadata(ctx, o.Stream, to.Version, metadata)
 		}
-		o.completed = err == nil && link.Event != nil // the metadata reset comes just before the first event
+		o.completed = err == nil && link.Event != nil // once the stream has an event, the server leaves its metadata alone
 		if err != nil && !engine.IsConflict(err) {
 			return fmt.Errorf("copy the metadata of %q: %w", o.Stream, err)
 		}

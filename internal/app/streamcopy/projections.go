@@ -34,8 +34,8 @@ func (t *ServerSink) RunsProjection(ctx context.Context, p *Plan, definition str
 		state = Running
 	case p.target[definition].Data != "":
 		state = Stopped
-	// A server can run projections without listing them, as this module's in-process server does. A built-in
-	// projection fills the stream named $streams, so an event there shows that they are running.
+	// Some servers, such as this module's own, run the built-in projections without reporting them. One of those
+	// projections writes to the stream named $streams, so any event there shows that they are running.
 	case t.HasLinks(ctx):
 		state = Running
 	}

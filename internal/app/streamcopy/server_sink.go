@@ -34,13 +34,13 @@ type ServerSink struct {
 	part       logRange  // the range of the log that was read last
 	appendSize int       // how many bytes an append may have
 	verifiedAt time.Time // when the copied events were last read back from the target to verify them
-	sized      bool      // appendSize has been tested against the server's limit
+	sized      bool      // is true once trial writes have tested appendSize against the server's limit
 
 	IsAdmin            bool   // the user is an administrator
 	cannotReadDefaults bool   // the user may not read the default access lists
-	checkedRules       string // the default ACLs of source and target when we last compared them
+	checkedRules       string // holds the access settings at the last check; if they change, we recheck all streams
 	checkedLogins      bool   // we have already tested whether the target runs without authentication
-	protected          string // a stream with restricted read access, to name as an example in errors and warnings
+	protected          string // is any stream with restricted read access; messages about exposed data cite it
 	protections        map[string]*protection
 }
 
@@ -149,8 +149,8 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 		written, err := t.setMetadata(ctx, s.Name, to.Version, metadata)
 		s.prepared = written.Last
 		switch {
-		// Our write has revived a soft-deleted stream. The server follows that with a metadata write of its own, to
-		// keep the old events hidden. Update our record to match.
+		// Writing metadata to a soft-deleted stream undeletes it. The server then writes the metadata again, to keep
+		// the old events hidden. That write may not have happened yet, so compute its result instead of reading it.
 		case err == nil && to.Soft:
 			to.Soft = false
 			to.Copied = true
@@ -169,7 +169,8 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 
 // hasMetadata reports whether a stream on the target already has the given metadata, so that no write is needed.
 func hasMetadata(to *State, metadata []byte, acceptEquivalent bool) bool {
-	// Metadata that we wrote ourselves should be an exact copy, so compare the bytes and not just the JSON values.
+	// Metadata that we wrote must match byte for byte, unless acceptEquivalent is set. Otherwise equivalent JSON will
+	// do.
 	if !acceptEquivalent && (to.Copied || to.Version == eventstore.NoStream) && len(metadata) > 0 {
 		return bytes.Equal(metadata, to.Metadata)
 	}

@@ -107,7 +107,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	return each(ctx, streams, func(ctx context.Context, s *Stream) error {
 		events, first := s.waiting, s.Stored+1-int64(len(s.waiting))
 		s.waiting = nil
-		if t.keepsOrder { // an ordered copy buffers one stream at a time, so pipeAll never runs concurrently
+		if t.keepsOrder { // in this mode, streams has only one element, so calls of pipeAll never overlap
 			return t.pipeAll(ctx, p, s, first, events)
 		}
 		return p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, events))
@@ -117,7 +117,7 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 // Remove implements [Sink].
 func (t *ServerSink) Remove(ctx context.Context, p *Plan, s *Stream) error {
 	s.deletes = p.Unordered
-	if s.deletes { // order does not matter, so postpone the deletion until all events are written
+	if s.deletes { // in unordered mode, the stream's events may still be buffered, so delete it after all writes
 		return nil
 	}
 	if err := t.writeWaiting(ctx, p); err != nil {

@@ -22,16 +22,16 @@ type streamBounds struct {
 	first   int64 // the number of the oldest event that can be read; past the end if there is none
 	last    int64 // the number of the newest event, or -1 if the server did not report it
 	lastID  uuid.UUID
-	changed bool  // somebody wrote to the stream or its metadata after we read the server's global log
-	next    int64 // the lowest event number written after the scan, or -1
+	changed bool  // is true if the stream or its metadata was written after we scanned $all for events to copy
+	next    int64 // is the lowest event number written to the stream since we scanned $all, or -1 if none
 }
 
 // Repeat is an event number that $all has more than once. A cluster before 23.10 can keep the first events of an append
 // when its leader fails. They are in $all, but not in the stream, so the next append gets the same numbers.
 type Repeat struct {
-	position eventstore.Position // the position of the last event with this number
-	id       uuid.UUID           // the ID of that last event
-	shown    uuid.UUID           // the ID that the stream itself has at this number; Nil if deleted or expired
+	position eventstore.Position // is the position in $all of the newest event with the repeated number
+	id       uuid.UUID           // is the ID of the newest event in $all with the repeated number
+	shown    uuid.UUID           // is the ID of the event that the stream has at this number; Nil if deleted or expired
 }
 
 func (s *Stream) addRepeat(r *eventstore.ResolvedEvent) {
@@ -80,7 +80,8 @@ func (f *ServerSource) readAllBounds(ctx context.Context, p *Plan) error {
 		return err
 	}
 
-	// Applications may have written to the source server while we were reading it. Find the streams that they changed.
+	// Scan the log entries written since our last scan. The reads above may already reflect those writes, which this
+	// round does not copy, so mark the affected streams as changed.
 	later, err := f.nextRange(ctx, f.part)
 	if err != nil {
 		return err
@@ -116,10 +117,11 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0:
-		// We are not allowed to read this stream directly, but can still copy it. Our earlier scan of the server's
-		// global log saw its events and metadata, which is enough to work out where it starts and ends.
+		// We lack permission to read this stream, but our scan of the global log saw its events and metadata. That is
+		// enough to copy it, because without a maximum age the metadata alone determines which events are still
+		// visible.
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		s.fail("%w", err) // a proxy denied the read, or we need the read to tell which events have expired by age
+		s.fail("%w", err) // the scan cannot replace this read if a proxy denied it, or if events expire by age
 	case errors.As(err, &rejected):
 		s.fail("the source cannot read the stream (check its metadata): %w", err)
 	default:
@@ -163,7 +165,8 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds)
 		}
 	}
 
-	// After a failover, the global log can hold two events with the same number. Ask which one the stream has.
+	// A failover can leave two events with one number in the global log. Read the stream to see which is the real
+	// event.
 	for number, repeat := range s.Repeats {
 		page, err := read(eventstore.At(number))
 		if err != nil {
@@ -182,13 +185,13 @@ func (s *Stream) correctLast(a *streamBounds) {
 	from := &s.From
 	confirmsLast := a.last == from.Last && a.lastID != uuid.Nil
 	switch {
-	// The server has given a new event a number that we had already seen. So the append that first used this number
-	// never completed, and its events must not be copied.
+	// An event written since our scan reuses a number that the scan saw. That happens only if a failover interrupted an
+	// earlier append, whose events then stay in the global log but never become part of the stream. Do not copy them.
 	case a.next >= 0 && a.next <= from.Last:
 		from.Last = a.next - 1
 		from.LastID = uuid.Nil
-	case !a.known: // the stream could not be read, so keep the last event number that we have
-	case !a.found && (from.Soft || a.changed): // a soft-deleted stream does not reveal where it ended
+	case !a.known: // we could not read the stream, so keep the last event number from the scan of the global log
+	case !a.found && (from.Soft || a.changed): // the stream is soft-deleted, so the read does not show where it ended
 	case a.last < 0 && a.found: // the server did not report the last event number
 	case a.last > from.Last && a.next != from.Last+1:
 		// The stream has an event that the global log left out, which is a known bug in some server versions. See
@@ -212,20 +215,21 @@ func (s *Stream) determineFirst(a *streamBounds) {
 		s.First = byRules
 	case a.changed && from.Soft:
 		s.First = byRules
-	// The stream's oldest events may have been truncated since we scanned the global log. The log still has them, so
-	// copy the stream as it was at the time of the scan.
+	// The stream was written after our scan of the global log, and may have been truncated then. The log still has the
+	// truncated events, so start at byRules, the first event that was visible during the scan, if that is earlier.
 	case a.changed && !expires:
 		s.First = min(s.First, byRules)
 	case a.changed || !a.known || from.Last < 0:
 	case s.First < from.FirstByRules():
-		// The source still serves events that the stream's retention settings should hide. For example, servers before
-		// 4.0 ignore a setting that does not fit in 32 bits.
+		// The source server returns events that the stream's retention settings should hide, so it must be ignoring the
+		// settings, as servers before 4.0 do if a value exceeds 32 bits. Mark them as ignored, and the stream as not
+		// deleted.
 		from.Soft = false
 		from.Ignored = true
-		from.Metadata = withoutRetention(from.Metadata) // so that the target serves the same events as the source
+		from.Metadata = withoutRetention(from.Metadata) // otherwise the target would hide events that the source shows
 	case from.Soft && a.found && RulesOf(from.Metadata).TruncateBefore == streammeta.Deleted32:
-		// Old servers mark a stream as deleted by truncating it at MaxInt32, but this stream is merely truncated there.
-		// Add one, so that the target cannot mistake it for a deleted stream.
+		// Old servers treat "truncate before MaxInt32" as a soft delete. The source server does not, or our read would
+		// not have found the stream. The target might, so add one to the value to keep it an ordinary truncation.
 		from.Soft = false
 		from.Metadata = streammeta.WithTruncateBefore(from.Metadata, streammeta.Deleted32+1)
 	}

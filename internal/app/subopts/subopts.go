@@ -16,7 +16,7 @@ type Options struct {
 	KeepLinks   bool
 }
 
-// option carries an internal subscription setting inside a public list of call options.
+// option lets our own packages pass a private setting to a subscription, disguised as an eventstore.CallOption.
 type option struct {
 	eventstore.CallOption // a no-op, embedded only to satisfy the interface
 	set                   func(*Options)

@@ -12,7 +12,8 @@ var ErrErased = errors.New("the personal data were erased after they were read")
 // Error reports that new events were derived from data whose key has been erased. It matches ErrErased.
 type Error struct {
 	Person string
-	// trace identifies the operation that read the data before it was erased, and so must start over. It may be nil.
+	// trace identifies the operation to retry, which decrypted the person's data before the key was erased. It may be
+	// nil.
 	trace *Trace
 }
 
@@ -54,7 +55,8 @@ func (t *Trace) Check(ctx context.Context, person string, stored map[KeyID]bool)
 	if t == nil {
 		return nil
 	}
-	// Check the enclosing operation first. If it read the erased data too, retrying only the inner one would not help.
+	// Check the enclosing operation first. If it too has used an erased key, retrying only the inner one would not
+	// help.
 	if err := t.outer.Check(ctx, person, stored); err != nil {
 		return err
 	}

@@ -52,8 +52,8 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 		return other
 	case other.Until.IsZero():
 		return e
-	// A decrypted value must expire when its encryption key is erased, and an Expiry can monitor only one key cache for
-	// that. These two values did not get their keys from the same cache, so play safe and expire the result now.
+	// An Expiry watches the erasure counter of one cache of encryption keys, to notice when a key is erased. Here e and
+	// other watch different counters. The result cannot watch both, so to be safe it expires immediately.
 	case e.Erasures != other.Erasures:
 		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
 	}
@@ -71,13 +71,13 @@ type Find func(ctx context.Context) (found bool, err error)
 // Trace collects the keys that are used with a context. It is safe for concurrent use. A nil trace stays empty.
 type Trace struct {
 	outer     *Trace // the trace of the enclosing context, or nil
-	isAttempt bool   // if true, keys added here are not passed on to the enclosing trace
+	isAttempt bool   // is true if this trace covers one try of an operation; its keys are not added to outer
 
 	mu           sync.Mutex // guards the fields below
 	expiry       *Expiry
 	keys         map[KeyID]Find
-	isPartial    bool      // the keys map is incomplete, because some data came from a cache, already decrypted
-	trustedUntil time.Time // until this time, Renew trusts the keys without reading them again
+	isPartial    bool      // is true if we used cached plaintext, whose encryption keys are not in the keys map
+	trustedUntil time.Time // until this time, Renew assumes that no encryption key was erased, without checking
 }
 
 // fewKeys is the number of encryption keys above which we may throttle the check for erased keys. Each person has their
@@ -98,10 +98,10 @@ func From(ctx context.Context) *Trace {
 	return t
 }
 
-// next returns the parent trace, to which t forwards the encryption keys that it records. The parent needs them because
-// its result includes data from nested operations, and must expire if one of their keys is erased.
+// next returns the trace of the enclosing operation, or nil. An encryption key that t records must be recorded there
+// too, because the enclosing operation's result also contains the decrypted data, and must expire if the key is erased.
 func (t *Trace) next() *Trace {
-	if t.isAttempt { // if a failed attempt left an erased key in the parent, the retry would fail on that key too
+	if t.isAttempt { // keep a failed try's erased key out of the outer trace, where it would make every retry fail too
 		return nil
 	}
 	return t.outer
@@ -157,8 +157,8 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 
 	start := time.Now()
 	keys, isPartial := t.take()
-	// Some data came from a cache, already decrypted, so its keys are missing from those that we check below. One of
-	// the missing keys may have been erased, so make the caller compute the value again.
+	// The loop below verifies that each recorded encryption key still exists. But cached plaintext does not record its
+	// keys there, so we cannot tell whether they were erased. Make the caller compute the value again.
 	if isPartial {
 		return false, nil
 	}
@@ -177,7 +177,6 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// take empties the trace, and returns the encryption keys that it had recorded.
 func (t *Trace) take() (keys map[KeyID]Find, isPartial bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

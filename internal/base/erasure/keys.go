@@ -30,7 +30,7 @@ func (k *Key) compare(other *Key) int {
 // because the state after each event can have a set of its own.
 type keySet struct {
 	key         *Key
-	priority    uint64 // a hash of the key, so that equal sets have the same shape
+	priority    uint64 // is the treap's heap priority; it is a hash of the key, so equal sets form equal trees
 	size        int
 	left, right *keySet
 }
@@ -69,7 +69,7 @@ func (s *keySet) union(other *keySet) *keySet {
 		return s.with(s.left.union(left), s.right.union(right))
 	}
 
-	// If both roots hold the same key, reuse the argument's node. Sharing nodes makes the next union with it cheap.
+	// If both roots hold the same key, keep other's node. A later union with other can then skip the shared subtrees.
 	left, right := s.split(other.key)
 	return other.with(left.union(other.left), right.union(other.right))
 }

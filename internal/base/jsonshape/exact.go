@@ -209,8 +209,8 @@ func Describe(t reflect.Type) string {
 		seen[t] = len(seen)
 
 		fmt.Fprintf(&text, "(%s", t.Kind())
-		// Checksums of this description are stored, so a Go upgrade must not change it needlessly. Count only the
-		// marshaling methods that every version supports.
+		// Checksums of this description are stored, so it should not change when Go is upgraded. That is why we ignore
+		// the marshaling methods that only newer Go versions call.
 		if hasMethodsBeforeV2(t) {
 			fmt.Fprintf(&text, " %s", Name(t))
 		}

@@ -58,8 +58,9 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	case marshalsBeforeV2(reflect.PointerTo(t)):
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 	default:
-		// This type marshals itself with the newer MarshalJSONTo or AppendText. Earlier releases included the fields of
-		// such a type in its checksum. Keep doing so, or the snapshots that they stored would no longer load.
+		// This type marshals itself with the newer MarshalJSONTo or AppendText. A snapshot loads only if the checksum
+		// of this output matches the stored checksum, and earlier releases included such a type's fields. So keep
+		// including them.
 		_ = s.addContent(t, path, addressable) // the type marshals itself, so its fields need not be valid for JSON
 	}
 	return nil

@@ -48,7 +48,7 @@ func (e *LossError) in(step string) *LossError {
 // location describes where a value sits inside its parents, which affects how JSON encodes and decodes it.
 type location struct {
 	byValue bool // the value is not addressable, so encoding/json does not call its pointer-receiver methods
-	methods bool // a custom marshaler encodes the value, so the decoded copy is allowed to differ from the original
+	methods bool // is true if custom marshaling methods handle the value, so it may change in a JSON round trip
 	untyped bool // the value is inside an interface, so it is decoded as generic maps, slices and strings
 }
 
@@ -156,7 +156,7 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 		switch {
 		case a.IsZero() || a.Equal(b):
 			return nil
-		case b.IsZero(): // a value that decodes as zero counts as lost, even if it has a custom marshaler
+		case b.IsZero(): // a nonzero value came back from JSON as zero, which is data loss even with a custom marshaler
 			return &LossError{}
 		case a.Kind() == reflect.String && !utf8.ValidString(a.String()) && strings.ContainsRune(b.String(), utf8.RuneError):
 			return &LossError{advice: adviceText}
@@ -165,12 +165,12 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 	}
 }
 
-// changed decides whether a value that was altered by the JSON round trip counts as data loss.
+// changed handles a value that differs after JSON encoding and decoding. It returns an error if that is data loss.
 func (c *comparison) changed(at location) *LossError {
 	if !at.methods {
 		return &LossError{}
 	}
-	c.changes++ // not a loss, because a custom marshaler may normalize a value
+	c.changes++ // not an error: a custom marshaler may rewrite a value in an equivalent form (see lostField)
 	return nil
 }
 
@@ -193,15 +193,16 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *Los
 	}
 
 	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
-		// A private field that decodes as zero usually means lost data. But this type's own JSON methods changed
-		// another field too, so assume that they only put the value into an equivalent form. For example, a decimal can
-		// go from {digits: 100, exp: -2} to {digits: 1, exp: 0}.
+		// This type has its own JSON methods, and they changed a field to a different nonzero value. We assume that
+		// they rewrote the whole value in an equivalent form, so an unexported field that became zero is not data loss.
+		// For example, a decimal can go from {digits: 100, exp: -2} to {digits: 1, exp: 0}.
 		return nil
 	}
 	return hidden
 }
 
-// embedsMethods reports whether a struct embeds a type with a marshaling method, which the struct may have inherited.
+// embedsMethods reports whether a struct embeds a type with a marshaling method. If the struct inherits that method,
+// its other fields are not encoded.
 func embedsMethods(tr *traits) bool {
 	for _, f := range tr.fields {
 		if f.Anonymous && traitsOf(f.Type).encodes {
@@ -222,8 +223,8 @@ func (c *comparison) lostInInterface(a, b reflect.Value, at location) *LossError
 		return c.lost(a, Addressable(b.Elem()), at)
 	}
 
-	// Decoding JSON into an interface does not restore the concrete type. To see whether any data was lost, encode the
-	// value again and decode it into its original type.
+	// JSON decodes into an interface without restoring the concrete type, so we cannot compare a and b directly.
+	// Instead, encode a, decode the JSON into a new value of a's concrete type, and compare a with that value.
 	data, err := json.Marshal(a.Interface())
 	isDropped := b.IsNil() && !at.untyped && string(data) != "null"
 	cannotEncode := err != nil && !at.methods
@@ -265,7 +266,7 @@ func (c *comparison) lostElement(a, b reflect.Value, at location) *LossError {
 	return nil
 }
 
-// unordered is a decoded slice or array whose elements may have been reordered by custom marshaling methods.
+// unordered helps find an element at any index of a decoded list, since a custom marshaler may sort the list.
 type unordered struct {
 	reflect.Value
 	byJSON map[string]int // maps an element's JSON to its index, as a search hint; built on first use
@@ -274,7 +275,7 @@ type unordered struct {
 // contains reports whether the element survived the JSON round trip at any position in the decoded list.
 func (c *comparison) contains(list *unordered, element reflect.Value) bool {
 	text := func(v reflect.Value) string {
-		data, _ := json.Marshal(v.Addr().Interface()) // the JSON only tells us where to look first, so ignore errors
+		data, _ := json.Marshal(v.Addr().Interface()) // on error we only lose a hint; the loop below tries every index
 		return string(data)
 	}
 
@@ -340,8 +341,8 @@ func saysEqual(a, b reflect.Value) bool {
 	return result(a.Addr().MethodByName("Equal"), b) == true || result(a.Addr().MethodByName("Cmp"), b) == 0
 }
 
-// result calls a one-argument method with v or its address, whichever fits, and returns the result. It returns nil if
-// the method does not exist or has another signature.
+// result calls a bound method, such as a.Equal, and returns its result. It passes v, or v's address if the method takes
+// a pointer. If the method does not exist or has another signature, result returns nil.
 func result(method, v reflect.Value) any {
 	if !method.IsValid() || method.Type().NumIn() != 1 || method.Type().NumOut() != 1 {
 		return nil

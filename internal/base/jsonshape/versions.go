@@ -97,20 +97,19 @@ var (
 	embedOption  = lazy.Regexp(`,embed\b`)
 )
 
-// isMovedByV2 reports whether a field's JSON key in this build may differ from its key under encoding/json v1.
+// isMovedByV2 reports whether this binary uses encoding/json/v2 and the field's tag may give it another key than in v1.
 func isMovedByV2(f reflect.StructField) bool {
 	tag := f.Tag.Get("json")
-	// Two kinds of tag work only in v2: the embed option, and a name with unusual characters, such as json:"€".
+	// Only encoding/json/v2 understands a tag with ",embed", or a name with unusual characters, such as json:"€".
 	isNew := embedOption().MatchString(tag) || !nameBeforeV2().MatchString(tag)
 	return isV2 && isNew
 }
 
-// tagVersion returns extra text to hash along with a field's tag when a struct type's checksum is computed. The
-// checksum is saved with stored data, so that a later build can tell whether its JSON format is still the same.
+// tagVersion returns "v2" if this binary uses encoding/json/v2 and may store the field under a different key than v1,
+// and "" otherwise. Data saved by one version would load in the other with the field left zero. To prevent that, the
+// result goes into the checksum of the type, which is saved with the data and must match when the data is loaded.
 func tagVersion(f reflect.StructField) string {
 	if isMovedByV2(f) {
-		// JSON v1 and v2 may store this field under different keys, so data saved by one would load in the other with
-		// the field left zero. Giving them different type checksums keeps such data from being loaded.
 		return "v2"
 	}
 	return ""
@@ -136,8 +135,8 @@ func withoutV2Names(name string) string {
 	if !isV2 {
 		return name
 	}
-	// Inside a generic type's brackets, reflect prints whole import paths, as in List[encoding/json/jsontext.Value].
-	// ${1} keeps the "encoding/" prefix, so that this example becomes List[encoding/json.RawMessage].
+	// Replace jsontext.Value with its old name, json.RawMessage. In type arguments, reflect prints whole import paths,
+	// so ${1} keeps any "encoding/" prefix: List[encoding/json/jsontext.Value] becomes List[encoding/json.RawMessage].
 	return rawMessageInV2().ReplaceAllString(name, "${1}json.RawMessage")
 }
 

@@ -33,7 +33,7 @@ func Write(name string, fill func(*os.File) error) error {
 	switch err := os.Link(part.Name(), name); {
 	case errors.Is(err, fs.ErrExist):
 		return exists
-	case err != nil: // assume that the file system has no hard links
+	case err != nil: // the file system probably does not support hard links, so fall back to a rename
 		return os.Rename(part.Name(), name)
 	}
 	return nil

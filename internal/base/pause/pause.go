@@ -81,7 +81,7 @@ const (
 // for a long time. Retries is not safe for concurrent use.
 type Retries struct {
 	backoff   backoff.BackOff
-	waited    bool      // the backoff has advanced since the last call of Reset
+	waited    bool      // is true if Wait was called since the last Reset, so the delay has grown
 	confirmed time.Time // when the server confirmed the subscription
 	due       time.Time // when the current sleep should end; stays set if the sleep is interrupted
 }

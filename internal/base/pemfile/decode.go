@@ -59,7 +59,8 @@ func clean(data []byte) (text []byte) {
 }
 
 func isComment(line string) bool {
-	isSlashes := strings.HasPrefix(line, "//") && strings.Contains(line, "-----") // a base64 line can start with // too
+	// Base64 data can start with // too, so treat such a line as a comment only if it has the dashes of a PEM marker.
+	isSlashes := strings.HasPrefix(line, "//") && strings.Contains(line, "-----")
 	return line[0] == '#' || line[0] == ';' || isSlashes
 }
 

@@ -85,8 +85,8 @@ func (r *Renewable[T]) Current(log *slog.Logger) T {
 	return value
 }
 
-// renew reloads the value if a file has changed, and returns the latest good value. It returns a load error only if the
-// previous load did not fail with the same message.
+// renew reloads the value if a file has changed, and returns the latest good value. If loading fails repeatedly with
+// the same error message, renew returns the error only the first time.
 func (r *Renewable[T]) renew() (T, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

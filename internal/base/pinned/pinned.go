@@ -46,6 +46,6 @@ func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 		if isFirst {
 			return c, nil
 		}
-		_ = c.Close() // a concurrent dial was faster, and may have reached another server
+		_ = c.Close() // a concurrent dial won, and may have reached another server, so loop and dial its address instead
 	}
 }

@@ -40,8 +40,8 @@ func (g *Group) Call(f func()) {
 
 // CallFrom calls a function of the user. It uses Call if ctx comes from Context.
 func (g *Group) CallFrom(ctx context.Context, f func()) {
-	// Wait does not wait for goroutines that are inside Call, but it knows only how many there are. A goroutine from
-	// outside the group must therefore bypass Call, or Wait could return while a member is still working.
+	// Only the group's own goroutines may use Call. Wait subtracts the goroutines that are inside Call from those that
+	// are running, so counting an outside goroutine could make Wait return while a member is still working.
 	if ctx.Value(workerKey{g}) == nil {
 		f()
 		return
@@ -49,8 +49,8 @@ func (g *Group) CallFrom(ctx context.Context, f func()) {
 	g.Call(f)
 }
 
-// workerKey is the context key that marks the contexts used by one Group's goroutines.
-type workerKey struct{ of *Group } // one key per group, since a callback may pass its context to another client
+// workerKey is the context key that marks a goroutine as a member of one Group. Each client has its own Group.
+type workerKey struct{ of *Group } // a callback may pass its context to another client, where it is not a member
 
 // Context returns a context for the goroutines of the group. It has the values of ctx, but is not canceled with it.
 func (g *Group) Context(ctx context.Context) context.Context {
@@ -84,8 +84,8 @@ func (g *Group) Wait() {
 // Logger returns a logger that calls the handler of l with Call, because that handler may close the client.
 func (g *Group) Logger(l *slog.Logger) *slog.Logger { return slog.New(userHandler{l.Handler(), g}) }
 
-// userHandler runs the application's log handler as a user callback, which the group does not wait for. Otherwise a
-// handler that closes the client would deadlock, because closing waits for the goroutine that is logging.
+// userHandler runs the application's log handler through Group.Call, so that Group.Wait does not wait for the goroutine
+// that is logging. Otherwise a handler that closes the client would wait for its own goroutine, and deadlock.
 type userHandler struct {
 	slog.Handler
 	group *Group

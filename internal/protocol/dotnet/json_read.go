@@ -26,14 +26,14 @@ type JSONReader struct {
 	Kind    Kind
 	Text    string // the decoded member name or string
 	integer int64
-	literal string // the token in normalized form for output, such as 16 for 0x10; not for names, strings or comments
+	literal string // is the normalized text of a number or keyword, such as "16" for 0x10
 }
 
 type jsonState uint8
 
 const (
 	jsonValue jsonState = iota // a value follows
-	jsonName                   // a member name follows
+	jsonName                   // the reader expects the key of an object member next
 	jsonAfter                  // a value was read, so a comma or a closing bracket follows
 )
 
@@ -260,7 +260,7 @@ func (r *JSONReader) number(c byte) bool {
 
 	var err error
 	switch {
-	case n > 1 && c == '0' && !strings.Contains(".eE", digits[1:2]): // a leading zero means octal or hexadecimal
+	case n > 1 && c == '0' && !strings.Contains(".eE", digits[1:2]): // unlike JSON, .NET accepts 010 and 0x10
 		base := 8
 		if digits[1] == 'x' || digits[1] == 'X' {
 			base, digits = 16, digits[2:]

@@ -18,8 +18,8 @@ var ErrNoTranslation = errors.New("has no equivalent in Go")
 // It differs from a regular expression of Go in these points: \w, \d, \s and \b know all of Unicode, $ also matches
 // before a final line feed, and a character above U+FFFF counts as two.
 type Regexp struct {
-	plain *regexp.Regexp // matches ASCII text without line feeds, for which Go and .NET agree
-	prog  *syntax.Prog   // matches all other text, with our own interpreter
+	plain *regexp.Regexp // is used if the input is ASCII without line feeds, where Go and .NET behave alike
+	prog  *syntax.Prog   // is used for all other input, which our own interpreter matches by .NET's rules
 }
 
 // CompileRegexp compiles a pattern. If the error does not match ErrNoTranslation, .NET rejects the pattern too.
@@ -135,7 +135,7 @@ func (r *Regexp) simulate(text []rune) bool {
 // assertionHolds reports whether a zero-width assertion, such as ^ or \b, is true at an index in the text. It
 // also accepts a no-op instruction, which is always true.
 func assertionHolds(inst *syntax.Inst, text []rune, at int) bool {
-	if inst.Op == syntax.InstCapture { // our parser uses captures only to represent $ and \Z
+	if inst.Op == syntax.InstCapture { // Go has no operator for .NET's $ and \Z, so our parser borrows this one
 		isBeforeFinalLineFeed := at == len(text)-1 && text[at] == '\n'
 		return at == len(text) || isBeforeFinalLineFeed
 	}

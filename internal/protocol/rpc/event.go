@@ -42,7 +42,7 @@ type Event struct {
 // AppendTo appends the event to a protobuf reply. If textIDs is true, UUIDs are written as text.
 func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 	var event, link recordEncoder
-	size := 2 // protobuf bytes for the empty field that means "no position"
+	size := 2 // without a position, we write an empty field 4, which takes a tag byte and a length byte
 	if e.Commit >= 0 {
 		size = wire.SizeInt(e.Commit)
 	}
@@ -58,7 +58,7 @@ func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 		size += wire.SizeInt(int64(e.Retries))
 	}
 
-	b = wire.AppendHead(b, 1, size) // the event is field 1 in replies to both readers and consumer groups
+	b = wire.AppendHead(b, 1, size) // every type of reply that carries an event has it in field 1
 	if e.HasEvent {
 		b = event.appendTo(b, 1, &e.Event, textIDs)
 	}
@@ -80,7 +80,7 @@ func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 // keeps the results of the sizing pass for the writing pass.
 type recordEncoder struct {
 	size    int
-	created [20]byte // the event's timestamp in decimal digits, formatted once for both passes
+	created [20]byte // caches the event's timestamp as decimal digits between the two passes
 	digits  int      // how many bytes of created are used
 }
 

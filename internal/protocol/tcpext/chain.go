@@ -14,8 +14,8 @@ type Chained struct {
 	Chain uint64 // identifies the chain on its connection; not 0
 }
 
-// chainKey is the byte prefix that marks an encoded append request as part of an ordered series of appends.
-var chainKey = []byte{0xa1, 0x06} // the protobuf tag of field 100, which holds the 8-byte ID of the series
+// chainKey is written before the chain ID at the start of an encoded append, so that ChainOf can recognize it.
+var chainKey = []byte{0xa1, 0x06} // the protobuf tag of field 100, which holds the 8-byte ID of the chain
 
 // AppendTo implements messages.Request.
 func (m Chained) AppendTo(b []byte) ([]byte, error) {

@@ -13,11 +13,11 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// These protobuf field numbers let our client and its gRPC bridge describe a consumer group on $all, the log of all
-// events. The database's TCP protocol has no such groups.
+// The database's TCP protocol has no consumer groups on $all, the log of all events, but gRPC does. So we add these
+// protobuf fields to the TCP messages, and our adapter from TCP to gRPC translates them.
 const (
 	fieldCommit  = 3 + iota // the field for Position.Commit
-	fieldPrepare            // the field for Position.Prepare
+	fieldPrepare            // is the number of the protobuf field that carries Position.Prepare
 	fieldFilter             // the field for the event filter, in a request to create or update a group
 )
 

@@ -13,8 +13,7 @@ import (
 // CloseCursor cancels the gRPC call that serves the pages of one read. It has no reply.
 const CloseCursor messages.Command = 0xE2
 
-// These protobuf fields extend the request for one page of a long read. Their numbers do not collide with any version
-// of the database's own messages.
+// PageRequest adds these protobuf fields to a read request. No version of the database's messages uses these numbers.
 const (
 	fieldCursor     = 1001
 	fieldAhead      = 1002

@@ -17,14 +17,14 @@ func (p Position) Before(q Position) bool {
 // bridge understands it.
 func (p Position) Marker() Position {
 	switch {
-	case p.Commit == p.Prepare: // advancing Prepare would put it past Commit, which clients reject
+	case p.Commit == p.Prepare: // add 1 to Commit, because clients reject a position whose Prepare exceeds its Commit
 		return Position{p.Commit + 1, p.Prepare}
 	case p.Prepare > 0 && p.Prepare < p.Commit:
-		// Events written in one transaction can share a Commit offset, and are then ordered by their Prepare offsets.
-		// Advance only Prepare, so that the result still comes before the transaction's next event.
+		// Prepare is the event's own log offset, and Commit is that of its transaction's commit, which several events
+		// can share. Advance only Prepare, or a read from the result would skip the rest of the transaction.
 		return Position{p.Commit, p.Prepare + 1}
 	}
-	return p // p is not the position of an event, so there is nothing to step over
+	return p // no event has such a pair of offsets, so a read from p already returns only later events
 }
 
 // Marked is the inverse of Marker. It returns false if p does not have the form of a marker.

@@ -48,11 +48,11 @@ func Check(events Events, name string) error {
 
 // difference lists how the event types in the code differ from the schema file that the user has committed.
 type difference struct {
-	lost   []line // in the file and not marked "dropped", but missing from the current types
+	lost   []line // are the schema file's lines that match nothing in the code, except for those marked "dropped"
 	added  []line // entries that the code needs, but that the schema file lacks or marks "dropped"
-	reused []line // added entries that reuse the name of an event or field that is marked "dropped"
+	reused []line // are the entries of added whose name the user has retired by marking it "dropped" in the schema file
 
-	isDropped map[string]bool // the paths that the file marks "dropped"
+	isDropped map[string]bool // holds the event and field paths that the user has marked "dropped" in the schema file
 }
 
 func compare(f file, current []line) (d difference) {

@@ -48,7 +48,7 @@ func lowerCase(key string) string {
 		if strings.EqualFold(string(lower), string(r)) {
 			return lower
 		}
-		return r // encoding/json does not match this letter with its lower case, as with İ and i
+		return r // keep r, because encoding/json treats it and its lower case as different letters, such as İ and i
 	}, key)
 }
 

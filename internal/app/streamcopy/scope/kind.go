@@ -64,7 +64,7 @@ var table = []*Kind{
 	{Treatment: Rebuilt, patterns: []string{
 		"$stats-*", "$scavenges", "$scavenges-*", "$scavengePoints", "$epoch-information", "$event-types",
 		"$streams-created", "$mem-*", "$idx-*",
-		// The last pattern matches the server's built-in projections and its list of all projections.
+		// ProjectionPrefix + "$*" matches the streams that define the built-in projections or list all projections.
 		"$users", "$users-*", ProjectionPrefix + "$*",
 	}},
 	Settings, Policies, Users, Definitions,
