@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The tests of an aggregate, a read model and a saga in how-to/test-a-service.md, each after the code that it tests.
+// The tests of an aggregate, a read model and a saga in how-to/test-a-service.md and how-to/test-in-docker.md.
 // The events are in typed_test.go, Account and errFunds in eventsrc_test.go, and connect and unique in docker_test.go.
 
 func newAccounts(storage eventsrc.Storage, category string) *eventsrc.View[AccountEvent, Account] {
@@ -48,6 +48,18 @@ func TestWithdraw(t *testing.T) {
 	account := eventsrctest.For(t, accounts).Given(Opened{Owner: "Ann"}, Deposited{Cents: 500})
 	account.When(withdraw(100)).Then(Withdrawn{Cents: 100})
 	account.When(withdraw(600)).ThenError(errFunds)
+}
+
+func TestAccountOnAServer(t *testing.T) {
+	accounts := newAccounts(eventsrc.On(connect(t)), unique("account"))
+	_, err := accounts.Update(t.Context(), "7", func(Account) ([]AccountEvent, error) {
+		return []AccountEvent{Deposited{Cents: 500}}, nil
+	})
+	require.NoError(t, err)
+
+	after, err := accounts.Update(t.Context(), "7", withdraw(100))
+	require.NoError(t, err)
+	require.Equal(t, Account{Cents: 400}, after.Value)
 }
 
 // Balances is a read model in memory, with the cents of each account.
